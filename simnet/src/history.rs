@@ -23,12 +23,12 @@ pub enum RegisterOperation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
     /// Time at which the call started.
-    pub start: u64,
+    pub begin: u64,
     /// Time of the response, or `None` if the call got no response. Without a response, the result in
     /// `operation` is ignored.
     pub end: Option<u64>,
     /// The operation and its result.
-    pub operation: RegisterOperation,
+    pub op: RegisterOperation,
 }
 
 impl Call {
@@ -36,7 +36,7 @@ impl Call {
     /// call's result.
     fn apply_to(&self, value: Option<u64>) -> Option<Option<u64>> {
         let is_open = self.end.is_none();
-        match self.operation {
+        match self.op {
             RegisterOperation::Read(read) => (is_open || read == value).then_some(value),
             RegisterOperation::Write(new) => Some(new),
             RegisterOperation::Swap(expected, new, done) => {
@@ -54,7 +54,7 @@ impl Call {
     /// other call observed the value that it wrote.
     fn is_unobserved_write(&self, calls: &[Self]) -> bool {
         let sees = |value: u64| {
-            let observes = |call: &Self| match call.operation {
+            let observes = |call: &Self| match call.op {
                 RegisterOperation::Read(read) => call.end.is_some() && read == Some(value),
                 RegisterOperation::Swap(expected, _, done) => {
                     (done || call.end.is_none()) && expected == Some(value)
@@ -64,7 +64,7 @@ impl Call {
             calls.iter().any(observes)
         };
         self.end.is_none()
-            && match self.operation {
+            && match self.op {
                 RegisterOperation::Read(_) => true,
                 RegisterOperation::Write(Some(value)) | RegisterOperation::Swap(_, value, _) => !sees(value),
                 RegisterOperation::Write(None) | RegisterOperation::Add(..) => false,
@@ -105,11 +105,11 @@ fn successor_states(
         let candidates: Vec<usize> =
             open.difference(&done).copied().filter(|call| calls[*call].end.is_none()).collect();
         for (n, call) in candidates.iter().enumerate() {
-            let op = calls[*call].operation;
+            let op = calls[*call].op;
             // A write would discard the effect of the calls before it, and of identical calls only the first
             // needs trying.
             let is_useless = matches!(op, RegisterOperation::Write(_)) && !is_first;
-            if is_useless || candidates[..n].iter().any(|other| calls[*other].operation == op) {
+            if is_useless || candidates[..n].iter().any(|other| calls[*other].op == op) {
                 continue;
             }
             if let Some(new) = calls[*call].apply_to(value).filter(|new| *new != value) {
@@ -132,15 +132,14 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
         seen = seen.iter().filter(|call| !call.is_unobserved_write(&seen)).copied().collect();
     }
     // An omitted write may be the reason that a swap failed, so such swaps are omitted too.
-    let writes = |call: &&Call| !matches!(call.operation, RegisterOperation::Read(_)) && !seen.contains(call);
-    let unseen = calls.iter().filter(writes).map(|call| call.start).min().unwrap_or(u64::MAX);
+    let writes = |call: &&Call| !matches!(call.op, RegisterOperation::Read(_)) && !seen.contains(call);
+    let unseen = calls.iter().filter(writes).map(|call| call.begin).min().unwrap_or(u64::MAX);
     seen.retain(|call| {
-        !(matches!(call.operation, RegisterOperation::Swap(.., false))
-            && call.end.is_some_and(|end| end > unseen))
+        !(matches!(call.op, RegisterOperation::Swap(.., false)) && call.end.is_some_and(|end| end > unseen))
     });
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (i, call) in seen.iter().enumerate() {
-        events.push((call.start, false, i));
+        events.push((call.begin, false, i));
         events.extend(call.end.map(|end| (end, true, i)));
     }
     events.sort_unstable();
@@ -187,7 +186,7 @@ mod tests {
     use super::*;
 
     fn call(start: u64, end: u64, op: RegisterOperation) -> Call {
-        Call { start, end: (end > 0).then_some(end), operation: op }
+        Call { begin: start, end: (end > 0).then_some(end), op: op }
     }
 
     #[test]

@@ -53,11 +53,11 @@ impl Node {
     pub(crate) fn report_clock_status(&mut self) {
         let Some(verdict) = self.ctx.clock.poll_verdict_change(self.ctx.now.mono) else { return };
         let text = match verdict {
-            Verdict::InSync if self.ctx.clock.is_confirmed_by_peer(self.ctx.now.mono) => {
+            Verdict::Fine if self.ctx.clock.is_confirmed_by_peer(self.ctx.now.mono) => {
                 "this machine's clock agrees with its peers' clocks".to_owned()
             }
-            Verdict::InSync => "this machine's clock no longer differs from any peer's".to_owned(),
-            Verdict::Skewed(ahead_ms) => {
+            Verdict::Fine => "this machine's clock no longer differs from any peer's".to_owned(),
+            Verdict::Off(ahead_ms) => {
                 format!(
                     "this machine's clock is {} its peers' clocks; using the peers' time",
                     span_in_words(ahead_ms)

@@ -72,8 +72,8 @@ impl Node {
         let mut troubles = Vec::new();
         troubles.extend(self.twin().map(|began| Trouble::Twin { began }));
         troubles.extend(match self.ctx.clock.compare_with_peers(self.ctx.now.mono) {
-            Verdict::InSync => None,
-            Verdict::Skewed(ahead_ms) => Some(Trouble::Clock { ahead_ms }),
+            Verdict::Fine => None,
+            Verdict::Off(ahead_ms) => Some(Trouble::Clock { ahead_ms }),
             Verdict::Disputed(peer, ahead_ms) => Some(Trouble::ClockDisputed { peer, ahead_ms }),
         });
         troubles.extend((!self.ctx.disk.is_writable()).then_some(Trouble::Disk));

@@ -13,7 +13,7 @@ use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::ReconciliationStreams;
-use crate::storage::{WriteProgress, WriteRefusal, Writer};
+use crate::storage::{Progress, Refusal, Writer};
 use crate::view;
 use bytes::Bytes;
 use orbweave_core::durability::{ObjectFetch, StoreError, StoreEvent};
@@ -77,10 +77,10 @@ pub struct Actor {
     node: Node,
     context: ActorContext,
     database_writer: Writer,
-    write_progress: watch::Receiver<WriteProgress>,
+    write_progress: watch::Receiver<Progress>,
     last_reported_write_batch: u64,
     /// The cause of the disk write failure that was last reported to the node, if any.
-    last_reported_disk_failure: Option<WriteRefusal>,
+    last_reported_disk_failure: Option<Refusal>,
     replica_executor: Executor,
     batch_executor: BatchExecutor,
     lease_watchdog: LeaseWatchdog,
@@ -107,7 +107,7 @@ impl Actor {
     pub fn new(
         node: Node,
         parts: ActorContext,
-        (writer, disk): (Writer, watch::Receiver<WriteProgress>),
+        (writer, disk): (Writer, watch::Receiver<Progress>),
         runtime: Arc<Runtime>,
         (replicas, jobs): (ReplicaContext, JobContext),
         clock: MonotonicClock,
@@ -235,13 +235,13 @@ impl Actor {
                 self.pending_commands.insert(id, reply);
                 self.handle_input(Input::Submit { id, bytes });
             }
-            Message::SlotStoreOperation(workload, slot, operation, reply) => {
+            Message::Data(workload, slot, operation, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_slot_store_operations.insert(id, reply);
                 self.handle_input(Input::Vault { id, workload, slot, operation });
             }
-            Message::StoreOperation(operation, reply) => {
+            Message::Store(operation, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_store_operations.insert(id, reply);
@@ -257,7 +257,7 @@ impl Actor {
                 self.pending_publishers.insert(id, publisher);
                 self.handle_input(Input::Publish { id, publication });
             }
-            Message::Query(query) => query(&self.node),
+            Message::Ask(query) => query(&self.node),
             Message::Stop => {
                 if self.leave_deadline.is_none() {
                     self.leave_deadline = Some(Instant::now() + LEAVE_HANDOVER_TIMEOUT);
@@ -278,13 +278,13 @@ impl Actor {
     /// Reports disk failures and newly durable write batches to the node. Batches have consecutive numbers
     /// and are written in order.
     fn report_write_progress_to_node(&mut self) {
-        let WriteProgress { last_durable_batch: BatchId(durable), write_refusal: refusal } =
+        let Progress { durable: BatchId(durable), refusal: refusal } =
             self.write_progress.borrow_and_update().clone();
         if refusal != self.last_reported_disk_failure {
             self.last_reported_disk_failure = refusal;
             self.context
                 .disk_fault
-                .set(self.last_reported_disk_failure.as_ref().map(|refusal| refusal.reason.clone()));
+                .set(self.last_reported_disk_failure.as_ref().map(|refusal| refusal.why.clone()));
             self.handle_input(Input::Disk { writes: self.last_reported_disk_failure.is_none() });
         }
         while self.last_reported_write_batch < durable {
@@ -301,7 +301,7 @@ impl Actor {
     /// error message.
     fn record_event(&self, mut event: Event) {
         if let (EventKind::DiskFailed, Some(refusal)) = (event.kind, &self.last_reported_disk_failure) {
-            event = event.because(&*refusal.reason);
+            event = event.because(&*refusal.why);
         }
         self.context.events.record_core_event(event);
     }

@@ -22,13 +22,13 @@ pub enum Message {
     /// A record submitted by a user, and the channel for the result.
     Submit(Vec<u8>, oneshot::Sender<Result<(), String>>),
     /// An instance's operation on the data of its slot, and the channel for the result.
-    SlotStoreOperation(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
+    Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance's operation on a store that replicas share, and the channel for the result.
-    StoreOperation(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
+    Store(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
     /// A message published by an instance, and the publisher that waits for the result.
     Publish(Box<Publication>, Publisher),
     /// A read-only query of the node's state.
-    Query(NodeQuery),
+    Ask(NodeQuery),
     /// A request to leave the mesh and then stop the actor task.
     Stop,
 }
@@ -109,7 +109,7 @@ impl ActorHandle {
         let query = Box::new(move |node: &Node| {
             let _ = answer.send(query(node));
         });
-        self.inbox().send(Message::Query(query)).await.ok()?;
+        self.inbox().send(Message::Ask(query)).await.ok()?;
         answered.await.ok()
     }
 

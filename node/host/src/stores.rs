@@ -21,13 +21,13 @@ pub struct StoreDriverNodeAccess(pub Inbox);
 
 impl Host for StoreDriverNodeAccess {
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
-        self.0.send(Message::Query(question)).map(drop).boxed()
+        self.0.send(Message::Ask(question)).map(drop).boxed()
     }
 
     fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>> {
         async move {
             let (reply_tx, reply_rx) = oneshot::channel();
-            let sent = self.0.send(Message::StoreOperation(Box::new(operation), reply_tx)).await;
+            let sent = self.0.send(Message::Store(Box::new(operation), reply_tx)).await;
             sent.map_err(|_| StoreError::NotApplied(NODE_STOPPING_MESSAGE.to_owned()))?;
             reply_rx.await.map_err(|_| StoreError::Indeterminate(NODE_STOPPING_MESSAGE.to_owned()))?
         }

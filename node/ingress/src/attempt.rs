@@ -38,11 +38,11 @@ pub struct HttpCall {
     /// The HTTP method.
     pub method: http::Method,
     /// The request's path and query.
-    pub path_and_query: String,
+    pub target: String,
     /// The host and port as the client specified them.
     pub authority: String,
     /// Whether the client used https.
-    pub is_https: bool,
+    pub https: bool,
     /// The request headers, without hop-by-hop headers.
     pub headers: HeaderMap,
 }
@@ -281,13 +281,13 @@ fn encode_request_head(
     let head = RequestHead {
         workload: call.workload.clone(),
         method: call.method.to_string(),
-        target: call.path_and_query.clone(),
+        target: call.target.clone(),
         authority: call.authority.clone(),
         headers: to_wire_headers(&call.headers),
         deadline_ms: u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX),
         body_bytes: hyper::body::Body::size_hint(body).exact(),
         relays,
-        https: call.is_https.then_some(true),
+        https: call.https.then_some(true),
     };
     frame::head_bytes(&head, HEAD_BYTES_MAX)
         .ok_or_else(|| CallFailure::BadRequest(format!("the headers are longer than {HEAD_BYTES_MAX} bytes")))
@@ -350,9 +350,9 @@ fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<
 pub fn build_guest_request(call: &HttpCall, body: IngressBody) -> Result<Request<IngressBody>, CallFailure> {
     let bad = |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("malformed request: {e}"));
     let uri = http::Uri::builder()
-        .scheme(if call.is_https { "https" } else { "http" })
+        .scheme(if call.https { "https" } else { "http" })
         .authority(call.authority.as_str())
-        .path_and_query(call.path_and_query.as_str())
+        .path_and_query(call.target.as_str())
         .build()
         .map_err(|e| bad(&e))?;
     let host = HeaderValue::from_str(&call.authority).map_err(|e| bad(&e))?;

@@ -32,13 +32,13 @@ pub const ATTEMPTS_MAX: u32 = 8;
 const ALL_REPLICAS_FAILED_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A response together with the target and attempt that produced it.
-pub struct DispatchedResponse {
+pub struct Answer {
     /// The guest's response.
     pub response: Response<IngressBody>,
     /// The target that the request was sent to.
     pub target: Target,
     /// The number of the successful attempt, starting at 1.
-    pub attempt_number: u32,
+    pub attempt: u32,
 }
 
 /// The error returned when no attempt produced a response.
@@ -72,7 +72,7 @@ pub async fn send_at_most_once<M: Mesh>(
     body: IngressBody,
     routing: RoutingState,
     deadline: Instant,
-) -> Result<DispatchedResponse, DispatchError> {
+) -> Result<Answer, DispatchError> {
     let bodiless = hyper::body::Body::is_end_stream(&body);
     let mut body = Some(body);
     let mut tried = TriedTargets::default();
@@ -99,7 +99,7 @@ pub async fn send_at_most_once<M: Mesh>(
             }
         };
         let failure = match result {
-            Ok(response) => return Ok(DispatchedResponse { response, target, attempt_number: attempt }),
+            Ok(response) => return Ok(Answer { response, target, attempt: attempt }),
             Err(failure) => record_failure(mesh, target, failure),
         };
         if !(failure.untouched() && (bodiless || body.is_some())) {
@@ -119,7 +119,7 @@ pub async fn send_with_retries<M: Mesh>(
     body: Bytes,
     time_limit: Duration,
     deadline: Instant,
-) -> Result<DispatchedResponse, DispatchError> {
+) -> Result<Answer, DispatchError> {
     let mut state = RetryState::new(mesh, call, body, deadline);
     let mut changes = mesh.route_changes();
     changes.mark_unchanged();
@@ -307,7 +307,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     fn handle_finished_attempt(
         &mut self,
         finished: FinishedAttempt,
-    ) -> Result<Option<DispatchedResponse>, DispatchError> {
+    ) -> Result<Option<Answer>, DispatchError> {
         let Some(i) = self.active_attempts.iter().position(|f| f.number == finished.number) else {
             return Ok(None);
         };
@@ -318,11 +318,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
                 if active.number > 1 {
                     self.mesh.traffic().increment_counter(TrafficCounter::Retry);
                 }
-                return Ok(Some(DispatchedResponse {
-                    response,
-                    target: active.target,
-                    attempt_number: active.number,
-                }));
+                return Ok(Some(Answer { response, target: active.target, attempt: active.number }));
             }
             Err(failure) => record_failure(self.mesh, active.target, failure),
         };
@@ -363,7 +359,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
 pub fn record_failure<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -> CallFailure {
     let avoid_for = match (&failure, target) {
         // The failure may be in the relay itself or in a node after it.
-        (CallFailure::Broken { .. }, Target::Relay { .. }) => Some(MISSING_REPLICA_AVOID_DURATION),
+        (CallFailure::Broken { .. }, Target::Beyond { .. }) => Some(MISSING_REPLICA_AVOID_DURATION),
         (CallFailure::Unreachable { beyond: true, .. }, _) => Some(MISSING_REPLICA_AVOID_DURATION),
         (CallFailure::Unreachable { .. } | CallFailure::Broken { .. }, _) => Some(FAILED_NODE_AVOID_DURATION),
         (CallFailure::NotHere | CallFailure::NoCapacity(_), _) => Some(MISSING_REPLICA_AVOID_DURATION),

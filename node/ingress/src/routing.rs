@@ -27,7 +27,7 @@ impl TriedTargets {
     pub fn insert(&mut self, target: Target) {
         match target {
             Target::Replica(replica) => self.replicas.insert(replica.node),
-            Target::Relay { node, .. } => self.relays.insert(node),
+            Target::Beyond { node, .. } => self.relays.insert(node),
         };
     }
 }
@@ -95,7 +95,7 @@ impl RoutingState {
         };
         let nodes: Vec<NodeId> = entry.beyond.iter().copied().filter(is_eligible).collect();
         let node = mesh.traffic().first_healthy_node(&nodes)?;
-        Some(Target::Relay { node, remaining_relay_hops: self.remaining_relay_hops })
+        Some(Target::Beyond { node, remaining_relay_hops: self.remaining_relay_hops })
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_relay_failure_mentions_the_remote_zone() {
-        let relay = Target::Relay { node: PEER, remaining_relay_hops: 1 };
+        let relay = Target::Beyond { node: PEER, remaining_relay_hops: 1 };
         let message = |failure| relay.add_relay_context_to_failure(failure).to_string();
         let head =
             "no replica in this zone responded, and node 0101010101 could not reach one in another zone: ";

@@ -3,7 +3,7 @@
 use super::admission::{self, via_header_value};
 use super::attempt::HttpCall;
 use super::body::{self, BodyError, Held, Holding, IngressBody};
-use super::dispatch::{self, DispatchError, DispatchedResponse};
+use super::dispatch::{self, Answer, DispatchError};
 use super::failure::{CallFailure, without_backtrace};
 use super::forwarded::RemoteClient;
 use super::mesh::Mesh;
@@ -96,10 +96,7 @@ impl From<DispatchError> for RequestError {
     }
 }
 
-async fn route_request<M: Mesh>(
-    mesh: &M,
-    request: Request<IngressBody>,
-) -> Result<DispatchedResponse, RequestError> {
+async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answer, RequestError> {
     let arrived = Instant::now();
     let (parts, body) = request.into_parts();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
@@ -121,8 +118,8 @@ async fn route_request<M: Mesh>(
     let call = HttpCall {
         workload: entry.name.clone(),
         method: parts.method,
-        path_and_query: parts.uri.path_and_query().map_or("/", |t| t.as_str()).to_owned(),
-        is_https: parts.extensions.get() == Some(&Scheme::HTTPS),
+        target: parts.uri.path_and_query().map_or("/", |t| t.as_str()).to_owned(),
+        https: parts.extensions.get() == Some(&Scheme::HTTPS),
         authority: host.filter(|h| !h.is_empty()).unwrap_or_else(|| format!("{}{MESH_SUFFIX}", entry.name)),
         headers,
     };
@@ -157,7 +154,7 @@ async fn handle_idempotent_request<M: Mesh>(
     mut call: HttpCall,
     body: IngressBody,
     deadline: Instant,
-) -> Result<DispatchedResponse, RequestError> {
+) -> Result<Answer, RequestError> {
     let buffering =
         Held::new(mesh.traffic().body_buffer_budget_kib.clone(), limit::BODY_BYTES_MAX).collect(body);
     let (bytes, _permit) = match timeout_at(deadline, buffering).await {
@@ -208,7 +205,7 @@ fn no_route_message(host: Option<&str>, path: &str) -> String {
 }
 
 /// Prepares the guest's response for the client, adding the headers that identify the replica and attempt.
-fn build_client_response<M: Mesh>(mesh: &M, dispatched: DispatchedResponse) -> Response<IngressBody> {
+fn build_client_response<M: Mesh>(mesh: &M, dispatched: Answer) -> Response<IngressBody> {
     let node = dispatched.target.node();
     let mut response = match node == mesh.id() {
         true => dispatched.response,
@@ -220,15 +217,14 @@ fn build_client_response<M: Mesh>(mesh: &M, dispatched: DispatchedResponse) -> R
     }
     let replica = match dispatched.target {
         Target::Replica(replica) => format!("{}/{}", node.short(), replica.slot),
-        Target::Relay { .. } => format!("{}/beyond", node.short()),
+        Target::Beyond { .. } => format!("{}/beyond", node.short()),
     };
     if let Ok(value) = HeaderValue::try_from(replica) {
         response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }
-    response.headers_mut().insert(
-        const { HeaderName::from_static(ATTEMPTS_HEADER) },
-        HeaderValue::from(dispatched.attempt_number),
-    );
+    response
+        .headers_mut()
+        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(dispatched.attempt));
     response.headers_mut().append(VIA, via_header_value(Version::HTTP_11));
     response
 }

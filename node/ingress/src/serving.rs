@@ -2,7 +2,7 @@
 
 use super::attempt::{HttpCall, build_guest_request, from_wire_headers, strip_hop_headers, to_wire_headers};
 use super::body::{self, BODY_TIME_MAX, IngressBody};
-use super::dispatch::{self, DispatchedResponse};
+use super::dispatch::{self, Answer};
 use super::failure::CallFailure;
 use super::frame::{
     self, HEAD_BYTES_MAX, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead, WireFailure,
@@ -103,7 +103,7 @@ async fn relay_request<M: Mesh>(
     let entry = routes.workload(&call.workload);
     let entry = entry.ok_or_else(|| CallFailure::NoSuchWorkload(call.workload.clone()))?;
     let result = dispatch::send_at_most_once(mesh, entry, call, body, routing, deadline).await;
-    let DispatchedResponse { response, target, .. } = result.map_err(|error| error.failure)?;
+    let Answer { response, target, .. } = result.map_err(|error| error.failure)?;
     let node = target.node();
     Ok(if node == mesh.id() { response } else { response.map(|body| abort_on_node_down(mesh, node, body)) })
 }
@@ -113,9 +113,9 @@ fn http_call_from_head(head: RequestHead) -> Result<HttpCall, CallFailure> {
         workload: head.workload,
         method: Method::from_bytes(head.method.as_bytes())
             .map_err(|_| CallFailure::BadRequest("invalid HTTP method".to_owned()))?,
-        path_and_query: head.target,
+        target: head.target,
         authority: head.authority,
-        is_https: head.https == Some(true),
+        https: head.https == Some(true),
         headers: from_wire_headers(head.headers)
             .map_err(|error| CallFailure::BadRequest(error.to_string()))?,
     })

@@ -10,7 +10,7 @@ pub enum Target {
     /// A replica in this zone.
     Replica(Replica),
     /// A node that relays the request to another zone.
-    Relay {
+    Beyond {
         /// The relay node.
         node: NodeId,
         /// Number of nodes that may still relay the request, including the relay node itself.
@@ -23,7 +23,7 @@ impl Target {
     pub fn node(self) -> NodeId {
         match self {
             Self::Replica(replica) => replica.node,
-            Self::Relay { node, .. } => node,
+            Self::Beyond { node, .. } => node,
         }
     }
 
@@ -31,7 +31,7 @@ impl Target {
     pub fn remaining_relay_hops(self) -> Option<u8> {
         match self {
             Self::Replica(_) => None,
-            Self::Relay { remaining_relay_hops: relays, .. } => Some(relays),
+            Self::Beyond { remaining_relay_hops: relays, .. } => Some(relays),
         }
     }
 
@@ -39,7 +39,7 @@ impl Target {
     pub fn is_listed_in(self, entry: &RouteEntry) -> bool {
         match self {
             Self::Replica(replica) => entry.runs_on(replica.node),
-            Self::Relay { node, .. } => entry.beyond.contains(&node),
+            Self::Beyond { node, .. } => entry.beyond.contains(&node),
         }
     }
 
@@ -47,8 +47,8 @@ impl Target {
     /// states that the remote zone could not be reached.
     pub fn add_relay_context_to_failure(self, failure: CallFailure) -> CallFailure {
         let why = match (self, &failure) {
-            (Self::Relay { .. }, CallFailure::NotHere) => "the relay has no route to a replica".to_owned(),
-            (Self::Relay { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {
+            (Self::Beyond { .. }, CallFailure::NotHere) => "the relay has no route to a replica".to_owned(),
+            (Self::Beyond { .. }, CallFailure::Unreachable { beyond: false, why, .. }) => {
                 format!("the relay cannot be reached: {why}")
             }
             _ => return failure,

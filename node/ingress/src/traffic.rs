@@ -388,7 +388,7 @@ mod tests {
         let replica = Target::Replica(Replica { node, slot: 0, rtt_us: 0 });
         let (a, b) = (
             traffic.track_request(&name, replica),
-            traffic.track_request(&name, Target::Relay { node, remaining_relay_hops: 1 }),
+            traffic.track_request(&name, Target::Beyond { node, remaining_relay_hops: 1 }),
         );
         assert_eq!(traffic.in_flight(), BTreeMap::from([(node, 2)]));
         drop((a, b));

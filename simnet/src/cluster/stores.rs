@@ -141,7 +141,7 @@ impl Cluster {
             RegisterOperation::Add(delta, _) => StoreOperation::Add(text, delta as i64),
         };
         let calls = self.store_history.calls_by_key.entry(name.clone()).or_default();
-        calls.push(Call { start: self.time.0, end: None, operation: op });
+        calls.push(Call { begin: self.time.0, end: None, op: op });
         self.store_history.pending_calls.insert(fresh, ((i, instance), name, calls.len() - 1));
         let request = StoreRequest {
             workload,
@@ -170,7 +170,7 @@ impl Cluster {
             Err(why) => {
                 if !matches!(why, StoreError::Indeterminate(_)) {
                     // The operation had no effect, so record it as an unfinished read.
-                    call.operation = RegisterOperation::Read(None);
+                    call.op = RegisterOperation::Read(None);
                 }
                 self.store_history.last_errors.insert(instance, why);
                 return;
@@ -179,7 +179,7 @@ impl Cluster {
         self.store_history.last_errors.remove(&instance);
         self.store_history.completed_operation_count += 1;
         call.end = Some(self.time.0);
-        let (op, seen) = match (call.operation, outcome) {
+        let (op, seen) = match (call.op, outcome) {
             (RegisterOperation::Read(_), StoreOutcome::Values(values)) => {
                 let value = parse_number(values.first().and_then(Option::as_ref));
                 (RegisterOperation::Read(value), Some(value))
@@ -195,7 +195,7 @@ impl Cluster {
             }
             (op, _) => (op, None),
         };
-        call.operation = op;
+        call.op = op;
         if let Some(value) = seen {
             self.store_history.last_values.insert(key, value);
         }

@@ -21,13 +21,13 @@ const TARGET_BATCHES_PER_NODE: usize = 16;
 const BATCH_INPUT_BYTES_TARGET: u64 = 32 << 20;
 
 /// The source of the tasks' input.
-pub enum InputSource {
+pub enum Source {
     /// The job runs one task per file, with the file as its standard input.
     Files(Vec<PathBuf>),
     /// The job runs one task per line, with the line as its standard input.
     Lines(Vec<Vec<u8>>),
     /// The job runs this many tasks, none of which has input.
-    NoInput(u32),
+    Nothing(u32),
 }
 
 /// The uploaded inputs of a job.
@@ -39,7 +39,7 @@ pub struct UploadedInputs {
 }
 
 /// Determines the input source from `--input`, `--lines` and `--tasks`.
-pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<InputSource, Failure> {
+pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Source, Failure> {
     if files.iter().filter(|path| is_standard_input(path)).count() > 1 {
         return Err(Failure::new(
             "--input specifies '-' more than once, but standard input can be read only once",
@@ -48,9 +48,9 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Input
     }
     if !files.is_empty() {
         let files = files.iter().map(|path| expand_input_path(path)).collect::<Result<Vec<_>, _>>()?.concat();
-        return Ok(InputSource::Files(files));
+        return Ok(Source::Files(files));
     }
-    let Some(path) = lines else { return Ok(InputSource::NoInput(tasks)) };
+    let Some(path) = lines else { return Ok(Source::Nothing(tasks)) };
     let text = if path == Path::new("-") {
         let mut text = Vec::new();
         std::io::stdin().lock().read_to_end(&mut text).map(|_| text)
@@ -63,7 +63,7 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Input
     if lines.is_empty() {
         return Err(Failure::new(format!("{} has no lines, so there are no tasks", path.display())));
     }
-    Ok(InputSource::Lines(lines))
+    Ok(Source::Lines(lines))
 }
 
 /// Converts text that starts with a byte-order mark to UTF-8 without the mark. Other input is unchanged,
@@ -142,13 +142,13 @@ fn input_read_error(path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(format!("cannot read the input {}: {error}", path.display()))
 }
 
-impl InputSource {
+impl Source {
     /// Returns the number of tasks.
     pub fn task_count(&self) -> u32 {
         let count = match self {
             Self::Files(files) => files.len(),
             Self::Lines(lines) => lines.len(),
-            Self::NoInput(tasks) => *tasks as usize,
+            Self::Nothing(tasks) => *tasks as usize,
         };
         u32::try_from(count).unwrap_or(u32::MAX)
     }
@@ -166,7 +166,7 @@ impl InputSource {
                 files.iter().map(size).collect()
             }
             Self::Lines(lines) => Ok(lines.iter().map(|line| line.len() as u64).collect()),
-            Self::NoInput(_) => Ok(Vec::new()),
+            Self::Nothing(_) => Ok(Vec::new()),
         }
     }
 
@@ -205,7 +205,7 @@ impl InputSource {
         let mut inputs = Vec::new();
         let size = batch_size as usize;
         match self {
-            Self::NoInput(_) => {}
+            Self::Nothing(_) => {}
             Self::Lines(lines) => {
                 for lines in lines.chunks(size) {
                     let tasks = lines.iter().map(|line| line.clone().into()).collect();
@@ -242,7 +242,7 @@ mod tests {
         let path = dir.path().join("lines.txt");
         fs::write(&path, bytes).unwrap();
         match read(&[], Some(path.as_path()), 1) {
-            Ok(InputSource::Lines(lines)) => Ok(lines),
+            Ok(Source::Lines(lines)) => Ok(lines),
             Ok(_) => panic!("expected lines"),
             Err(failure) => Err(failure.to_string()),
         }

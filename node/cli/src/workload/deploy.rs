@@ -101,13 +101,13 @@ impl PreparedWorkload {
 }
 
 /// The workloads that a manifest describes: a single one, or those of an application.
-pub struct PreparedManifest {
+pub struct Source {
     /// The application's name, if the manifest describes one.
     pub application: Option<WorkloadName>,
     /// The workloads in the manifest.
     pub workloads: Vec<PreparedWorkload>,
     /// Deployed workloads of the application that are missing from the manifest.
-    pub removed_workloads: Vec<WorkloadName>,
+    pub dropped: Vec<WorkloadName>,
 }
 
 /// Prepares a manifest for deployment: reads it and its components, and signs a release for each component
@@ -115,11 +115,7 @@ pub struct PreparedManifest {
 ///
 /// If an application's manifest names an existing standalone workload, that workload becomes part of the
 /// application.
-pub async fn prepare_manifest(
-    client: &Client,
-    dir: &StateDir,
-    args: &SourceArgs,
-) -> Result<PreparedManifest, Failure> {
+pub async fn prepare_manifest(client: &Client, dir: &StateDir, args: &SourceArgs) -> Result<Source, Failure> {
     let files = manifests::read_workloads(&args.file, args.expand_env)?;
     let application = files.first().and_then(|file| file.application.clone());
     if application.is_some() && args.release.is_some() {
@@ -177,7 +173,7 @@ pub async fn prepare_manifest(
             }
         }
     }
-    Ok(PreparedManifest { application, workloads, removed_workloads: dropped })
+    Ok(Source { application, workloads, dropped: dropped })
 }
 
 async fn prepare_workload(
@@ -290,7 +286,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     // Load the key first, because nothing can be submitted without it.
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let source = prepare_manifest(client, dir, &args.source).await?;
-    let owners = shared::prepare_shared_stores(client, &source.workloads, &source.removed_workloads).await?;
+    let owners = shared::prepare_shared_stores(client, &source.workloads, &source.dropped).await?;
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {
         if let Some(key) = prepared.new_release_publisher {
@@ -341,7 +337,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         }
     }
     // Delete these last, because the previous revisions may call them until they are replaced.
-    for name in &source.removed_workloads {
+    for name in &source.dropped {
         delete::delete_workload(client, &operator, name, false).await?;
         if args.output.format == Format::Text {
             output::print(&format!("Deleted {name}, which is no longer in the manifest\n"))?;
@@ -351,7 +347,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
         (Format::Text, _) => Ok(()),
         (Format::Json, None) => output::print_json(&deployed.first()),
         (Format::Json, Some(application)) => {
-            let deleted = &source.removed_workloads;
+            let deleted = &source.dropped;
             output::print_json(&DeployedApplication { application, workloads: deployed, deleted })
         }
     }

@@ -2,7 +2,7 @@
 //! would not fit. It changes nothing. Exit codes: 0 for no changes, 1 for changes, 255 on error.
 
 use super::changes::{self, Change};
-use super::deploy::{PreparedManifest, prepare_manifest, references, shared};
+use super::deploy::{Source, prepare_manifest, references, shared};
 use super::{rollout, uses};
 use crate::args::PlanArgs;
 use crate::output::{self, Format, TextColour, cell, format_table};
@@ -78,7 +78,7 @@ pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &Work
 }
 
 async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ManifestPlan, Failure> {
-    let PreparedManifest { application, workloads, removed_workloads: dropped } =
+    let Source { application, workloads, dropped: dropped } =
         prepare_manifest(client, dir, &args.source).await?;
     let mut owners = shared::prepare_shared_stores(client, &workloads, &dropped).await?;
     references::warn_of_missing_workloads(client, &workloads).await;

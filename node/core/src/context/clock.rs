@@ -39,9 +39,9 @@ const PEER_OFFSET_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
 pub enum Verdict {
     /// The clocks agree, or no peer has reported its time.
     #[default]
-    InSync,
+    Fine,
     /// The system clock is ahead of the majority by this many milliseconds, or behind it if negative.
-    Skewed(i64),
+    Off(i64),
     /// Only one peer reported its time, and it disagrees with the system clock, so the correct time is
     /// unknown. Holds the peer, and how far its clock is behind in milliseconds (negative if ahead).
     Disputed(NodeId, i64),
@@ -242,12 +242,12 @@ impl Clock {
         {
             let is_far =
                 reading.ahead_ms.abs() > tolerated && reading.measured_at + DISPUTING_READING_AGE_MAX > now;
-            return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::InSync };
+            return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::Fine };
         }
         if self.readings_by_peer.is_empty() || self.correction_offset_ms.abs() <= tolerated {
-            Verdict::InSync
+            Verdict::Fine
         } else {
-            Verdict::Skewed(-self.correction_offset_ms)
+            Verdict::Off(-self.correction_offset_ms)
         }
     }
 }
@@ -451,7 +451,7 @@ mod tests {
         clock.on_time_advanced(at(0, WALL.0), at(0, WALL.0 + 3_600_000));
         assert_eq!(
             (clock.poll_verdict_change(Mono(0)), clock.poll_verdict_change(Mono(0))),
-            (Some(Verdict::Skewed(3_600_000)), None)
+            (Some(Verdict::Off(3_600_000)), None)
         );
         assert_eq!(
             clock.corrected_time(Wall(WALL.0 + 3_600_000)),
@@ -461,7 +461,7 @@ mod tests {
         clock.on_time_advanced(at(0, WALL.0 + 3_600_000), at(0, WALL.0));
         assert_eq!(
             (clock.poll_verdict_change(Mono(0)), clock.corrected_time(WALL)),
-            (Some(Verdict::InSync), WALL)
+            (Some(Verdict::Fine), WALL)
         );
     }
 
@@ -484,7 +484,7 @@ mod tests {
     fn wrong_floor_is_outvoted_by_the_system_clock_and_one_peer() {
         let mut clock = clock_with_future_floor();
         clock.on_peer_time(NodeId([1; 32]), at(0, WALL.0), WALL);
-        assert_eq!((clock.corrected_time(WALL), clock.compare_with_peers(Mono(0))), (WALL, Verdict::InSync));
+        assert_eq!((clock.corrected_time(WALL), clock.compare_with_peers(Mono(0))), (WALL, Verdict::Fine));
     }
 
     #[test]
@@ -506,11 +506,11 @@ mod tests {
         assert!(!clock.is_confirmed_by_peer(Mono(0)));
         assert_eq!(
             clock.compare_with_peers(Mono(0) + DISPUTING_READING_AGE_MAX),
-            Verdict::InSync,
+            Verdict::Fine,
             "the peer may be gone"
         );
         clock.on_peer_time(NodeId([2; 32]), at(0, WALL.0), Wall(WALL.0 - 3_600_000));
-        assert_eq!(clock.compare_with_peers(Mono(0)), Verdict::Skewed(3_600_000));
+        assert_eq!(clock.compare_with_peers(Mono(0)), Verdict::Off(3_600_000));
         assert_eq!(clock.corrected_time(WALL).0, WALL.0 - 3_600_000);
     }
 }

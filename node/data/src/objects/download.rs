@@ -2,8 +2,8 @@
 //! midway, the download resumes from the next node.
 
 use super::wire::{
-    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT,
-    UPLOAD_NOT_FOUND_MESSAGE, send_request,
+    Answer, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT, UPLOAD_NOT_FOUND_MESSAGE,
+    send_request,
 };
 use crate::StoreDriver;
 use crate::files::{Place, Reading, chunk_hashes_len, chunk_length, chunk_matches_hash};
@@ -168,14 +168,14 @@ impl Download {
             (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
             let request = Request {
-                container: place,
-                upload_id: upload,
-                kind: RequestKind::Get(chunk_range.start, chunk_range.end),
+                place: place,
+                upload: upload,
+                ask: RequestKind::Get(chunk_range.start, chunk_range.end),
             };
             let net = self.driver.net();
             let exchange = async {
                 let (_, mut recv) = send_request(net, node, &request).await?;
-                let response: ObjectResponse =
+                let response: Answer =
                     frame::read_head("an object response", &mut recv, RESPONSE_BYTES_MAX).await?;
                 std::io::Result::Ok((response, recv))
             };
@@ -183,14 +183,14 @@ impl Download {
                 DownloadSourceError::RequestFailed("timed out waiting for a response".to_owned())
             })?;
             let (response, recv) = result.map_err(|e| DownloadSourceError::RequestFailed(e.to_string()))?;
-            if let Some(reason) = response.error_message {
+            if let Some(reason) = response.failure {
                 return Err(if reason == UPLOAD_NOT_FOUND_MESSAGE {
                     DownloadSourceError::UploadNotFound
                 } else {
                     DownloadSourceError::RequestFailed(reason)
                 });
             }
-            (response.chunk_hashes.map(Vec::from).unwrap_or_default().into(), SourceStream::Remote(recv))
+            (response.hashes.map(Vec::from).unwrap_or_default().into(), SourceStream::Remote(recv))
         };
         let has_all_hashes = hashes.len() as u64 == chunk_hashes_len(self.version.size);
         if !has_all_hashes || Hash::of(&hashes) != self.version.hash {

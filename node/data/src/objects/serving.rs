@@ -1,7 +1,7 @@
 //! Serves other nodes' requests for the objects on this node.
 
 use super::wire::{
-    ObjectResponse, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT,
+    Answer, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT,
     UPLOAD_NOT_FOUND_MESSAGE, write_header,
 };
 use crate::StoreDriver;
@@ -47,22 +47,18 @@ async fn handle_request(
     mut recv: RecvStream,
 ) -> io::Result<()> {
     let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { container: place, upload_id: upload, kind } =
+    let Request { place: place, upload: upload, ask: kind } =
         timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
     else {
-        return send_final_response(
-            send,
-            &ObjectResponse::failure("the node is serving too many object requests"),
-        )
-        .await;
+        return send_final_response(send, &Answer::failure("the node is serving too many object requests"))
+            .await;
     };
     let files = driver.files();
     match kind {
         RequestKind::Exists => {
-            let missing =
-                (!files.has(&place, upload)).then(|| ObjectResponse::failure(UPLOAD_NOT_FOUND_MESSAGE));
+            let missing = (!files.has(&place, upload)).then(|| Answer::failure(UPLOAD_NOT_FOUND_MESSAGE));
             send_final_response(send, &missing.unwrap_or_default()).await
         }
         RequestKind::Put(name) => {
@@ -70,26 +66,19 @@ async fn handle_request(
                 Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
                 None => Err("this node does not store the container".to_owned()),
             };
-            let hash =
-                stored.map(|hash| ObjectResponse { upload_hash: Some(hash), ..ObjectResponse::default() });
-            send_final_response(send, &hash.unwrap_or_else(ObjectResponse::failure)).await
+            let hash = stored.map(|hash| Answer { hash: Some(hash), ..Answer::default() });
+            send_final_response(send, &hash.unwrap_or_else(Answer::failure)).await
         }
         RequestKind::Get(from, to) => {
             let reader = match files.read(place, upload).await {
                 Ok(Some(reader)) => reader,
                 Ok(None) => {
-                    return send_final_response(send, &ObjectResponse::failure(UPLOAD_NOT_FOUND_MESSAGE))
-                        .await;
+                    return send_final_response(send, &Answer::failure(UPLOAD_NOT_FOUND_MESSAGE)).await;
                 }
-                Err(reason) => return send_final_response(send, &ObjectResponse::failure(reason)).await,
+                Err(reason) => return send_final_response(send, &Answer::failure(reason)).await,
             };
             let hashes = Some(reader.hashes.to_vec().into());
-            write_header(
-                send,
-                &ObjectResponse { chunk_hashes: hashes, ..ObjectResponse::default() },
-                RESPONSE_BYTES_MAX,
-            )
-            .await?;
+            write_header(send, &Answer { hashes: hashes, ..Answer::default() }, RESPONSE_BYTES_MAX).await?;
             for chunk_index in from..to.min(reader.pieces()) {
                 let chunk = reader.piece(chunk_index).await.map_err(io::Error::other)?;
                 // No timeout: the peer may read as slowly as its own consumer does.
@@ -100,7 +89,7 @@ async fn handle_request(
     }
 }
 
-async fn send_final_response(send: &mut SendStream, response: &ObjectResponse) -> io::Result<()> {
+async fn send_final_response(send: &mut SendStream, response: &Answer) -> io::Result<()> {
     write_header(send, response, RESPONSE_BYTES_MAX).await?;
     send.finish()
 }

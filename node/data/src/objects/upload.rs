@@ -1,9 +1,7 @@
 //! Uploads an object to the nodes of an [`UploadQuorum`], paced by the fastest quorum. A node that falls
 //! behind is dropped from the upload and copies the object later.
 
-use super::wire::{
-    ObjectResponse, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT, send_request,
-};
+use super::wire::{Answer, RESPONSE_BYTES_MAX, Request, RequestKind, TRANSFER_STALL_TIMEOUT, send_request};
 use crate::StoreDriver;
 use crate::files::Place;
 use bytes::Bytes;
@@ -70,7 +68,7 @@ impl Upload {
                     });
                     return driver.files().keep(place, (upload, name), chunks.boxed(), bytes_max).await;
                 }
-                let request = Request { container: place, upload_id: upload, kind: RequestKind::Put(name) };
+                let request = Request { place: place, upload: upload, ask: RequestKind::Put(name) };
                 send_to_node(&driver, node, &request, receiver).await
             });
             UploadTarget { node, chunk_sender: chunk_queue, task }
@@ -224,8 +222,7 @@ async fn send_to_node(
 
 async fn read_upload_response(recv: &mut RecvStream) -> Result<Hash, String> {
     let response = frame::read_sole_head("an object response", recv, RESPONSE_BYTES_MAX).await;
-    let ObjectResponse { error_message: failure, upload_hash: hash, .. } =
-        response.map_err(|e| e.to_string())?;
+    let Answer { failure: failure, hash: hash, .. } = response.map_err(|e| e.to_string())?;
     if let Some(reason) = failure {
         Err(reason)
     } else {

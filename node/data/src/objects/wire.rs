@@ -29,13 +29,13 @@ const OBJECT_STREAM_PRIORITY: i32 = -1;
 pub struct Request {
     /// The container to which the upload belongs.
     #[n(0)]
-    pub container: Place,
+    pub place: Place,
     /// The ID of the upload that the request concerns.
     #[n(1)]
-    pub upload_id: UploadId,
+    pub upload: UploadId,
     /// The requested operation.
     #[n(2)]
-    pub kind: RequestKind,
+    pub ask: RequestKind,
 }
 
 /// The operation that a [`Request`] specifies.
@@ -56,22 +56,22 @@ pub enum RequestKind {
 /// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 #[cbor(map)]
-pub struct ObjectResponse {
+pub struct Answer {
     /// The error message, if the request failed.
     #[n(0)]
-    pub error_message: Option<String>,
+    pub failure: Option<String>,
     /// For `Put`: the hash of the upload that was persisted.
     #[n(1)]
-    pub upload_hash: Option<Hash>,
+    pub hash: Option<Hash>,
     /// For `Get`: the concatenated hashes of all chunks.
     #[n(2)]
-    pub chunk_hashes: Option<ByteVec>,
+    pub hashes: Option<ByteVec>,
 }
 
-impl ObjectResponse {
+impl Answer {
     /// Creates an error response.
     pub fn failure(reason: impl Into<String>) -> Self {
-        Self { error_message: Some(reason.into()), ..Self::default() }
+        Self { failure: Some(reason.into()), ..Self::default() }
     }
 }
 
@@ -93,15 +93,12 @@ pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: Upl
         let (_, mut recv) = send_request(
             net,
             node,
-            &Request { container: place.clone(), upload_id: upload, kind: RequestKind::Exists },
+            &Request { place: place.clone(), upload: upload, ask: RequestKind::Exists },
         )
         .await?;
-        frame::read_sole_head::<ObjectResponse, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
+        frame::read_sole_head::<Answer, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
-    matches!(
-        timeout(TRANSFER_STALL_TIMEOUT, exchange).await,
-        Ok(Ok(ObjectResponse { error_message: None, .. }))
-    )
+    matches!(timeout(TRANSFER_STALL_TIMEOUT, exchange).await, Ok(Ok(Answer { failure: None, .. })))
 }
 
 /// Writes the header of a request or response.
@@ -120,13 +117,9 @@ mod tests {
     #[test]
     fn request_and_response_encoding_is_stable() {
         let request = |kind| Request {
-            container: Place {
-                workload: "shop".parse().unwrap(),
-                container: "images".into(),
-                since: Wall(9),
-            },
-            upload_id: UploadId([7; 16]),
-            kind,
+            place: Place { workload: "shop".parse().unwrap(), container: "images".into(), since: Wall(9) },
+            upload: UploadId([7; 16]),
+            ask: kind,
         };
         let place = "a3006473686f700166696d616765730209";
         let upload = "07".repeat(16);
@@ -140,13 +133,9 @@ mod tests {
             assert_eq!(HEXLOWER.encode(&encoded), format!("a300{place}0150{upload}02{bytes}"));
             assert_eq!(wire::decode_open("a request", &encoded, REQUEST_BYTES_MAX), Ok(request));
         }
-        let response = ObjectResponse {
-            error_message: None,
-            upload_hash: Some(Hash([8; 32])),
-            chunk_hashes: Some(vec![1, 2].into()),
-        };
+        let response = Answer { failure: None, hash: Some(Hash([8; 32])), hashes: Some(vec![1, 2].into()) };
         let bytes = format!("a2015820{}02420102", "08".repeat(32));
         assert_eq!(HEXLOWER.encode(&wire::encode(&response)), bytes);
-        assert_eq!(HEXLOWER.encode(&wire::encode(&ObjectResponse::failure("no"))), "a100626e6f");
+        assert_eq!(HEXLOWER.encode(&wire::encode(&Answer::failure("no"))), "a100626e6f");
     }
 }

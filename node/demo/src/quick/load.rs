@@ -29,20 +29,20 @@ pub struct RequestRecord {
     /// Time at which the request completed, in milliseconds since the Unix epoch.
     pub completed_at_ms: u64,
     /// The response, or the error message.
-    pub outcome: Result<ReplicaResponse, String>,
+    pub outcome: Result<Answer, String>,
 }
 
 /// A successful (status 200) response from a replica of the demo's image processing service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplicaResponse {
+pub struct Answer {
     /// The short ID of the node that responded.
-    pub short_node_id: String,
+    pub node: String,
     /// The slot of the replica that responded.
     pub slot: u32,
     /// The number of the ingress attempt that succeeded, starting at 1.
-    pub attempt_number: u32,
+    pub attempt: u32,
     /// Number of targets (bright objects on water) found in the satellite image.
-    pub detected_target_count: usize,
+    pub targets: usize,
 }
 
 /// A load generator. It sends requests until it is stopped, but never fewer than [`REQUEST_COUNT_MIN`].
@@ -140,17 +140,17 @@ impl Load {
 }
 
 /// Sends one request and parses its response.
-async fn post_image(port: u16, image: Bytes) -> Result<ReplicaResponse, String> {
+async fn post_image(port: u16, image: Bytes) -> Result<Answer, String> {
     let (head, body) = http::post(port, super::files::INGRESS_HOST_NAME, "/", image).await?;
     let header = |name: &str| head.headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let (node, slot) = header(REPLICA_HEADER)
         .split_once('/')
         .ok_or("the response has no header that identifies the replica")?;
-    Ok(ReplicaResponse {
-        short_node_id: node.to_owned(),
+    Ok(Answer {
+        node: node.to_owned(),
         slot: slot.parse().map_err(|_| "the slot in the response is not a number".to_owned())?,
-        attempt_number: header(ATTEMPTS_HEADER).parse().unwrap_or(1),
-        detected_target_count: count_geojson_features(&body)?,
+        attempt: header(ATTEMPTS_HEADER).parse().unwrap_or(1),
+        targets: count_geojson_features(&body)?,
     })
 }
 

@@ -137,7 +137,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
     for (sent_ms, why) in failed.iter().take(10) {
         timeline.print_at(*sent_ms, "demo", &format!("this request failed: {why}"));
     }
-    let retried = exchanges.iter().filter(|e| e.outcome.as_ref().is_ok_and(|a| a.attempt_number > 1)).count();
+    let retried = exchanges.iter().filter(|e| e.outcome.as_ref().is_ok_and(|a| a.attempt > 1)).count();
     let outcome = Outcome {
         nodes: fleet.nodes.len(),
         replicas: files::REPLICA_COUNT,
@@ -216,7 +216,7 @@ async fn warm_up_replicas(
         let exchange = load.send_request().await;
         match exchange.outcome {
             Ok(response) => {
-                targets = response.detected_target_count;
+                targets = response.targets;
                 if pending_slots.remove(&response.slot) {
                     let took = exchange.completed_at_ms - exchange.sent_at_ms;
                     let text = format!(

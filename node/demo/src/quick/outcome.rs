@@ -79,13 +79,10 @@ pub fn find_failed_requests(exchanges: &[RequestRecord], targets: usize) -> Vec<
     exchanges
         .iter()
         .filter_map(|e| match &e.outcome {
-            Ok(response) if response.detected_target_count == targets => None,
+            Ok(response) if response.targets == targets => None,
             Ok(response) => Some((
                 e.sent_at_ms,
-                format!(
-                    "the response reported {} targets instead of {targets}",
-                    response.detected_target_count
-                ),
+                format!("the response reported {} targets instead of {targets}", response.targets),
             )),
             Err(why) => Some((e.sent_at_ms, why.clone())),
         })
@@ -105,8 +102,8 @@ pub fn first_replacement_response(
         .filter(|e| e.completed_at_ms >= since_ms)
         .filter_map(|e| {
             let response = e.outcome.as_ref().ok()?;
-            (response.slot == slot && response.short_node_id != old_node)
-                .then(|| (e.completed_at_ms, response.short_node_id.clone()))
+            (response.slot == slot && response.node != old_node)
+                .then(|| (e.completed_at_ms, response.node.clone()))
         })
         .min()
 }
@@ -122,16 +119,11 @@ pub fn response_time_percentile_ms(exchanges: &[RequestRecord], percent: usize) 
 
 #[cfg(test)]
 mod tests {
-    use super::super::load::ReplicaResponse;
+    use super::super::load::Answer;
     use super::*;
 
     fn exchange(answered_ms: u64, node: &str, slot: u32) -> RequestRecord {
-        let response = ReplicaResponse {
-            short_node_id: node.to_owned(),
-            slot,
-            attempt_number: 1,
-            detected_target_count: 4,
-        };
+        let response = Answer { node: node.to_owned(), slot, attempt: 1, targets: 4 };
         RequestRecord { sent_at_ms: answered_ms - 50, completed_at_ms: answered_ms, outcome: Ok(response) }
     }
 

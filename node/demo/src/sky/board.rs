@@ -3,7 +3,7 @@
 use super::files;
 use super::members::{self, MEMBERS};
 use super::orbits::{OrbitSimulation, SIMULATION_SPEEDUP};
-use super::tally::{DetectionRoute, PhotoDeliveryLog};
+use super::tally::{PhotoDeliveryLog, Way};
 use crate::journal::EventJournal;
 use crate::timeline::{Timeline, now_ms};
 use orbweave_model::{NodeId, Wall};
@@ -278,7 +278,7 @@ impl StatusBoard {
             },
             "nodes": nodes,
             "ways": {
-                "onBoard": inner.photo_delivery_log.route_stats(DetectionRoute::OnBoard), "bentPipe": inner.photo_delivery_log.route_stats(DetectionRoute::OnGround),
+                "onBoard": inner.photo_delivery_log.route_stats(Way::OnBoard), "bentPipe": inner.photo_delivery_log.route_stats(Way::BentPipe),
             },
             "promises": inner.guarantee_counters,
             "latest": inner.latest_photo(),
@@ -301,7 +301,7 @@ impl Inner {
     fn latest_photo(&self) -> Option<Value> {
         let (number, photo) = self.photo_delivery_log.latest_processed_photo()?;
         let (alert, _) = photo.on_board_detection.as_ref()?;
-        let state = match photo.has_alert_arrived(DetectionRoute::OnBoard) {
+        let state = match photo.has_alert_arrived(Way::OnBoard) {
             true => "arrived",
             false if alert.count > 0 => "waiting",
             false => "found",

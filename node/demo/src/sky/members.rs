@@ -12,12 +12,12 @@ pub struct Member {
     /// The node's role, which is also its `tier` label.
     pub tier: &'static str,
     /// The node's location.
-    pub location: Location,
+    pub place: Place,
 }
 
 /// The location of a node.
 #[derive(Debug, Clone, Copy)]
-pub enum Location {
+pub enum Place {
     /// A position on the ground, in degrees north and east.
     Ground(f64, f64),
     /// An orbit, as a two-line element set (TLE).
@@ -34,11 +34,11 @@ pub const EDGE_TIER: &str = "edge";
 pub const SATELLITE_TIER: &str = "satellite";
 
 const fn ground_member(name: &'static str, tier: &'static str, north: f64, east: f64) -> Member {
-    Member { name, tier, location: Location::Ground(north, east) }
+    Member { name, tier, place: Place::Ground(north, east) }
 }
 
 const fn satellite_member(name: &'static str, line1: &'static str, line2: &'static str) -> Member {
-    Member { name, tier: SATELLITE_TIER, location: Location::Orbit(line1, line2) }
+    Member { name, tier: SATELLITE_TIER, place: Place::Orbit(line1, line2) }
 }
 
 /// All nodes of the demo. The first node creates the mesh, and no fault is injected into that node.

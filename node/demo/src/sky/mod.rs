@@ -37,13 +37,13 @@ use orbweave_host::api::page::PageServer;
 use orbweave_input::browser;
 use orbweave_model::Wall;
 use outcome::Outcome;
-use script::FaultScriptRunner;
+use script::Story;
 use server::ServerState;
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tally::DetectionRoute;
+use tally::Way;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -154,8 +154,7 @@ async fn run_script(
     board.enable_fault_actions();
     let _progress = progress::spawn_progress_reporter(board.clone(), journal.clone(), timeline.clone());
 
-    let mut story =
-        FaultScriptRunner { fleet, board: &board, timeline, cameras: &cameras, launch_ms: launch };
+    let mut story = Story { fleet, board: &board, show: timeline, cameras: &cameras, launch: launch };
     story.run_script(&mut clicks).await?;
     board.announce_phase(
         "well",
@@ -166,7 +165,7 @@ async fn run_script(
     wait_for_remaining_alerts(&board, &cameras).await;
     board.update_restart_count(&journal);
     // Alerts that a satellite acknowledged but that never arrived.
-    let lost = board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting);
+    let lost = board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard).waiting);
     let guarantees = board.with_guarantee_counters(|guarantees| {
         guarantees.alerts_lost = lost;
         *guarantees
@@ -174,8 +173,8 @@ async fn run_script(
     let results = Outcome {
         nodes: MEMBERS.len(),
         took_ms: board.elapsed_ms(),
-        on_board: board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard)),
-        bent_pipe: board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnGround)),
+        on_board: board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard)),
+        bent_pipe: board.with_photo_delivery_log(|tally| tally.route_stats(Way::BentPipe)),
         promises: guarantees,
     };
     timeline.print_without_timestamp(&results.format_summary());
@@ -230,7 +229,7 @@ async fn wait_for_remaining_alerts(board: &StatusBoard, cameras: &[Arc<Camera>])
     let are_idle = || cameras.iter().all(|camera| camera.is_idle());
     while Instant::now() < deadline
         && !(are_idle()
-            && board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard).waiting) == 0)
+            && board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard).waiting) == 0)
     {
         sleep(ALERT_POLL_INTERVAL).await;
     }

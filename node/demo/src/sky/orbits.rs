@@ -1,7 +1,7 @@
 //! Simulates real satellite orbits at 60 times their speed, and computes their passes over ground stations.
 //! The nodes receive the passes as plain tables, and are unaware of the acceleration.
 
-use super::members::{GROUND_TIER, Location, MEMBERS, Member};
+use super::members::{GROUND_TIER, MEMBERS, Member, Place};
 use crate::error::DemoError;
 use orbweave_contact::{Elements, GroundStation, Moment, Satellite, Search};
 use orbweave_model::{NodeId, Wall};
@@ -45,9 +45,9 @@ const ORBIT_TRACK_EXTRA_DURATION: Duration = Duration::from_secs(30 * 60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pass {
     /// Start of the pass, in milliseconds of real time since the demo started.
-    pub start_ms: u64,
+    pub begins: u64,
     /// End of the pass, in milliseconds of real time since the demo started.
-    pub end_ms: u64,
+    pub ends: u64,
     /// The satellite's index in `MEMBERS`.
     pub satellite: usize,
     /// The station's index in `MEMBERS`.
@@ -67,19 +67,19 @@ impl OrbitSimulation {
     pub fn starting_at(now: Wall) -> Result<Self, DemoError> {
         let invalid = |e: &dyn std::fmt::Display| DemoError::Built(e.to_string());
         let (mut satellites, mut stations) = (Vec::new(), Vec::new());
-        for (i, Member { name, tier, location: place }) in MEMBERS.iter().enumerate() {
+        for (i, Member { name, tier, place: place }) in MEMBERS.iter().enumerate() {
             match place {
-                Location::Orbit(line1, line2) => {
+                Place::Orbit(line1, line2) => {
                     let elements = Elements::parse_all(&format!("{name}\n{line1}\n{line2}\n"));
                     for elements in elements.map_err(|e| invalid(&e))? {
                         satellites.push((i, Satellite::from_elements(&elements).map_err(|e| invalid(&e))?));
                     }
                 }
-                Location::Ground(north, east) if *tier == GROUND_TIER => {
+                Place::Ground(north, east) if *tier == GROUND_TIER => {
                     let station = GroundStation::new(*name, *north, *east, 0.0, ELEVATION_MIN_DEG);
                     stations.push((i, station.map_err(|e| invalid(&e))?));
                 }
-                Location::Ground(..) => {}
+                Place::Ground(..) => {}
             }
         }
         let without_indices =
@@ -94,8 +94,8 @@ impl OrbitSimulation {
         let found = search.passes(&without_indices(&satellites), &all).map_err(|e| invalid(&e))?;
         let real = |sky: Wall| (sky.0 - SIMULATED_START_DATE.0) / SIMULATION_SPEEDUP;
         let passes = found.iter().map(|pass| Pass {
-            start_ms: real(pass.window.begins),
-            end_ms: real(pass.window.ends),
+            begins: real(pass.window.begins),
+            ends: real(pass.window.ends),
             satellite: satellites[pass.satellite].0,
             station: stations[pass.station].0,
         });
@@ -117,7 +117,7 @@ impl OrbitSimulation {
     /// Returns a satellite's last pass that starts no later than `at`, in milliseconds since the demo
     /// started.
     pub fn last_pass(&self, satellite: usize, at: u64) -> Option<&Pass> {
-        self.passes.iter().rfind(|pass| pass.satellite == satellite && pass.start_ms <= at)
+        self.passes.iter().rfind(|pass| pass.satellite == satellite && pass.begins <= at)
     }
 
     /// Returns the contents of a contact file with a satellite's passes after `from`. Until `launch`, the
@@ -133,7 +133,7 @@ impl OrbitSimulation {
             launch.map(|launch| json!({ "begins": self.format_utc(0), "ends": self.format_utc(launch) }));
         let passes = self.passes_after(satellite, launch.unwrap_or(from)).map(|pass| {
             let with = ids.get(pass.station).map(ToString::to_string);
-            json!({ "begins": self.format_utc(pass.start_ms), "ends": self.format_utc(pass.end_ms), "with": with })
+            json!({ "begins": self.format_utc(pass.begins), "ends": self.format_utc(pass.ends), "with": with })
         });
         let passes: Vec<Value> = on_ground.into_iter().chain(passes.take(CONTACT_FILE_PASSES_MAX)).collect();
         json!({ "passes": passes }).to_string()
@@ -147,10 +147,9 @@ impl OrbitSimulation {
     pub fn needs_new_contacts_file(&self, satellite: usize, written_at: u64, now: u64) -> bool {
         let scheduled: Vec<Pass> =
             self.passes_after(satellite, written_at).take(CONTACT_FILE_PASSES_MAX).collect();
-        let remaining = scheduled.iter().filter(|pass| pass.end_ms > now).count();
-        let next = scheduled.iter().find(|pass| pass.end_ms > now);
-        (1..=2).contains(&remaining)
-            && next.is_some_and(|pass| pass.start_ms > now + SATELLITE_RESTART_MAX_MS)
+        let remaining = scheduled.iter().filter(|pass| pass.ends > now).count();
+        let next = scheduled.iter().find(|pass| pass.ends > now);
+        (1..=2).contains(&remaining) && next.is_some_and(|pass| pass.begins > now + SATELLITE_RESTART_MAX_MS)
     }
 
     /// Returns the contents of a link emulation file. After the launch, satellites are reachable only during
@@ -158,12 +157,12 @@ impl OrbitSimulation {
     pub fn format_links_file(&self, launch: Option<u64>, cut_off: &[&str]) -> String {
         let hosts: Vec<Value> = MEMBERS
             .iter()
-            .filter_map(|member| match member.location {
-                Location::Ground(north, east) => {
+            .filter_map(|member| match member.place {
+                Place::Ground(north, east) => {
                     let site = json!({ "latitude": north, "longitude": east, "min-elevation-deg": ELEVATION_MIN_DEG });
                     Some(json!({ "name": member.name, "site": site }))
                 }
-                Location::Orbit(..) => None,
+                Place::Orbit(..) => None,
             })
             .collect();
         let mut links = Vec::new();
@@ -176,7 +175,7 @@ impl OrbitSimulation {
                     MEMBERS.iter().enumerate().filter(|(_, m)| m.tier == GROUND_TIER)
                 {
                     let passes = self.passes_after(*satellite, launch).filter(|pass| pass.station == station);
-                    let passes = passes.map(|pass| json!({ "from-ms": pass.start_ms, "to-ms": pass.end_ms }));
+                    let passes = passes.map(|pass| json!({ "from-ms": pass.begins, "to-ms": pass.ends }));
                     let contacts: Vec<Value> = std::iter::once(on_ground.clone()).chain(passes).collect();
                     links.push(json!({
                         "between": [name, ground], "class": "orbit", "contacts": contacts,
@@ -196,11 +195,11 @@ impl OrbitSimulation {
         let sites: Vec<Value> = MEMBERS
             .iter()
             .enumerate()
-            .filter_map(|(i, member)| match member.location {
-                Location::Ground(north, east) => Some(json!({
+            .filter_map(|(i, member)| match member.place {
+                Place::Ground(north, east) => Some(json!({
                     "node": id(i), "latitude": north, "longitude": east, "minElevation": ELEVATION_MIN_DEG,
                 })),
-                Location::Orbit(..) => None,
+                Place::Orbit(..) => None,
             })
             .collect();
         let date = self.simulated_date(now);
@@ -216,10 +215,10 @@ impl OrbitSimulation {
             })
         };
         let at = self.elapsed_ms(now);
-        let ahead = self.passes.iter().filter(|pass| pass.end_ms > at).take(PASSES_SHOWN_MAX);
+        let ahead = self.passes.iter().filter(|pass| pass.ends > at).take(PASSES_SHOWN_MAX);
         let passes: Vec<Value> = ahead
             .map(|pass| {
-                let (begins, ends) = (self.started_at.0 + pass.start_ms, self.started_at.0 + pass.end_ms);
+                let (begins, ends) = (self.started_at.0 + pass.begins, self.started_at.0 + pass.ends);
                 json!({ "node": id(pass.satellite), "station": id(pass.station), "beginsMs": begins, "endsMs": ends })
             })
             .collect();
@@ -232,7 +231,7 @@ impl OrbitSimulation {
     fn passes_after(&self, satellite: usize, after: u64) -> impl Iterator<Item = Pass> {
         let own_passes = self.passes.iter().filter(move |pass| pass.satellite == satellite);
         own_passes
-            .map(move |pass| Pass { start_ms: pass.start_ms.max(after), ..*pass })
+            .map(move |pass| Pass { begins: pass.begins.max(after), ..*pass })
             .filter(is_pass_long_enough)
     }
 
@@ -244,7 +243,7 @@ impl OrbitSimulation {
 }
 
 fn is_pass_long_enough(pass: &Pass) -> bool {
-    pass.end_ms >= pass.start_ms + PASS_DURATION_MIN_MS
+    pass.ends >= pass.begins + PASS_DURATION_MIN_MS
 }
 
 /// Removes overlaps between the passes of each satellite. A satellite has only one antenna, so it stays with
@@ -253,10 +252,10 @@ fn remove_overlapping_passes(mut passes: Vec<Pass>) -> Vec<Pass> {
     passes.sort_unstable();
     let mut free_at = [0; MEMBERS.len()];
     passes.retain_mut(|pass| {
-        pass.start_ms = pass.start_ms.max(free_at[pass.satellite]);
+        pass.begins = pass.begins.max(free_at[pass.satellite]);
         let is_useful = is_pass_long_enough(pass);
         if is_useful {
-            free_at[pass.satellite] = pass.end_ms;
+            free_at[pass.satellite] = pass.ends;
         }
         is_useful
     });
@@ -276,17 +275,17 @@ mod tests {
         let sky = OrbitSimulation::starting_at(NOW).unwrap();
         for satellite in member_indices_in_tier(SATELLITE_TIER) {
             let passes: Vec<Pass> = sky.passes_after(satellite, 0).collect();
-            assert!(passes.windows(2).all(|pair| pair[0].end_ms <= pair[1].start_ms), "{passes:?}");
+            assert!(passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins), "{passes:?}");
             // The duration of the script and of the wait for its last alerts.
-            let shown: Vec<&Pass> = passes.iter().filter(|pass| pass.start_ms < 160_000).collect();
+            let shown: Vec<&Pass> = passes.iter().filter(|pass| pass.begins < 160_000).collect();
             assert!(shown.len() >= 4, "{passes:?}");
-            assert!(shown.windows(2).all(|pair| pair[1].start_ms < pair[0].end_ms + 45_000), "{passes:?}");
+            assert!(shown.windows(2).all(|pair| pair[1].begins < pair[0].ends + 45_000), "{passes:?}");
         }
     }
 
     #[test]
     fn the_earlier_of_two_overlapping_passes_wins() {
-        let pass = |begins, ends, station| Pass { start_ms: begins, end_ms: ends, satellite: 8, station };
+        let pass = |begins, ends, station| Pass { begins: begins, ends: ends, satellite: 8, station };
         let passes = vec![pass(5_000, 20_000, 4), pass(0, 10_000, 3), pass(12_000, 21_000, 5)];
         assert_eq!(remove_overlapping_passes(passes), [pass(0, 10_000, 3), pass(10_000, 20_000, 4)]);
     }
@@ -314,16 +313,14 @@ mod tests {
     fn new_passes_are_loaded_between_contacts_before_the_old_ones_run_out() {
         let sky = OrbitSimulation::starting_at(NOW).unwrap();
         let scheduled: Vec<Pass> = sky.passes_after(8, 20_000).take(CONTACT_FILE_PASSES_MAX).collect();
-        let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].end_ms)
+        let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].ends)
             .step_by(500)
             .filter(|now| sky.needs_new_contacts_file(8, 20_000, *now));
         let due: Vec<u64> = due.collect();
         let between =
-            scheduled[CONTACT_FILE_PASSES_MAX - 3].end_ms..scheduled[CONTACT_FILE_PASSES_MAX - 1].start_ms;
+            scheduled[CONTACT_FILE_PASSES_MAX - 3].ends..scheduled[CONTACT_FILE_PASSES_MAX - 1].begins;
         assert!(!due.is_empty() && due.iter().all(|now| between.contains(now)), "{due:?} {scheduled:?}");
-        assert!(
-            due.iter().all(|now| scheduled.iter().all(|pass| *now < pass.start_ms || *now >= pass.end_ms))
-        );
+        assert!(due.iter().all(|now| scheduled.iter().all(|pass| *now < pass.begins || *now >= pass.ends)));
     }
 
     #[test]

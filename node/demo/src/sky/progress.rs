@@ -1,7 +1,7 @@
 //! Prints the number of photos and alerts to the terminal.
 
 use super::board::StatusBoard;
-use super::tally::DetectionRoute;
+use super::tally::Way;
 use crate::journal::EventJournal;
 use crate::timeline::Timeline;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub fn spawn_progress_reporter(
         for tick in 1.. {
             sleep(STATUS_UPDATE_INTERVAL).await;
             board.update_restart_count(&journal);
-            let stats = board.with_photo_delivery_log(|tally| tally.route_stats(DetectionRoute::OnBoard));
+            let stats = board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard));
             let text = format!(
                 "{} photos, {} alerts on the ground, {} waiting for a station",
                 stats.images, stats.alerts, stats.waiting

@@ -39,16 +39,16 @@ const NETWORK_OUTAGE_DURATION: Duration = Duration::from_secs(14);
 const BUSY_SATELLITE_WAIT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Runs the demo's fault actions against the mesh.
-pub struct FaultScriptRunner<'a> {
+pub struct Story<'a> {
     pub fleet: &'a mut Fleet,
     pub board: &'a StatusBoard,
-    pub timeline: &'a Timeline,
+    pub show: &'a Timeline,
     pub cameras: &'a [Arc<Camera>],
     /// Launch time of the satellites, in milliseconds since the demo started.
-    pub launch_ms: u64,
+    pub launch: u64,
 }
 
-impl FaultScriptRunner<'_> {
+impl Story<'_> {
     /// Runs the scripted fault actions. An action that a viewer triggered before its scheduled time is not
     /// repeated.
     pub async fn run_script(&mut self, clicks: &mut mpsc::Receiver<FaultAction>) -> Result<(), DemoError> {
@@ -74,7 +74,7 @@ impl FaultScriptRunner<'_> {
         clicks: &mut mpsc::Receiver<FaultAction>,
     ) -> Result<(), DemoError> {
         self.board.reset_fault_actions();
-        let mut passes_written_at = [self.launch_ms; MEMBERS.len()];
+        let mut passes_written_at = [self.launch; MEMBERS.len()];
         while self.board.is_web_page_open() && self.board.elapsed_ms() < DEMO_DURATION_MAX.as_millis() as u64
         {
             tokio::select! {
@@ -162,7 +162,7 @@ impl FaultScriptRunner<'_> {
         let cloud = self.select_cloud_node_to_disconnect().await;
         let (name, root) = (MEMBERS[cloud].name, self.fleet.root_dir().to_owned());
         self.board.mark_faulted(cloud);
-        write_links_file(&root, self.board, Some(self.launch_ms), &[name])?;
+        write_links_file(&root, self.board, Some(self.launch), &[name])?;
         self.board.set_node_state(cloud, NodeState::CutOff);
         self.board.announce_phase(
             "cloud-cut-off",
@@ -170,7 +170,7 @@ impl FaultScriptRunner<'_> {
             "The other nodes detect the outage within seconds, and one of them takes over the cloud's work.",
         );
         sleep(NETWORK_OUTAGE_DURATION).await;
-        write_links_file(&root, self.board, Some(self.launch_ms), &[])?;
+        write_links_file(&root, self.board, Some(self.launch), &[])?;
         self.board.set_node_state(cloud, NodeState::Up);
         self.board.announce_phase(
             "cloud-cut-off",
@@ -212,7 +212,7 @@ impl FaultScriptRunner<'_> {
     async fn restart_node(&mut self, node: usize) -> Result<(), DemoError> {
         self.board.set_node_state(node, NodeState::Starting);
         self.fleet.start_member(node)?;
-        self.fleet.wait_until_ready(node, self.timeline).await?;
+        self.fleet.wait_until_ready(node, self.show).await?;
         self.board.set_node_state(node, NodeState::Up);
         Ok(())
     }

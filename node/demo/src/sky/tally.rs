@@ -26,11 +26,11 @@ pub struct Alert {
 
 /// The route by which a photo becomes an alert on the ground.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DetectionRoute {
+pub enum Way {
     /// The satellite detects the ships and sends only the result.
     OnBoard,
     /// The satellite sends the whole photo, and the ships are detected on the ground.
-    OnGround,
+    BentPipe,
 }
 
 /// The progress of one photo on one route. Times are in milliseconds of real time.
@@ -40,27 +40,27 @@ struct PhotoDelivery {
     /// message. An acknowledged message must not be lost.
     sent_bytes: Option<u64>,
     /// The alert's latency, once it has arrived.
-    arrival_latency: Option<AlertLatency>,
+    arrival_latency: Option<Times>,
 }
 
 /// The latency of an alert, split into waiting and processing. Both are in real time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AlertLatency {
+pub struct Times {
     /// Time that the photo or its alert waited for a ground station, from when the photo was taken until the
     /// contact started.
-    pub station_wait_ms: u64,
+    pub wait_ms: u64,
     /// Time spent on detection and transmission.
-    pub processing_ms: u64,
+    pub work_ms: u64,
 }
 
-impl AlertLatency {
+impl Times {
     /// Computes an alert's latency. The photo was taken at `taken_ms` and processed on the satellite for
     /// `on_board_ms`. The alert arrived at `arrived_ms`, through the ground station contact that started at
     /// `contact_start_ms`.
     pub fn new(taken_ms: u64, on_board_ms: u64, contact_start_ms: u64, arrived_ms: u64) -> Self {
         let ready_ms = taken_ms + on_board_ms;
         let work_ms = on_board_ms + arrived_ms.saturating_sub(contact_start_ms.max(ready_ms));
-        Self { station_wait_ms: contact_start_ms.saturating_sub(taken_ms), processing_ms: work_ms }
+        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), work_ms: work_ms }
     }
 }
 
@@ -161,37 +161,36 @@ impl PhotoDeliveryLog {
     /// a satellite's last pass.
     pub fn on_alert_arrived(
         &mut self,
-        route: DetectionRoute,
+        route: Way,
         number: u32,
         at: u64,
         contact_start: impl Fn(usize) -> u64,
     ) {
         let Some(photo) = self.photos_by_number.get_mut(&number) else { return };
         let on_board_ms = match (route, &photo.on_board_detection) {
-            (DetectionRoute::OnBoard, Some((_, took_ms))) => *took_ms,
+            (Way::OnBoard, Some((_, took_ms))) => *took_ms,
             _ => 0,
         };
-        let times =
-            AlertLatency::new(photo.taken_at_ms, on_board_ms, contact_start(photo.satellite_index), at);
+        let times = Times::new(photo.taken_at_ms, on_board_ms, contact_start(photo.satellite_index), at);
         photo.delivery_mut(route).arrival_latency.get_or_insert(times);
     }
 
     /// Computes the statistics of one route.
-    pub fn route_stats(&self, route: DetectionRoute) -> DetectionRouteStats {
+    pub fn route_stats(&self, route: Way) -> DetectionRouteStats {
         let tracks: Vec<PhotoDelivery> =
             self.photos_by_number.values().map(|photo| photo.delivery(route)).collect();
-        let arrived: Vec<AlertLatency> = tracks.iter().filter_map(|track| track.arrival_latency).collect();
-        let times = |field: fn(&AlertLatency) -> u64| {
+        let arrived: Vec<Times> = tracks.iter().filter_map(|track| track.arrival_latency).collect();
+        let times = |field: fn(&Times) -> u64| {
             let mut all: Vec<u64> = arrived.iter().map(field).collect();
             all.sort_unstable();
             all
         };
-        let (waits, works) = (times(|t| t.station_wait_ms * SIMULATION_SPEEDUP), times(|t| t.processing_ms));
+        let (waits, works) = (times(|t| t.wait_ms * SIMULATION_SPEEDUP), times(|t| t.work_ms));
         let images = match route {
-            DetectionRoute::OnBoard => {
+            Way::OnBoard => {
                 self.photos_by_number.values().filter(|photo| photo.on_board_detection.is_some()).count()
             }
-            DetectionRoute::OnGround => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
+            Way::BentPipe => tracks.iter().filter(|track| track.sent_bytes.is_some()).count(),
         };
         DetectionRouteStats {
             images: images as u64,
@@ -208,21 +207,21 @@ impl PhotoDeliveryLog {
 
 impl Photo {
     /// Returns whether the photo's alert on this route has reached the ground.
-    pub fn has_alert_arrived(&self, route: DetectionRoute) -> bool {
+    pub fn has_alert_arrived(&self, route: Way) -> bool {
         self.delivery(route).arrival_latency.is_some()
     }
 
-    fn delivery(&self, route: DetectionRoute) -> PhotoDelivery {
+    fn delivery(&self, route: Way) -> PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => self.on_board_detection_delivery,
-            DetectionRoute::OnGround => self.ground_detection_delivery,
+            Way::OnBoard => self.on_board_detection_delivery,
+            Way::BentPipe => self.ground_detection_delivery,
         }
     }
 
-    fn delivery_mut(&mut self, route: DetectionRoute) -> &mut PhotoDelivery {
+    fn delivery_mut(&mut self, route: Way) -> &mut PhotoDelivery {
         match route {
-            DetectionRoute::OnBoard => &mut self.on_board_detection_delivery,
-            DetectionRoute::OnGround => &mut self.ground_detection_delivery,
+            Way::OnBoard => &mut self.on_board_detection_delivery,
+            Way::BentPipe => &mut self.ground_detection_delivery,
         }
     }
 }
@@ -256,20 +255,11 @@ mod tests {
     #[test]
     fn waiting_for_a_station_is_separated_from_processing() {
         // Detection took 200 ms between contacts, the next contact started at 30 s, and sending took 400 ms.
-        assert_eq!(
-            AlertLatency::new(10_000, 200, 30_000, 30_400),
-            AlertLatency { station_wait_ms: 20_000, processing_ms: 600 }
-        );
+        assert_eq!(Times::new(10_000, 200, 30_000, 30_400), Times { wait_ms: 20_000, work_ms: 600 });
         // During a contact, all time counts as processing.
-        assert_eq!(
-            AlertLatency::new(10_000, 200, 9_000, 10_500),
-            AlertLatency { station_wait_ms: 0, processing_ms: 500 }
-        );
+        assert_eq!(Times::new(10_000, 200, 9_000, 10_500), Times { wait_ms: 0, work_ms: 500 });
         // The contact started during detection.
-        assert_eq!(
-            AlertLatency::new(10_000, 200, 10_100, 10_500),
-            AlertLatency { station_wait_ms: 100, processing_ms: 500 }
-        );
+        assert_eq!(Times::new(10_000, 200, 10_100, 10_500), Times { wait_ms: 100, work_ms: 500 });
     }
 
     #[test]
@@ -279,13 +269,13 @@ mod tests {
         tally.on_detection(first, alert(2), 200, 300);
         tally.on_detection(second, alert(0), 200, 300);
         tally.on_photo_sent(first, 90_000);
-        assert_eq!(tally.route_stats(DetectionRoute::OnBoard).waiting, 1, "no ship, no alert");
-        tally.on_alert_arrived(DetectionRoute::OnBoard, first, 30_400, |_| 30_000);
-        tally.on_alert_arrived(DetectionRoute::OnBoard, first, 90_000, |_| 80_000);
-        let stats = tally.route_stats(DetectionRoute::OnBoard);
+        assert_eq!(tally.route_stats(Way::OnBoard).waiting, 1, "no ship, no alert");
+        tally.on_alert_arrived(Way::OnBoard, first, 30_400, |_| 30_000);
+        tally.on_alert_arrived(Way::OnBoard, first, 90_000, |_| 80_000);
+        let stats = tally.route_stats(Way::OnBoard);
         assert_eq!((stats.images, stats.alerts, stats.waiting, stats.bytes), (2, 1, 0, 300));
         assert_eq!((stats.wait_p50_ms, stats.work_p95_ms), (Some(1_200_000), Some(600)));
-        let pipe = tally.route_stats(DetectionRoute::OnGround);
+        let pipe = tally.route_stats(Way::BentPipe);
         assert_eq!((pipe.images, pipe.waiting, pipe.bytes, pipe.wait_p50_ms), (1, 1, 0, None));
     }
 }

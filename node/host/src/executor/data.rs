@@ -27,10 +27,7 @@ impl SlotStoreHandle {
         async move {
             let (reply, response) = oneshot::channel();
             let stopping = || "the node is stopping".to_owned();
-            inbox
-                .send(Message::SlotStoreOperation(workload, slot, operation, reply))
-                .await
-                .map_err(|_| stopping())?;
+            inbox.send(Message::Data(workload, slot, operation, reply)).await.map_err(|_| stopping())?;
             let outcome = response.await.map_err(|_| stopping())??;
             extract(outcome)
                 .ok_or_else(|| "the slot store's response does not match the requested operation".to_owned())

@@ -191,8 +191,8 @@ async fn load_program(
     let key = program_cache::Key {
         component: statement.blake3,
         memory_bytes: batch.memory_bytes,
-        task_time_limit: batch.task_time,
-        job_grants: (!batch.uses.is_empty()).then(|| (batch.identity, batch.uses.clone())),
+        task_time: batch.task_time,
+        uses: (!batch.uses.is_empty()).then(|| (batch.identity, batch.uses.clone())),
     };
     if let Some(service) = ready.get(&key) {
         return Ok(service);

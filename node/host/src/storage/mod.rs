@@ -8,7 +8,7 @@ mod pending;
 mod writer;
 
 pub use location::DatabaseFile;
-pub use writer::{WriteProgress, WriteRefusal, Writer};
+pub use writer::{Progress, Refusal, Writer};
 
 use crate::disk;
 use orbweave_core::io::Write;

@@ -28,20 +28,20 @@ const QUEUED_BYTES_MAX: u64 = 64 << 20;
 
 /// The reason why the disk is not accepting new writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WriteRefusal {
+pub struct Refusal {
     /// Human-readable description of the problem.
-    pub reason: String,
+    pub why: String,
     /// Number of consecutive failed write attempts.
-    pub failed_attempts: u32,
+    pub attempts: u32,
 }
 
 /// The writer's progress and the state of the disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WriteProgress {
+pub struct Progress {
     /// The last durable batch. All earlier batches are durable too.
-    pub last_durable_batch: BatchId,
+    pub durable: BatchId,
     /// The reason why the disk is not accepting new writes, or `None` while it accepts them.
-    pub write_refusal: Option<WriteRefusal>,
+    pub refusal: Option<Refusal>,
 }
 
 /// A handle that queues batches for the writer task.
@@ -78,13 +78,9 @@ impl WriteQueue {
 
 impl Writer {
     /// Spawns the writer task. The progress channel closes if the store's file is deleted or replaced.
-    pub fn spawn(
-        storage: Storage,
-        location: impl DatabaseLocation,
-    ) -> (Self, watch::Receiver<WriteProgress>) {
+    pub fn spawn(storage: Storage, location: impl DatabaseLocation) -> (Self, watch::Receiver<Progress>) {
         let queue = Arc::new(WriteQueue::default());
-        let (progress_tx, progress_rx) =
-            watch::channel(WriteProgress { last_durable_batch: BatchId(0), write_refusal: None });
+        let (progress_tx, progress_rx) = watch::channel(Progress { durable: BatchId(0), refusal: None });
         let store = ReopenableDatabase { storage: Some(storage), location, low_space_reason: None };
         let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
         (Self { queue, task }, progress_rx)
@@ -154,7 +150,7 @@ impl<P: DatabaseLocation> ReopenableDatabase<P> {
 async fn run_writer<P: DatabaseLocation>(
     mut store: ReopenableDatabase<P>,
     queue: Arc<WriteQueue>,
-    progress_tx: watch::Sender<WriteProgress>,
+    progress_tx: watch::Sender<Progress>,
 ) {
     let mut pending = PendingWrites::default();
     let (mut attempts, mut retry_delay) = (0, WRITE_RETRY_BACKOFF.initial);
@@ -177,9 +173,8 @@ async fn run_writer<P: DatabaseLocation>(
             (store, pending, result)
         });
         let report_refusal = |reason: String, attempts| {
-            progress_tx.send_modify(|progress| {
-                progress.write_refusal = Some(WriteRefusal { reason, failed_attempts: attempts })
-            });
+            progress_tx
+                .send_modify(|progress| progress.refusal = Some(Refusal { why: reason, attempts: attempts }));
         };
         let joined = tokio::select! {
             biased;
@@ -199,12 +194,9 @@ async fn run_writer<P: DatabaseLocation>(
         match result {
             Ok(durable) => {
                 let refusal =
-                    store.low_space_reason.clone().map(|reason| WriteRefusal { reason, failed_attempts: 0 });
+                    store.low_space_reason.clone().map(|reason| Refusal { why: reason, attempts: 0 });
                 progress_tx.send_if_modified(|progress| {
-                    let next = WriteProgress {
-                        last_durable_batch: durable.unwrap_or(progress.last_durable_batch),
-                        write_refusal: refusal,
-                    };
+                    let next = Progress { durable: durable.unwrap_or(progress.durable), refusal: refusal };
                     let changed = *progress != next;
                     *progress = next;
                     changed

@@ -2,7 +2,7 @@
 //! deterministic, so a module's existing signatures stay valid. A different adapter version produces
 //! different bytes, and therefore a different release.
 
-use super::module::{CoreModuleInfo, ModuleKind, WASI_PREVIEW_0_MODULE, WASI_PREVIEW_1_MODULE};
+use super::module::{CoreModuleInfo, Kind, WASI_PREVIEW_0_MODULE, WASI_PREVIEW_1_MODULE};
 use super::wrap::AdapterPatcher;
 use super::{empty_io, preview0, relocate};
 use crate::exit_status;
@@ -32,18 +32,18 @@ pub fn adapt_core_module(bytes: &[u8]) -> Result<AdaptedComponent, Failure> {
         )
     })?;
     let module_description = match kind {
-        ModuleKind::Program => "a program for WASI preview 1",
-        ModuleKind::Library => "a core module with an embedded component type",
+        Kind::Program => "a program for WASI preview 1",
+        Kind::Library => "a core module with an embedded component type",
     };
     Ok(AdaptedComponent { component_bytes: component, module_description })
 }
 
-fn encode_component(bytes: &[u8], module: &CoreModuleInfo, kind: ModuleKind) -> Result<Vec<u8>, String> {
+fn encode_component(bytes: &[u8], module: &CoreModuleInfo, kind: Kind) -> Result<Vec<u8>, String> {
     // The HTTP-only proxy adapter is not used: no WASI interface is denied, so it would only remove access to
     // the environment.
     let adapter = match kind {
-        ModuleKind::Program => COMMAND,
-        ModuleKind::Library => REACTOR,
+        Kind::Program => COMMAND,
+        Kind::Library => REACTOR,
     };
     let adapter = exit_status::adapter(adapter)?;
     let name = if module.imports.iter().any(|(from, _)| from == WASI_PREVIEW_0_MODULE) {

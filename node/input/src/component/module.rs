@@ -19,7 +19,7 @@ const LISTED_IMPORTS_MAX: usize = 5;
 
 /// The kind of component that a core module can be converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ModuleKind {
+pub enum Kind {
     /// A command, which has a `main`.
     Program,
     /// A library, which is called through the component type embedded in the module.
@@ -91,7 +91,7 @@ impl CoreModuleInfo {
     }
 
     /// Returns the kind of component that the module can be converted to, or an error with a suggested fix.
-    pub fn detect_module_kind(&self) -> Result<ModuleKind, Failure> {
+    pub fn detect_module_kind(&self) -> Result<Kind, Failure> {
         if let Some((tool, _, fix)) =
             JAVASCRIPT_TOOLCHAINS.iter().find(|(_, matcher, _)| self.has_import(matcher))
         {
@@ -102,11 +102,7 @@ impl CoreModuleInfo {
             .fix(fix));
         }
         if self.has_component_type {
-            return Ok(if self.exports.contains(ENTRY_POINT_EXPORT) {
-                ModuleKind::Program
-            } else {
-                ModuleKind::Library
-            });
+            return Ok(if self.exports.contains(ENTRY_POINT_EXPORT) { Kind::Program } else { Kind::Library });
         }
         let unsupported: Vec<String> = self
             .imports
@@ -128,7 +124,7 @@ impl CoreModuleInfo {
             ));
         }
         if self.exports.contains(ENTRY_POINT_EXPORT) {
-            return Ok(ModuleKind::Program);
+            return Ok(Kind::Program);
         }
         Err(Failure::new(
             "this is a core module, not a component: it has neither a `main` to run nor an embedded \

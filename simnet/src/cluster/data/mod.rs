@@ -188,7 +188,7 @@ impl StorageClients {
     ) -> Option<usize> {
         let StoredItem::OverwrittenObject(_) = item else { return None };
         let calls = self.written_data_mut(workload).calls_by_object.entry(item).or_default();
-        calls.push(Call { start: now.0, end: None, operation: op });
+        calls.push(Call { begin: now.0, end: None, op: op });
         Some(calls.len() - 1)
     }
 
@@ -214,7 +214,7 @@ impl StorageClients {
                 Ok(_) => call.end = Some(now.0),
                 Err(StoreError::Indeterminate(_)) => {}
                 Err(StoreError::NotApplied(_) | StoreError::Refused(_)) => {
-                    call.operation = RegisterOperation::Read(None)
+                    call.op = RegisterOperation::Read(None)
                 }
             }
         }
@@ -522,7 +522,7 @@ impl Cluster {
         let is_lost = upload.is_some_and(|upload| !is_stored(&upload));
         let Some(data) = self.storage_clients.as_mut() else { return Ok(()) };
         if let Some(call) = data.call_mut(workload, item, call) {
-            (call.end, call.operation) = (Some(self.time.0), RegisterOperation::Read(upload));
+            (call.end, call.op) = (Some(self.time.0), RegisterOperation::Read(upload));
         }
         let written = data.written_data_mut(workload);
         if is_audit && (has_bytes || is_lost) && written.unaudited_items.remove(&item) && call.is_some() {

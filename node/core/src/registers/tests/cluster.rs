@@ -242,7 +242,7 @@ impl TestCluster {
                 let (key, index, _) = self.pending.remove(&id).unwrap();
                 if !matches!(why, StoreError::Indeterminate(_)) {
                     // The operation had no effect, so treat it as if it had never been issued.
-                    self.calls.get_mut(&key).unwrap()[index].operation = RegisterOperation::Read(None);
+                    self.calls.get_mut(&key).unwrap()[index].op = RegisterOperation::Read(None);
                 }
                 return self.errors.push(why.to_string());
             }
@@ -250,7 +250,7 @@ impl TestCluster {
         let (key, index, _) = self.pending.remove(&id).expect("one response per command");
         let call = &mut self.calls.get_mut(&key).unwrap()[index];
         call.end = Some(self.now_ms);
-        call.operation = match (call.operation, outcome) {
+        call.op = match (call.op, outcome) {
             (RegisterOperation::Read(_), StoreOutcome::Values(values)) => {
                 RegisterOperation::Read(parse_number(values[0].as_ref()))
             }
@@ -275,7 +275,7 @@ impl TestCluster {
         let id = CommandId(self.command_count);
         let calls = self.calls.entry(key.to_owned()).or_default();
         self.pending.insert(id, (key.to_owned(), calls.len(), i));
-        calls.push(Call { start: self.now_ms, end: None, operation: op });
+        calls.push(Call { begin: self.now_ms, end: None, op: op });
         let (key, digits) = (key.to_owned(), |value: u64| value.to_string().into_bytes());
         let operation = match op {
             RegisterOperation::Read(_) => StoreOperation::Get(vec![key]),

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// Returns the result of the last completed read of `key`.
 fn last_read(cluster: &TestCluster, key: &str) -> Option<u64> {
-    match cluster.calls[key].iter().rev().find(|call| call.end.is_some()).map(|call| call.operation) {
+    match cluster.calls[key].iter().rev().find(|call| call.end.is_some()).map(|call| call.op) {
         Some(RegisterOperation::Read(value)) => value,
         other => panic!("{other:?} is not the result of a read"),
     }
@@ -102,7 +102,7 @@ fn concurrent_increments_of_one_key_make_progress() {
         cluster.advance_ms(5);
     }
     let counted = cluster.calls["a"].iter().filter(|call| call.end.is_some()).count();
-    let latest = cluster.calls["a"].iter().filter_map(|call| Some(call.end? - call.start)).max();
+    let latest = cluster.calls["a"].iter().filter_map(|call| Some(call.end? - call.begin)).max();
     println!("{counted} in ten seconds, the slowest after {latest:?} ms");
     assert_eq!(cluster.errors, Vec::<String>::new());
     assert!(counted > 3_000 && latest < Some(2_000), "{counted} {latest:?}");
@@ -134,7 +134,7 @@ fn run_with_faults(seed: u64) -> TestCluster {
             let (i, key) = (cluster.rng.random_range(0..5), ["a", "b", "c"][cluster.rng.random_range(0..3)]);
             let fresh = cluster.unique_value();
             let last = cluster.calls.get(key).and_then(|calls| {
-                calls.iter().rev().find_map(|call| match call.operation {
+                calls.iter().rev().find_map(|call| match call.op {
                     RegisterOperation::Read(value) | RegisterOperation::Write(value) => value,
                     _ => None,
                 })

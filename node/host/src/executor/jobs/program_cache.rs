@@ -17,10 +17,10 @@ pub struct Key {
     /// The memory limit of a task, in bytes.
     pub memory_bytes: u64,
     /// The time limit of a task.
-    pub task_time_limit: Duration,
+    pub task_time: Duration,
     /// The job's identity hash and the additional resources granted to it, if there are any. When set, other
     /// jobs cannot use the cached program.
-    pub job_grants: Option<(Hash, Uses)>,
+    pub uses: Option<(Hash, Uses)>,
 }
 
 /// A cache of job programs that are ready to run. It also tracks which jobs have batches on this node.
@@ -66,7 +66,7 @@ impl<P: Clone> ProgramCache<P> {
             return first.clone();
         }
         if programs.len() >= CACHED_PROGRAMS_MAX
-            && let Some(oldest) = programs.iter().position(|(key, _)| key.job_grants.is_none())
+            && let Some(oldest) = programs.iter().position(|(key, _)| key.uses.is_none())
         {
             programs.remove(oldest);
         }
@@ -97,7 +97,7 @@ impl<P> Drop for BatchGuard<P> {
             return;
         }
         state.batch_count_by_job.remove(&self.job_identity);
-        let is_of_job = |key: &Key| key.job_grants.as_ref().is_some_and(|(job, _)| *job == self.job_identity);
+        let is_of_job = |key: &Key| key.uses.as_ref().is_some_and(|(job, _)| *job == self.job_identity);
         state.programs.retain(|(key, _)| !is_of_job(key));
     }
 }
@@ -108,12 +108,7 @@ mod tests {
 
     fn key(component: u8, job: Option<u8>) -> Key {
         let uses = job.map(|job| (Hash([job; 32]), Uses::default()));
-        Key {
-            component: Hash([component; 32]),
-            memory_bytes: 1,
-            task_time_limit: Duration::ZERO,
-            job_grants: uses,
-        }
+        Key { component: Hash([component; 32]), memory_bytes: 1, task_time: Duration::ZERO, uses: uses }
     }
 
     #[test]

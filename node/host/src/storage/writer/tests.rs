@@ -28,7 +28,7 @@ impl FlakyDisk {
         if self.full.load(Ordering::SeqCst) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    fn spawn_writer(&self) -> (Writer, watch::Receiver<WriteProgress>) {
+    fn spawn_writer(&self) -> (Writer, watch::Receiver<Progress>) {
         Writer::spawn(Storage::open_on(self.clone()).unwrap().0, self.clone())
     }
 }
@@ -75,9 +75,9 @@ fn put(n: u64) -> Vec<Write> {
 }
 
 async fn wait_for_progress(
-    progress_rx: &mut watch::Receiver<WriteProgress>,
-    condition: impl Fn(&WriteProgress) -> bool,
-) -> WriteProgress {
+    progress_rx: &mut watch::Receiver<Progress>,
+    condition: impl Fn(&Progress) -> bool,
+) -> Progress {
     let reached = timeout(Duration::from_secs(20), progress_rx.wait_for(condition)).await;
     reached.expect("timed out waiting for progress").expect("the writer task should be running").clone()
 }
@@ -87,21 +87,18 @@ async fn writes_rejected_by_a_full_disk_become_durable_once_space_is_free() {
     let disk = FlakyDisk::new();
     let (writer, mut progress_rx) = disk.spawn_writer();
     writer.write(BatchId(1), put(1));
-    wait_for_progress(&mut progress_rx, |progress| progress.last_durable_batch == BatchId(1)).await;
+    wait_for_progress(&mut progress_rx, |progress| progress.durable == BatchId(1)).await;
     disk.set_full(true);
     for n in 2..5_000 {
         // Far more batches than a bounded queue would hold: `write` must not block.
         writer.write(BatchId(n), put(n));
     }
-    let refused = wait_for_progress(&mut progress_rx, |p| {
-        p.write_refusal.as_ref().is_some_and(|r| r.failed_attempts > 1)
-    })
-    .await;
-    assert_eq!(refused.last_durable_batch, BatchId(1), "unwritten batches must not be acknowledged");
+    let refused =
+        wait_for_progress(&mut progress_rx, |p| p.refusal.as_ref().is_some_and(|r| r.attempts > 1)).await;
+    assert_eq!(refused.durable, BatchId(1), "unwritten batches must not be acknowledged");
     disk.set_full(false);
-    let recovered =
-        wait_for_progress(&mut progress_rx, |progress| progress.last_durable_batch == BatchId(4_999)).await;
-    assert_eq!(recovered.write_refusal, None);
+    let recovered = wait_for_progress(&mut progress_rx, |progress| progress.durable == BatchId(4_999)).await;
+    assert_eq!(recovered.refusal, None);
     writer.write(BatchId(5_000), put(5_000));
     writer.finish().await;
     let (_, restored) = Storage::open_on(disk).unwrap();
@@ -152,15 +149,13 @@ async fn a_long_queue_behind_a_slow_disk_is_reported_until_it_is_written() {
             tokio::task::yield_now().await;
         }
     }
-    let refusal = wait_for_progress(&mut progress_rx, |progress| progress.write_refusal.is_some())
-        .await
-        .write_refusal
-        .unwrap();
+    let refusal =
+        wait_for_progress(&mut progress_rx, |progress| progress.refusal.is_some()).await.refusal.unwrap();
     writer.write(BatchId(3), put(3));
     disk.stalled.store(false, Ordering::SeqCst);
-    assert!(refusal.reason.contains("queued"), "{}", refusal.reason);
+    assert!(refusal.why.contains("queued"), "{}", refusal.why);
     wait_for_progress(&mut progress_rx, |progress| {
-        progress.last_durable_batch == BatchId(3) && progress.write_refusal.is_none()
+        progress.durable == BatchId(3) && progress.refusal.is_none()
     })
     .await;
 }
