@@ -242,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_peer_that_lies_moves_a_node_by_no_more_than_the_bound(
+        fn a_lying_peer_moves_a_node_by_at_most_the_limit(
             position in prop::array::uniform3(any::<i32>()),
             height in any::<u32>(),
             error_milli in any::<u16>(),

@@ -186,7 +186,7 @@ mod tests {
     proptest! {
         /// The limit holds, and a later demand never displaces an earlier one.
         #[test]
-        fn a_later_demand_takes_nothing_away(all in demands(), cpu in 0u64..3_000, more in 1u32..5) {
+        fn a_later_demand_never_reduces_an_earlier_allocation(all in demands(), cpu in 0u64..3_000, more in 1u32..5) {
             let bounds = Bounds { cpu_milli: Some(cpu), ..Bounds::default() };
             let names: Vec<String> = (0..all.len()).map(|i| format!("w{i}")).collect();
             let of = |all: &[(u32, Vec<(u64, u32)>)]| -> Vec<Covered> {

@@ -112,7 +112,7 @@ mod tests {
     proptest! {
         /// Skipping the spread lookup for most candidates must never skip the best one.
         #[test]
-        fn near_something_the_best_of_all_that_fit_is_found(
+        fn proximity_search_finds_the_best_fitting_node(
             nodes in proptest::collection::vec((0..3_usize, 0..3_u32, 0..4_u32, any::<bool>()), 1..40),
             at_most in proptest::option::of(1..5_u32),
         ) {

@@ -275,7 +275,7 @@ mod tests {
         }
 
         #[test]
-        fn the_turns_of_all_zones_are_a_permutation(count in 1..20_u32, zones in 1..8_u8) {
+        fn the_ranks_of_all_zones_are_a_permutation(count in 1..20_u32, zones in 1..8_u8) {
             let none = Labels::default();
             let zones: Vec<_> = (0..zones).map(|name| zone(name, &none, 0, 1_000)).collect();
             let (requires, policy) = (Selector::default(), Policy::default());

@@ -32,7 +32,7 @@ use crate::world::World;
 use adversary::Adversary;
 use data::StorageClients;
 use event::HostEvent;
-use exclusive_counters::ExclusiveCounters;
+use exclusive_counters::ExclusiveWorkCounters;
 use messages::MessageLog;
 use network::paths::PathNetwork;
 use network::{Packet, StreamId, SyncStream};
@@ -122,7 +122,7 @@ pub struct Cluster {
     pub(crate) blob_transfers: Transfers,
     /// Blobs that belong to jobs.
     pub(crate) job_blobs: BTreeSet<Hash>,
-    pub(crate) exclusive_counters: ExclusiveCounters,
+    pub(crate) exclusive_work_counters: ExclusiveWorkCounters,
     pub(crate) message_log: MessageLog,
     pub(crate) store_history: SharedStoreHistory,
     /// The storage clients, in runs with a `[data]` table.
@@ -188,7 +188,7 @@ impl Cluster {
             bytes_interner: BytesInterner::default(),
             blob_transfers: Transfers::default(),
             job_blobs: BTreeSet::new(),
-            exclusive_counters: ExclusiveCounters::default(),
+            exclusive_work_counters: ExclusiveWorkCounters::default(),
             message_log: MessageLog::default(),
             store_history: SharedStoreHistory::default(),
             storage_clients: None,

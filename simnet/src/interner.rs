@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct BytesInterner {
     entries: Lookup<Hash, Arc<[u8]>>,
-    next_cleanup_entry_count: usize,
+    cleanup_threshold: usize,
 }
 
 /// Minimum number of interned byte strings at which unreferenced strings are removed.
@@ -17,9 +17,9 @@ const CLEANUP_THRESHOLD_MIN: usize = 16_384;
 impl BytesInterner {
     /// Returns a shared copy of `bytes`, reusing an existing one if possible.
     pub fn intern(&mut self, bytes: &[u8]) -> Arc<[u8]> {
-        if self.entries.len() >= self.next_cleanup_entry_count.max(CLEANUP_THRESHOLD_MIN) {
+        if self.entries.len() >= self.cleanup_threshold.max(CLEANUP_THRESHOLD_MIN) {
             self.entries.retain(|bytes| Arc::strong_count(bytes) > 1);
-            self.next_cleanup_entry_count = self.entries.len() * 2;
+            self.cleanup_threshold = self.entries.len() * 2;
         }
         self.entries.get_or_insert_with(Hash::of(bytes), || bytes.into()).clone()
     }

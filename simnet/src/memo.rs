@@ -23,7 +23,7 @@ pub struct Memo {
 struct DecodedRecords {
     mesh: Option<MeshId>,
     records: Lookup<Hash, Record>,
-    next_eviction_record_count: usize,
+    eviction_threshold: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -52,9 +52,9 @@ impl Opener for Memo {
         if *opened.mesh.get_or_insert(mesh) != mesh {
             return;
         }
-        if opened.records.len() >= opened.next_eviction_record_count.max(EVICTION_THRESHOLD_MIN) {
+        if opened.records.len() >= opened.eviction_threshold.max(EVICTION_THRESHOLD_MIN) {
             opened.records.retain(Record::is_shared);
-            opened.next_eviction_record_count = opened.records.len() * 2;
+            opened.eviction_threshold = opened.records.len() * 2;
         }
         opened.records.get_or_insert_with(record.digest(), || record.clone());
     }

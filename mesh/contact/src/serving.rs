@@ -11,10 +11,10 @@ use std::time::Duration;
 
 /// Interval at which each ground station is assigned a new serving satellite.
 pub const REALLOCATION: Duration = Duration::from_secs(15);
-const REALLOCATION_PERIOD_MS: u64 = 15_000;
+const STATION_REASSIGNMENT_PERIOD_MS: u64 = 15_000;
 /// Offset of the schedule on which ground stations are assigned new satellites, in milliseconds. Each
 /// reassignment occurs this long before a multiple of the 15 s period, for example at 12 s past the minute.
-const REALLOCATION_LEAD_MS: u64 = 3_000;
+const REASSIGNMENT_LEAD_TIME_MS: u64 = 3_000;
 
 /// A time interval during which a ground station keeps the same serving satellite.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,9 +28,9 @@ pub struct Allocation {
 /// Returns the interval between two reassignments of satellites to ground stations that contains the time
 /// `at`.
 pub fn allocation(at: Wall) -> Allocation {
-    let offset_ms = at.0.saturating_add(REALLOCATION_LEAD_MS) % REALLOCATION_PERIOD_MS;
+    let offset_ms = at.0.saturating_add(REASSIGNMENT_LEAD_TIME_MS) % STATION_REASSIGNMENT_PERIOD_MS;
     let begins = Wall(at.0.saturating_sub(offset_ms));
-    Allocation { begins, ends: Wall(at.0.saturating_add(REALLOCATION_PERIOD_MS - offset_ms)) }
+    Allocation { begins, ends: Wall(at.0.saturating_add(STATION_REASSIGNMENT_PERIOD_MS - offset_ms)) }
 }
 
 /// Returns the index of the satellite that serves `station` during the allocation interval that contains

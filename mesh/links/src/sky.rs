@@ -32,9 +32,9 @@ pub enum Body {
 /// and links between ground stations get an extra delay for their distance.
 #[derive(Debug)]
 pub struct SkyLinks {
-    host_roles: Vec<Body>,
-    contacts_by_host_pair: BTreeMap<(u32, u32), Arc<Contacts>>,
-    closed_link_model: Arc<LinkModel>,
+    endpoint_roles: Vec<Body>,
+    contacts_by_endpoint_pair: BTreeMap<(u32, u32), Arc<Contacts>>,
+    no_contact_link_model: Arc<LinkModel>,
     radio_link_model: LinkModel,
     latency_spike: Option<Spike>,
     terrestrial_topology: Box<dyn Topology>,
@@ -99,9 +99,9 @@ impl SkyLinks {
         let closed = Arc::new(LinkModel::orbit().contacts(Contacts::default()));
         let spike = spike.then(Spike::default);
         Ok(Self {
-            host_roles: bodies,
-            contacts_by_host_pair: windows,
-            closed_link_model: closed,
+            endpoint_roles: bodies,
+            contacts_by_endpoint_pair: windows,
+            no_contact_link_model: closed,
             radio_link_model: LinkModel::orbit(),
             latency_spike: spike,
             terrestrial_topology: land,
@@ -115,17 +115,17 @@ impl SkyLinks {
     }
 
     fn find_contacts(&self, a: u32, b: u32) -> Option<&Arc<Contacts>> {
-        self.contacts_by_host_pair.get(&(a, b)).or_else(|| self.contacts_by_host_pair.get(&(b, a)))
+        self.contacts_by_endpoint_pair.get(&(a, b)).or_else(|| self.contacts_by_endpoint_pair.get(&(b, a)))
     }
 
-    fn host_role(&self, end: u32) -> &Body {
-        self.host_roles.get(end as usize).unwrap_or(&Body::Land)
+    fn endpoint_role(&self, end: u32) -> &Body {
+        self.endpoint_roles.get(end as usize).unwrap_or(&Body::Land)
     }
 }
 
 impl Topology for SkyLinks {
     fn route(&self, from: u32, to: u32) -> Route {
-        let (a, b) = (self.host_role(from), self.host_role(to));
+        let (a, b) = (self.endpoint_role(from), self.endpoint_role(to));
         if let (Body::Land | Body::Station(_), Body::Land | Body::Station(_)) = (a, b) {
             let mut route = self.terrestrial_topology.route(from, to);
             if let (Body::Station(a), Body::Station(b)) = (a, b) {
@@ -136,7 +136,7 @@ impl Topology for SkyLinks {
         }
         let pair = (from.min(to), from.max(to));
         let Some(contacts) = self.find_contacts(from, to) else {
-            return Route { model: self.closed_link_model.clone(), extra: Duration::ZERO };
+            return Route { model: self.no_contact_link_model.clone(), extra: Duration::ZERO };
         };
         let has_station = matches!(a, Body::Station(_)) || matches!(b, Body::Station(_));
         let geometry = SatelliteLinkDelay {

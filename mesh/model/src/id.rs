@@ -229,7 +229,7 @@ define_name_type! {
 
 define_name_type! {
     /// The name of a group of workloads: an RFC 1123 label. Workloads that specify none are in
-    /// [`Namespace::default`].
+    /// the namespace `default`.
     Namespace
 }
 

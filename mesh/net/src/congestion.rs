@@ -14,10 +14,10 @@ use std::time::{Duration, Instant, SystemTime};
 pub(crate) fn configure_transport(transport: &mut quinn::TransportConfig) {
     let wall = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let into_period = Duration::from_millis((wall.as_millis() % QUEUE_DRAIN_PERIOD.as_millis()) as u64);
-    configure_transport_with_queue_drain_time(transport, Instant::now() + (QUEUE_DRAIN_PERIOD - into_period));
+    configure_transport_with_first_drain_at(transport, Instant::now() + (QUEUE_DRAIN_PERIOD - into_period));
 }
 
-fn configure_transport_with_queue_drain_time(transport: &mut quinn::TransportConfig, first_drain: Instant) {
+fn configure_transport_with_first_drain_at(transport: &mut quinn::TransportConfig, first_drain: Instant) {
     transport
         .congestion_controller_factory(Arc::new(BdpControllerFactory { first_queue_drain_at: first_drain }))
         .stream_receive_window(STREAM_WINDOW_BYTES.into())

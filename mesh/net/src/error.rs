@@ -108,7 +108,7 @@ pub enum Failure {
     /// The node at this address is not the issuer of the join ticket, and could not relay the join request to
     /// the issuer.
     #[error("another node responded: {0}")]
-    NonIssuerResponded(String),
+    OtherNodeResponded(String),
     /// Any other failure.
     #[error("{0}")]
     Other(String),

@@ -79,7 +79,7 @@ struct GreetingResponse {
     features: Option<PeerFeatures>,
     /// A joining node's request to be connected to the issuer of its ticket. `None` in all other responses.
     #[n(6)]
-    issuer_relay_request: Option<IssuerRelayRequest>,
+    join_relay_request: Option<JoinRelayRequest>,
 }
 
 #[derive(Encode, Decode)]
@@ -118,7 +118,7 @@ pub(crate) struct PeerFeatures {
 /// A joining node's request that a member connect it to the issuer of its ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct IssuerRelayRequest {
+pub(crate) struct JoinRelayRequest {
     #[n(0)]
     pub(crate) ticket_issuer: NodeId,
     #[n(1)]
@@ -154,7 +154,7 @@ impl LocalHelloInfo {
 }
 
 impl GreetingResponse {
-    fn for_join(body: Vec<u8>, introduction: Option<IssuerRelayRequest>) -> Self {
+    fn for_join(body: Vec<u8>, introduction: Option<JoinRelayRequest>) -> Self {
         Self {
             exchange_version: HELLO_EXCHANGE_VERSION,
             boot_id: 0,
@@ -162,7 +162,7 @@ impl GreetingResponse {
             is_join: true,
             body,
             features: None,
-            issuer_relay_request: introduction,
+            join_relay_request: introduction,
         }
     }
 }
@@ -193,7 +193,7 @@ pub(crate) enum AcceptOutcome {
     /// The peer was a joining node, and has received its response.
     JoinHandled,
     /// The peer is a joining node that requests a connection to the issuer of its ticket.
-    IssuerRelayRequested(IssuerRelayRequest, PendingAdmissionReply, quinn::RecvStream),
+    JoinRelayRequested(JoinRelayRequest, PendingAdmissionReply, quinn::RecvStream),
 }
 
 /// The admission reply that the accepting node has yet to send. It is the final frame of the hello exchange,
@@ -229,8 +229,8 @@ pub(crate) async fn run_as_acceptor(
         Ok::<_, NetError>((send, recv, response))
     };
     let (mut send, recv, response) = with_timeout(connection, HELLO_DEADLINE, exchange).await?;
-    if let Some(introduction) = response.issuer_relay_request {
-        return Ok(AcceptOutcome::IssuerRelayRequested(introduction, PendingAdmissionReply(send), recv));
+    if let Some(introduction) = response.join_relay_request {
+        return Ok(AcceptOutcome::JoinRelayRequested(introduction, PendingAdmissionReply(send), recv));
     }
     if response.is_join {
         let reply = decide_join(gate, peer, &response.body)
@@ -275,7 +275,9 @@ pub(crate) async fn serve_relayed_join(
 
 async fn decide_join(gate: &dyn Gate, joiner: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
     let decision = timeout(JOIN_DEADLINE, gate.join(joiner, request)).await;
-    decision.unwrap_or_else(|_| Err("the issuer timed out handling the join request; try again".to_owned()))
+    decision.unwrap_or_else(|_| {
+        Err("the ticket's issuer timed out handling the join request; try again".to_owned())
+    })
 }
 
 /// Runs the dialler's side of the hello exchange.
@@ -298,7 +300,7 @@ pub(crate) async fn run_as_dialler(
             is_join: false,
             body: gate.hello(),
             features: me.features_with_observed_address(connection),
-            issuer_relay_request: None,
+            join_relay_request: None,
         };
         write_frame(&mut send, &response).await?;
         let _ = send.finish();
@@ -333,7 +335,7 @@ pub(crate) async fn await_greeting(connection: &Connection) -> Result<(JoinStrea
 pub(crate) async fn request_relay_to_issuer(
     connection: &Connection,
     stream: &mut JoinStream,
-    introduction: IssuerRelayRequest,
+    introduction: JoinRelayRequest,
 ) -> Result<(), NetError> {
     write_frame(stream, &GreetingResponse::for_join(Vec::new(), Some(introduction))).await?;
     let verdict = read_frame::<AdmissionReply>(stream, "the admission verdict", HELLO_BYTES_MAX).await;

@@ -105,7 +105,7 @@ async fn an_unadmitted_peer_cannot_open_streams() {
     assert!(connection.open_uni().now_or_never().is_none());
 }
 
-fn features() -> Option<PeerFeatures> {
+fn sample_features() -> Option<PeerFeatures> {
     Some(PeerFeatures {
         is_relay: true,
         zone_hash: 7,
@@ -115,14 +115,17 @@ fn features() -> Option<PeerFeatures> {
 }
 
 fn sample_response() -> GreetingResponse {
-    let introduction = Some(IssuerRelayRequest { ticket_issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
-    GreetingResponse { features: features(), ..GreetingResponse::for_join(b"hello".to_vec(), introduction) }
+    let introduction = Some(JoinRelayRequest { ticket_issuer: NodeId([4; 32]), token_hash: Hash([5; 32]) });
+    GreetingResponse {
+        features: sample_features(),
+        ..GreetingResponse::for_join(b"hello".to_vec(), introduction)
+    }
 }
 
 #[test]
 fn the_encoding_of_hello_frames_is_stable() {
     let me = LocalHelloInfo { boot_id: 2, listen_port: 3, features: None };
-    pinned!("greeting", &wire::encode(&me.build_greeting(features(), &AllowAllGate)));
+    pinned!("greeting", &wire::encode(&me.build_greeting(sample_features(), &AllowAllGate)));
     pinned!("answer", &wire::encode(&sample_response()));
     pinned!(
         "verdict-refusal",
@@ -154,7 +157,7 @@ proptest! {
         changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
         if let Ok(decoded) = wire::decode_open::<GreetingResponse>("an answer", &bytes, 1_000) {
             let again: GreetingResponse = wire::decode_open("an answer", &wire::encode(&decoded), 1_000).expect("its own bytes");
-            prop_assert_eq!((again.features, again.issuer_relay_request), (decoded.features, decoded.issuer_relay_request));
+            prop_assert_eq!((again.features, again.join_relay_request), (decoded.features, decoded.join_relay_request));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! connects over UDP or a tunnel, either directly or through a member (`net/introduction.rs`).
 
 use crate::error::Failure;
-use crate::hello::{self, IssuerRelayRequest, close};
+use crate::hello::{self, JoinRelayRequest, close};
 use crate::limit::{DIAL_STAGGER, HELLO_DEADLINE, SHUTDOWN_GRACE, TUNNEL_DIAL_DELAY};
 use crate::socket::MultipathSocket;
 use crate::tls::{self, TlsConfigs};
@@ -91,13 +91,13 @@ pub async fn join_with_ticket(
     Joiner::new(secret, issuer, Some((token_hash, &mesh_check)))?.run(addresses, &mesh_check, request).await
 }
 
-type HelloMeshIdCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
+type MeshIdCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
     issuer: NodeId,
     /// The data needed to join through a relaying member: the hash of the ticket's token, and a check of the
     /// member's hello. The hash is sent only after the check passes. `None` if the join may not be relayed.
-    token_hash_and_relay_check: Option<(Hash, HelloMeshIdCheck<'a>)>,
+    relayed_join_params: Option<(Hash, MeshIdCheck<'a>)>,
     tls: TlsConfigs,
     socket: Arc<MultipathSocket>,
     endpoint: quinn::Endpoint,
@@ -119,12 +119,12 @@ impl<'a> Joiner<'a> {
     fn new(
         secret: &SecretKey,
         issuer: NodeId,
-        ticket: Option<(Hash, HelloMeshIdCheck<'a>)>,
+        ticket: Option<(Hash, MeshIdCheck<'a>)>,
     ) -> Result<Self, NetError> {
         tls::install_crypto_provider();
         let tls = TlsConfigs::new(secret)?;
         let (endpoint, socket) = endpoint::create_client_endpoint(secret, &tls)?;
-        Ok(Self { issuer, token_hash_and_relay_check: ticket, tls, socket, endpoint })
+        Ok(Self { issuer, relayed_join_params: ticket, tls, socket, endpoint })
     }
 
     async fn run(
@@ -189,7 +189,7 @@ impl<'a> Joiner<'a> {
     /// Returns the node that must be at the other end of the connection: the ticket's issuer, or `None` if
     /// any member is acceptable because it can relay the join request.
     fn expected_node(&self) -> Option<NodeId> {
-        self.token_hash_and_relay_check.is_none().then_some(self.issuer)
+        self.relayed_join_params.is_none().then_some(self.issuer)
     }
 
     async fn open_issuer_channel(
@@ -209,8 +209,7 @@ impl<'a> Joiner<'a> {
         let greeted = hello::await_greeting(&connection).await;
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
-        let Some((token_hash, mesh_check)) = self.token_hash_and_relay_check.filter(|_| node != self.issuer)
-        else {
+        let Some((token_hash, mesh_check)) = self.relayed_join_params.filter(|_| node != self.issuer) else {
             return Ok(IssuerChannel {
                 connection,
                 stream: Box::new(stream),
@@ -219,15 +218,15 @@ impl<'a> Joiner<'a> {
                 _tunnel: tunnel,
             });
         };
-        mesh_check(&hello).map_err(Failure::NonIssuerResponded)?;
+        mesh_check(&hello).map_err(Failure::OtherNodeResponded)?;
         if !can_introduce {
-            return Err(Failure::NonIssuerResponded(
+            return Err(Failure::OtherNodeResponded(
                 "that node cannot relay the join request: it runs an older version, or is a satellite"
                     .to_owned(),
             ));
         }
         let introduced = async {
-            let introduction = IssuerRelayRequest { ticket_issuer: self.issuer, token_hash };
+            let introduction = JoinRelayRequest { ticket_issuer: self.issuer, token_hash };
             hello::request_relay_to_issuer(&connection, &mut stream, introduction).await?;
             let secured = self.tls.connect(Some(self.issuer), stream).await;
             let mut stream = secured.map_err(|error| NetError::Hello(error.to_string()))?;
@@ -245,10 +244,10 @@ impl<'a> Joiner<'a> {
                 })
             }
             Ok(Err(NetError::Refused(reason))) => {
-                Err(Failure::NonIssuerResponded(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
+                Err(Failure::OtherNodeResponded(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
             }
-            Ok(Err(error)) => Err(Failure::NonIssuerResponded(error.to_string())),
-            Err(_) => Err(Failure::NonIssuerResponded(
+            Ok(Err(error)) => Err(Failure::OtherNodeResponded(error.to_string())),
+            Err(_) => Err(Failure::OtherNodeResponded(
                 "timed out waiting for the issuer to respond through that node".to_owned(),
             )),
         }

@@ -30,10 +30,10 @@ pub(crate) const TUNNEL_DIAL_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of tunnels being opened concurrently for existing links.
 pub(crate) const TUNNEL_DIALS_MAX: usize = 16;
 /// Maximum number of incoming TCP tunnels from peers that have not yet established a link to this node.
-pub(crate) const TUNNELS_AWAITING_LINK_MAX: usize = 128;
+pub(crate) const PENDING_TUNNELS_MAX: usize = 128;
 /// Maximum number of incoming TCP tunnels per source IP that have no established link yet. An IPv6 /64 counts
 /// as one source.
-pub(crate) const TUNNELS_AWAITING_LINK_PER_IP_MAX: usize = 24;
+pub(crate) const PENDING_TUNNELS_PER_IP_MAX: usize = 24;
 /// Time for which a closed link's network path (direct, tunnelled or relayed) is kept, so that the close
 /// frame can still be sent on it.
 pub(crate) const PATH_LINGER_AFTER_LINK_CLOSE: Duration = Duration::from_millis(20);

@@ -202,7 +202,7 @@ impl Net {
 
     /// Dials like [`Net::dial`], but without relays or tunnels, for a peer on scheduled links.
     #[doc(hidden)]
-    pub fn dial_scheduled_peer(&self, to: PeerAddress) {
+    pub fn dial_udp_only(&self, to: PeerAddress) {
         self.shared.peer_addresses.lock().unwrap_or_else(PoisonError::into_inner).remove(&to.node);
         self.dial_via(to, AllowedDialPaths::UdpOnly);
     }

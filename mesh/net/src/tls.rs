@@ -23,7 +23,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 /// The ALPN protocol id of QUIC links.
 pub(crate) const QUIC_ALPN: &[u8] = b"orbweave/1";
 /// The ALPN protocol id for TLS over streams, which makes tunnels look like any WebSocket over HTTPS.
-const STREAM_ALPN: &[u8] = b"http/1.1";
+const TUNNEL_ALPN: &[u8] = b"http/1.1";
 /// The TLS server name that a joining node uses when any member of the mesh is acceptable as its peer.
 const ANY_NODE_SERVER_NAME: &str = "any.orbweave";
 /// The suffix of a server name, after the label that encodes the node's key.
@@ -131,8 +131,8 @@ impl TlsConfigs {
         client.resumption = rustls::client::Resumption::disabled();
 
         let (mut acceptor, mut connector) = (server.clone(), client.clone());
-        acceptor.alpn_protocols = vec![STREAM_ALPN.to_vec()];
-        connector.alpn_protocols = vec![STREAM_ALPN.to_vec()];
+        acceptor.alpn_protocols = vec![TUNNEL_ALPN.to_vec()];
+        connector.alpn_protocols = vec![TUNNEL_ALPN.to_vec()];
         Ok(Self {
             quic_server_config: Arc::new(server.try_into()?),
             quic_client_config: Arc::new(client.try_into()?),

@@ -34,7 +34,7 @@ const WRITE_BATCH_DATAGRAMS_MAX: usize = 32;
 
 /// A permit for one incoming TCP tunnel from a peer that has not yet established a link. Dropping it releases
 /// the permit.
-pub(crate) type TunnelAwaitingLinkPermit = Arc<IpAddr>;
+pub(crate) type PendingTunnelPermit = Arc<IpAddr>;
 
 /// A guard for a tunnel that this node opened. Dropping it closes the tunnel, unless [`Self::keep_open`] was
 /// called.
@@ -96,7 +96,7 @@ pub(crate) fn spawn_tunnel<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     socket: &Arc<MultipathSocket>,
     peer: NodeId,
     websocket: WebSocketStream<S>,
-    permit: Option<TunnelAwaitingLinkPermit>,
+    permit: Option<PendingTunnelPermit>,
 ) -> SocketAddr {
     let (queue, outgoing) = mpsc::channel(TUNNEL_QUEUE_PACKETS);
     let (address, socket) = (socket.tunnels.insert(peer, queue), Arc::clone(socket));
@@ -114,7 +114,7 @@ async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
     (peer, address): (NodeId, SocketAddr),
     websocket: WebSocketStream<S>,
     mut outgoing: mpsc::Receiver<Bytes>,
-    mut permit: Option<TunnelAwaitingLinkPermit>,
+    mut permit: Option<PendingTunnelPermit>,
 ) -> Result<(), tokio_websockets::Error> {
     let (mut sink, mut stream) = websocket.split();
     let is_used = AtomicBool::new(false);

@@ -31,12 +31,12 @@ impl ShortId {
 }
 
 /// Returns the placeholder address under which QUIC reaches a peer through relays.
-pub fn peer_address(peer: NodeId) -> SocketAddr {
+pub fn peer_placeholder_address(peer: NodeId) -> SocketAddr {
     ShortId::from(peer).to_placeholder_address()
 }
 
 /// Returns the placeholder address of a TCP tunnel. The driver numbers tunnels and never reuses a number.
-pub fn tunnel_address(number: u64) -> SocketAddr {
+pub fn tunnel_placeholder_address(number: u64) -> SocketAddr {
     placeholder_address(number, TUNNEL_PLACEHOLDER_PORT)
 }
 

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | sends QUIC packets | [`Paths::route`], then [`Paths::seal_frame`] for each packet if they need frames |
 //! | receives a datagram | [`Paths::handle_frame`] if [`is_frame`], otherwise [`Paths::handle_plain_quic_packets`] |
-//! | dials, and gets no quick response | [`Paths::start_relay_search`]; after [`Output::Dial`] it dials [`peer_address`] |
+//! | dials, and gets no quick response | [`Paths::start_relay_search`]; after [`Output::Dial`] it dials [`peer_placeholder_address`] |
 //! | completes a handshake | [`Paths::handle_handshake`] |
 //! | admits or loses a link | [`Paths::handle_link_up`], [`Paths::handle_link_lost`], or [`Paths::handle_link_down`] if the loss is final |
 //!
@@ -48,7 +48,7 @@ mod paths;
 mod peer;
 mod session;
 
-pub use address::{is_placeholder, is_tunnel, peer_address, tunnel_address};
+pub use address::{is_placeholder, is_tunnel, peer_placeholder_address, tunnel_placeholder_address};
 pub use frame::is_frame;
 pub use paths::observed::NatType;
 pub use paths::relay::FrameAction;

@@ -226,7 +226,7 @@ impl Paths {
             rtt,
             health: PathHealth::Working,
             unanswered_packets: 0,
-            suspect_if_silent_at: None,
+            silence_deadline: None,
             source_addresses: Vec::new(),
             relay_rate_limiter: relay::new_relay_rate_limiter(self.config.relay_bytes_per_s),
             probe_rate_limiter: relay::new_probe_rate_limiter(),
@@ -288,7 +288,7 @@ impl Paths {
         self.start_probe_round(now, peer.into(), false);
     }
 
-    /// Returns whether a dial of the peer's [placeholder address](crate::peer_address) would find a relay.
+    /// Returns whether a dial of the peer's [placeholder address](crate::peer_placeholder_address) would find a relay.
     pub fn has_relay_route(&self, now: Mono, peer: NodeId) -> bool {
         let route = self.relay_routes.get(now, peer.into());
         route.is_some_and(|route| {

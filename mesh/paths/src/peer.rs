@@ -100,7 +100,7 @@ pub(crate) struct Link {
     pub health: PathHealth,
     pub unanswered_packets: usize,
     /// The time at which the path becomes suspect unless a packet arrives.
-    pub suspect_if_silent_at: Option<Mono>,
+    pub silence_deadline: Option<Mono>,
     /// The source addresses of the peer's frames, newest first.
     pub source_addresses: Vec<SocketAddr>,
     pub relay_rate_limiter: TokenBucket,
@@ -209,7 +209,7 @@ impl Peer {
             None => self
                 .next_round_at
                 .into_iter()
-                .chain(self.link.as_ref().and_then(|l| l.suspect_if_silent_at))
+                .chain(self.link.as_ref().and_then(|l| l.silence_deadline))
                 .min(),
         }
     }
@@ -234,15 +234,15 @@ impl Link {
     pub fn record_sent_packets(&mut self, now: Mono, packets: usize) -> bool {
         self.unanswered_packets = self.unanswered_packets.saturating_add(packets);
         let starts = self.unanswered_packets >= UNANSWERED_PACKETS_THRESHOLD
-            && self.suspect_if_silent_at.is_none()
+            && self.silence_deadline.is_none()
             && self.health == PathHealth::Working;
         if starts {
-            self.suspect_if_silent_at = Some(now + PATH_SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
+            self.silence_deadline = Some(now + PATH_SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
         }
         starts
     }
 
     pub fn reset_silence_timer(&mut self) {
-        (self.unanswered_packets, self.suspect_if_silent_at) = (0, None);
+        (self.unanswered_packets, self.silence_deadline) = (0, None);
     }
 }

@@ -177,7 +177,7 @@ struct VerifiedRecord {
     digest: Hash,
     envelope_bytes: Arc<[u8]>,
     body_range: std::ops::Range<usize>,
-    identity_hash: OnceLock<u64>,
+    id_hash: OnceLock<u64>,
     /// The decoded body, cached by `Record::read`.
     decoded_body: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
@@ -277,8 +277,8 @@ impl Record {
 
     /// Returns a 64-bit hash of the record's identity. Of two records with the same identity, one supersedes
     /// the other.
-    pub(crate) fn identity_hash(&self) -> u64 {
-        *self.0.identity_hash.get_or_init(|| {
+    pub(crate) fn id_hash(&self) -> u64 {
+        *self.0.id_hash.get_or_init(|| {
             let hash = Hash::of(&wire::encode(self.id()));
             hash.0.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
         })
@@ -342,7 +342,7 @@ impl<'a> UnverifiedRecord<'a> {
             digest,
             envelope_bytes: Arc::from(bytes),
             body_range: body,
-            identity_hash: identity,
+            id_hash: identity,
             decoded_body: read,
         };
         let record = Record(Arc::new(opened));

@@ -210,7 +210,7 @@ impl Store {
         let author = record.id().author;
         // Trust documents are signed by the roots, so they are valid even if the record's author is revoked.
         if self.banned_keys.contains(&author) && record.id().kind != RecordKind::TRUST
-            || self.renews_banned_key(record.id())
+            || self.is_certificate_of_banned_key(record.id())
         {
             return Merge::Barred;
         }
@@ -256,7 +256,9 @@ impl Store {
         let removed: Vec<RecordId> = self
             .iter()
             .map(Record::id)
-            .filter(|id| id.author == author && id.kind != RecordKind::TRUST || self.renews_banned_key(id))
+            .filter(|id| {
+                id.author == author && id.kind != RecordKind::TRUST || self.is_certificate_of_banned_key(id)
+            })
             .cloned()
             .collect();
         for id in &removed {
@@ -267,7 +269,7 @@ impl Store {
 
     /// Returns whether a record renews the certificate of a banned key. Such records must be dropped: nodes
     /// that join later reject them, so stores would never converge if other nodes kept them.
-    fn renews_banned_key(&self, id: &RecordId) -> bool {
+    fn is_certificate_of_banned_key(&self, id: &RecordId) -> bool {
         id.kind == RecordKind::CERTIFICATE && id.key.parse().is_ok_and(|key| self.banned_keys.contains(&key))
     }
 

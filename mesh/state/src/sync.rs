@@ -65,7 +65,7 @@ use frame::{Frame, Turn};
 use minicbor::bytes::ByteVec;
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Wall, limit};
-use outbox::BudgetedFrameEncoder;
+use outbox::FrameEncoder;
 
 /// The current version of the reconciliation protocol. Version 1 is also supported.
 pub const SYNC_VERSION: u16 = 2;
@@ -227,7 +227,7 @@ pub struct Session {
     offered_digest_count: usize,
     range_bytes_received: usize,
     record_bytes_received: usize,
-    outbox: BudgetedFrameEncoder,
+    outbox: FrameEncoder,
     /// Milliseconds to add to this node's corrected clock to get the time that is reported to the peer.
     reported_clock_offset_ms: i64,
 }
@@ -247,7 +247,7 @@ impl Session {
         self
     }
 
-    fn reported_time(&self, now: Wall) -> Wall {
+    fn time_reported_to_peer(&self, now: Wall) -> Wall {
         Wall(now.0.saturating_add_signed(self.reported_clock_offset_ms))
     }
 
@@ -264,7 +264,7 @@ impl Session {
         let fingerprint = digest::total_fingerprint(&store.live_in(self.scope, now).total())?;
         let hello = Frame::Hello {
             version: SYNC_VERSION,
-            now: self.reported_time(now),
+            now: self.time_reported_to_peer(now),
             expiry_cutoff: now,
             ranges: v1::encode_full_range(fingerprint).into(),
             store_position: Some(store.mark()),
@@ -299,7 +299,7 @@ impl Session {
             offered_digest_count: 0,
             range_bytes_received: 0,
             record_bytes_received: 0,
-            outbox: BudgetedFrameEncoder::default(),
+            outbox: FrameEncoder::default(),
             reported_clock_offset_ms: 0,
         }
     }

@@ -131,7 +131,8 @@ pub enum CertificateError {
         now: Wall,
     },
     /// The certificate has expired but is otherwise valid. Its node may only renew it.
-    #[error("the certificate of node {} has expired: the node may only renew it", .certificate.node)]
+    #[error("the certificate of node {} has expired: the node cannot take part in the mesh until the \
+         certificate is renewed", .certificate.node)]
     Expired {
         /// The expired certificate.
         certificate: Box<Certificate>,

@@ -8,7 +8,8 @@ use orbweave_model::WorkloadName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An error response of the admin API. Nothing was changed, unless the message states otherwise.
+/// An error response of the admin API. After a 4xx status, nothing was changed. After a 5xx status, a write
+/// may have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[error("{error}")]
 pub struct ApiError {

@@ -119,7 +119,7 @@ pub enum EventKind {
     RequestRetried,
     /// This node lost contact with most of its zone, and suspects that the fault is its own.
     SelfDoubt,
-    /// This node regained contact with its zone.
+    /// This node no longer suspects its own connectivity: contact returned, or the suspicion timed out.
     SelfDoubtOver,
     /// An operator took a node out of service, or returned it to service.
     Cordon,

@@ -168,10 +168,10 @@ pub struct RolloutView {
     pub previous: u64,
     /// Number of replicas that run the new revision.
     pub updated: u32,
-    /// Number of updated replicas that have run the new revision for at least `settle_ms` milliseconds.
+    /// Number of updated replicas that have run the new revision for at least the settle time.
     pub settled: u32,
     /// Maximum number of replicas that may be unavailable at the same time. A replica counts as unavailable
-    /// until it has run for `settle_ms`.
+    /// until it has run for the settle time.
     pub max_unavailable: u32,
     /// Time in milliseconds for which a replica must run the new revision before it counts as stable.
     pub settle_ms: u64,

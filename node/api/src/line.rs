@@ -69,7 +69,7 @@ where
 {
     let last = stream::iter(last.into_iter().map(|value| encode_line(&value)).collect::<Vec<_>>());
     ndjson_response(
-        last.chain(stream_follow_start_marker(follow.as_ref())).chain(stream_new_values(follow, keep, stop)),
+        last.chain(end_of_history_marker(follow.as_ref())).chain(stream_new_values(follow, keep, stop)),
     )
 }
 
@@ -97,12 +97,12 @@ where
     let remote = stream::poll_fn(move |cx| follows.poll_recv(cx).map(|line| line.map(Ok)));
     let remote = remote.take_until(stop.clone().cancelled_owned());
     ndjson_response(
-        last.chain(stream_follow_start_marker(follow.as_ref()))
+        last.chain(end_of_history_marker(follow.as_ref()))
             .chain(stream::select(stream_new_values(follow, keep, stop), remote)),
     )
 }
 
-fn stream_follow_start_marker<T>(
+fn end_of_history_marker<T>(
     follow: Option<&Following<T>>,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<T> {
     let is_marked = follow.is_some_and(|follow| follow.is_marked);

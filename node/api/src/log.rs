@@ -5,7 +5,7 @@ use data_encoding::BASE64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A [`LogLine`] with the data needed to reconstruct the guest's exact output.
+/// A log line with the data needed to reconstruct the guest's exact output.
 ///
 /// The original bytes are `raw` or `rawBase64` if either is present. Otherwise they are `text`, followed by a
 /// line feed unless `continues` is set.

@@ -46,7 +46,7 @@ pub struct SecretCopies {
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct SecretCopyLossRisk {
+pub struct SecretAtRisk {
     /// The secret's name.
     pub name: String,
     /// Number of copies of the secret that would remain on other nodes.

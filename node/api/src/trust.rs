@@ -25,7 +25,7 @@ pub struct KeyReport {
     pub admitters: Vec<PublicKey>,
 }
 
-/// The kind of record that depends on a signing key. See [`Dependent`].
+/// The kind of record that depends on a signing key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DependentKind {

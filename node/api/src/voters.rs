@@ -99,7 +99,7 @@ pub enum Health {
     Healthy,
     /// All voters are ready, but the group has fewer than three voters.
     Unreplicated,
-    /// A voter is missing, but a quorum of voters is still ready.
+    /// A voter is missing, but a quorum of voters is still ready, or a change of voters can still finish.
     Degraded,
     /// No quorum is ready, so operations fail.
     Unavailable,

@@ -21,7 +21,7 @@ pub use compile::{CompileMemory, CompileTime};
 pub use job::*;
 pub use network::RelayLimit;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
-pub(crate) use node_flags::{Delay, ForgetFlag, NodeFlags};
+pub(crate) use node_flags::{Delay, ForgettableNodeFlag, NodeFlags};
 pub use path_mapping::{AssetArg, FolderArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};

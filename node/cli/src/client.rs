@@ -18,7 +18,8 @@ pub async fn upload_blob(client: &Client, bytes: Bytes) -> Result<Hash, Failure>
         serde_json::from_slice(&answer).map_err(|e| ClientError::Malformed(e.to_string()))?;
     if hash != expected {
         return Err(Failure::new(format!(
-            "the node stored the upload under the hash {hash}, but the expected hash is {expected}"
+            "the upload was corrupted: the node stored it under the hash {hash}, but the expected hash is \
+             {expected}"
         )));
     }
     Ok(hash)

@@ -185,7 +185,7 @@ pub fn is_failing_finding(finding: &Finding) -> bool {
 
 /// Formats a host message about a guest, which may have several lines, such as a backtrace. Continuation
 /// lines are indented so that they cannot be mistaken for separate entries.
-pub fn format_host_log_message(text: &str) -> String {
+pub fn format_runtime_log_message(text: &str) -> String {
     text.lines().map(sanitise_for_terminal).collect::<Vec<_>>().join("\n    ")
 }
 

@@ -29,7 +29,7 @@ impl Node {
             contracts.filter_map(|(name, contract)| Some((name.clone(), contract.stop_after()?))).collect();
         let sees_majority = !stop_afters.is_empty()
             && if self.is_on_scheduled_links() {
-                self.links.is_attached_to_ground_host()
+                self.links.is_attached_to_ground_node()
             } else {
                 self.sees_zone_majority()
             };
@@ -49,7 +49,11 @@ impl Node {
             |from| self.membership.alive().any(|node| self.membership.heard_at(node) >= Some(from));
         let is_back = self.partition_detector.earliest_rejoin_time().is_some_and(has_seen_peer_since);
         let is_scheduled = self.is_on_scheduled_links();
-        self.partition_detector.update_record_retention(self.ctx.now.mono, is_back, is_scheduled);
+        self.partition_detector.update_node_record_expiry_suspension(
+            self.ctx.now.mono,
+            is_back,
+            is_scheduled,
+        );
     }
 
     /// Returns whether more than half of this zone's nodes are alive. Nodes are ignored if they are on

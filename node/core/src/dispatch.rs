@@ -36,9 +36,8 @@ impl Node {
                 self.dispatch_message(from, peer_message);
                 true
             }
-            Err(_) => {
-                DurabilityMessage::decode(bytes).is_ok_and(|message| self.on_extension_message(from, message))
-            }
+            Err(_) => DurabilityMessage::decode(bytes)
+                .is_ok_and(|message| self.on_durability_message(from, message)),
         }
     }
 

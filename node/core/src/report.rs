@@ -22,7 +22,7 @@ const REPORTED_SURPLUS_SLOTS_MAX: usize = 1_024;
 /// An opaque version of a node's record store, for detecting changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreVersion {
-    arrival_mark: Mark,
+    latest_arrival_position: Mark,
     record_count: usize,
 }
 
@@ -142,7 +142,10 @@ impl Node {
 
     /// Returns a version that changes whenever this node's records change.
     pub fn store_version(&self) -> StoreVersion {
-        StoreVersion { arrival_mark: self.records.store().mark(), record_count: self.records.store().len() }
+        StoreVersion {
+            latest_arrival_position: self.records.store().mark(),
+            record_count: self.records.store().len(),
+        }
     }
 
     /// Returns the number of records that this node stores.
@@ -258,7 +261,7 @@ impl Node {
     /// Returns the nodes that are considered down, so that pending requests to them will get no response.
     /// Nodes that left gracefully are not included.
     pub fn down(&self) -> BTreeSet<NodeId> {
-        let down = |node: &NodeId| match self.are_scheduled_link_node_claims_effective(*node) {
+        let down = |node: &NodeId| match self.scheduled_node_has_effective_claims(*node) {
             Some(counts) => !counts,
             None => {
                 self.membership.state(*node) == MemberState::Down

@@ -13,13 +13,15 @@ use std::time::Duration;
 
 /// Time after a process pause during which the times reported by peers are ignored, because those messages
 /// may have been queued throughout the pause.
-const IGNORE_PEER_TIME_AFTER_PAUSE: Duration = Duration::from_secs(2);
+const PEER_TIME_DISTRUST_PERIOD_AFTER_PAUSE: Duration = Duration::from_secs(2);
 
 impl Node {
     /// Handles a wall-clock time reported by an authenticated peer.
     pub(crate) fn on_peer_time(&mut self, peer: NodeId, peer_time: Wall) {
         let resumed_at = self.partition_detector.observing_since();
-        if resumed_at > self.ctx.started_at && self.ctx.now.mono < resumed_at + IGNORE_PEER_TIME_AFTER_PAUSE {
+        if resumed_at > self.ctx.started_at
+            && self.ctx.now.mono < resumed_at + PEER_TIME_DISTRUST_PERIOD_AFTER_PAUSE
+        {
             return;
         }
         let before = self.ctx.wall_time();

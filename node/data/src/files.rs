@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 const TRAILER_BYTES_MAX: usize = 2 * 1024;
 /// Maximum disk space that a container may use, as a multiple of its size limit. The factor exceeds 1 because
 /// replaced objects are deleted only after a delay.
-const DISK_USAGE_TO_SIZE_LIMIT_RATIO_MAX: u64 = 3;
+const CONTAINER_DISK_USAGE_FACTOR_MAX: u64 = 3;
 /// File name prefix of incomplete uploads. No upload ID starts with this prefix.
 const TEMP_FILE_PREFIX: &str = ".";
 
@@ -77,7 +77,7 @@ struct UploadFile {
     /// The time at which the upload was last written, or last reported to the core as present. A cleanup
     /// sweep that started before this time does not remove the upload. `None` if neither has happened since
     /// the node started.
-    last_protected_at: Option<Instant>,
+    last_protected_from_sweep_at: Option<Instant>,
 }
 
 /// A function that checks whether a directory's disk has space for the given number of bytes.
@@ -133,10 +133,10 @@ impl Files {
 
     /// Returns whether this node has an upload. If so, protects the upload from removal by any cleanup sweep
     /// that has already started.
-    pub(crate) fn protect_upload_if_present(&self, place: &Place, upload: UploadId) -> bool {
+    pub(crate) fn protect_from_sweep_if_present(&self, place: &Place, upload: UploadId) -> bool {
         let mut held = self.lock_containers();
         let upload = held.get_mut(place).and_then(|held| held.uploads.get_mut(&upload));
-        upload.map(|upload| upload.last_protected_at = Some(Instant::now())).is_some()
+        upload.map(|upload| upload.last_protected_from_sweep_at = Some(Instant::now())).is_some()
     }
 
     /// Marks an upload as unreferenced by the container's index, and returns the time since the upload was
@@ -259,7 +259,11 @@ impl Files {
         let _open = File::open(&path);
         let mut all = self.lock_containers();
         if let Some(held) = all.get_mut(place) {
-            if held.uploads.get(&upload).is_some_and(|upload| upload.last_protected_at > Some(since)) {
+            if held
+                .uploads
+                .get(&upload)
+                .is_some_and(|upload| upload.last_protected_from_sweep_at > Some(since))
+            {
                 return Ok(());
             }
             held.used_bytes -= held.uploads.remove(&upload).map_or(0, |upload| upload.size_bytes);
@@ -321,7 +325,11 @@ fn scan_container_files(root: &Path) -> io::Result<BTreeMap<Place, ContainerFile
                     held.used_bytes += bytes;
                     held.uploads.insert(
                         upload,
-                        UploadFile { size_bytes: bytes, unreferenced_since: None, last_protected_at: None },
+                        UploadFile {
+                            size_bytes: bytes,
+                            unreferenced_since: None,
+                            last_protected_from_sweep_at: None,
+                        },
                     );
                 }
             }
@@ -392,7 +400,7 @@ impl UploadWriter {
         if used_bytes > self.container_bytes_max {
             files.is_any_container_over_limit.store(true, Relaxed);
         }
-        if used_bytes > self.container_bytes_max.saturating_mul(DISK_USAGE_TO_SIZE_LIMIT_RATIO_MAX) {
+        if used_bytes > self.container_bytes_max.saturating_mul(CONTAINER_DISK_USAGE_FACTOR_MAX) {
             return Err(
                 "the container's replaced or deleted objects have not been cleaned up yet: try again in a \
                  minute"
@@ -436,7 +444,7 @@ impl UploadWriter {
                 UploadFile {
                     size_bytes: bytes,
                     unreferenced_since: None,
-                    last_protected_at: Some(Instant::now()),
+                    last_protected_from_sweep_at: Some(Instant::now()),
                 },
             );
             held.used_bytes = held.used_bytes + bytes - before.map_or(0, |upload| upload.size_bytes);

@@ -15,4 +15,4 @@ pub use files::{Files, Place};
 pub use keyvalue::SharedStore;
 pub use objects::MeshContainer;
 pub use page::Page;
-pub use provider::ProviderSwapPeers;
+pub use provider::ProviderSwapPeerLookup;

@@ -22,9 +22,9 @@ impl MeshStores for StoreDriver {
 }
 
 /// Provides the identities of the nodes that take part in moving a store to another provider (backend).
-pub struct ProviderSwapPeers(pub Arc<dyn Host>);
+pub struct ProviderSwapPeerLookup(pub Arc<dyn Host>);
 
-impl ProviderSwapPeers {
+impl ProviderSwapPeerLookup {
     fn query_node<T: Send + 'static>(
         &self,
         question: impl FnOnce(&Node) -> Option<T> + Send + 'static,
@@ -39,7 +39,7 @@ impl ProviderSwapPeers {
     }
 }
 
-impl Peers for ProviderSwapPeers {
+impl Peers for ProviderSwapPeerLookup {
     fn me(&self) -> Later<Member> {
         let host = Arc::clone(&self.0);
         self.query_node(move |node| {

@@ -32,9 +32,9 @@ pub struct ForgeryResults {
     /// component must never run.
     pub forged_replica_count: u64,
     /// Whether every node rejected the altered component.
-    pub all_nodes_rejected_tampered: bool,
+    pub all_nodes_rejected_tampered_component: bool,
     /// Whether every node rejected the unsigned component.
-    pub all_nodes_rejected_unsigned: bool,
+    pub all_nodes_rejected_unsigned_component: bool,
 }
 
 /// Time to wait after submitting the forged releases before checking that no node runs them.
@@ -58,8 +58,8 @@ pub async fn submit_forgeries(
     let report = |text: String| timeline.into_iter().for_each(|timeline| timeline.print_line(&text));
 
     let mut refusals = ForgeryResults {
-        all_nodes_rejected_tampered: true,
-        all_nodes_rejected_unsigned: true,
+        all_nodes_rejected_tampered_component: true,
+        all_nodes_rejected_unsigned_component: true,
         ..ForgeryResults::default()
     };
     let forgeries = [("tampered", forged, "wrongly signed"), ("unsigned", unsigned, "unsigned")];
@@ -98,9 +98,9 @@ impl ForgeryResults {
     fn record_outcome(&mut self, name: &str, is_refused: bool) {
         self.rejected_count += u64::from(is_refused);
         let all = if name == "tampered" {
-            &mut self.all_nodes_rejected_tampered
+            &mut self.all_nodes_rejected_tampered_component
         } else {
-            &mut self.all_nodes_rejected_unsigned
+            &mut self.all_nodes_rejected_unsigned_component
         };
         *all &= is_refused;
     }

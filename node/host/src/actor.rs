@@ -7,7 +7,7 @@ use crate::executor::messaging::Messages;
 use crate::executor::{Executor, ReplicaContext};
 use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher, Report};
 use crate::ingress::{LocalReplicaRegistry, SharedRouteTable};
-use crate::journal::{EventLog, FaultCell};
+use crate::journal::{EventLog, SharedFailureReason};
 use crate::peers;
 use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
@@ -60,7 +60,7 @@ pub struct ActorContext {
     pub events: EventLog,
     pub clock: MeshClock,
     /// The shared cell that holds the error message while the node's database rejects writes.
-    pub disk_fault: FaultCell,
+    pub disk_fault: SharedFailureReason,
 }
 
 /// The reason why the node's actor task stopped without a stop request.
@@ -271,7 +271,7 @@ impl Actor {
         match report {
             Report::ObjectFetched(id, outcome) => self.node.on_object_fetched(self.now(), id, outcome),
             Report::AddressesChanged(addresses) => self.node.set_addresses(self.now(), addresses),
-            Report::PeerSeenIndirectly(peer) => self.node.heard_indirectly(self.now(), peer),
+            Report::PeerSeenIndirectly(peer) => self.node.on_peer_seen_indirectly(self.now(), peer),
         }
     }
 
@@ -426,7 +426,7 @@ impl Actor {
                 Output::SyncClose { id } => self.reconciliation_streams.close(id),
                 Output::Renewed { certificate } => self.context.authorizer.renew(certificate),
                 Output::Dial { peer, addresses } if self.node.is_scheduled(peer) => {
-                    self.context.net.dial_scheduled_peer(PeerAddress { node: peer, addresses });
+                    self.context.net.dial_udp_only(PeerAddress { node: peer, addresses });
                 }
                 Output::Dial { peer, addresses } => {
                     self.context.net.dial(PeerAddress { node: peer, addresses });

@@ -17,9 +17,9 @@ const NODE_STOPPING_MESSAGE: &str = "the node is stopping";
 
 /// Gives store drivers access to the node through its inbox.
 #[derive(Clone)]
-pub struct StoreDriverNodeAccess(pub Inbox);
+pub struct InboxNodeAccess(pub Inbox);
 
-impl Host for StoreDriverNodeAccess {
+impl Host for InboxNodeAccess {
     fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
         self.0.send(Message::Ask(question)).map(drop).boxed()
     }

@@ -28,7 +28,7 @@ pub const RESPONSE_BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum time to keep buffering a response that has no `Content-Length`, measured from its first chunk. The
 /// limit exists because such a response may never end. Once streaming has started, the request cannot be
 /// retried.
-const UNKNOWN_LENGTH_RESPONSE_BUFFER_TIME_MAX: Duration = Duration::from_millis(250);
+const UNKNOWN_LENGTH_BUFFERING_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// An HTTP request to a workload, without its body.
 #[derive(Debug, Clone)]
@@ -129,7 +129,7 @@ fn response_buffering_time_limits(headers: &HeaderMap, deadline: Instant) -> Opt
         // Use only half of the remaining time, so that a slow response still reaches the client before the
         // deadline.
         until: now + deadline.saturating_duration_since(now) / 2,
-        after_first: is_unsized.then_some(UNKNOWN_LENGTH_RESPONSE_BUFFER_TIME_MAX),
+        after_first: is_unsized.then_some(UNKNOWN_LENGTH_BUFFERING_TIMEOUT),
     })
 }
 
@@ -310,7 +310,7 @@ pub enum HttpHeadError {
     InvalidHeaderName,
     #[error("invalid value for the header {name}")]
     InvalidHeaderValue { name: HeaderName },
-    #[error("the response has neither a status nor a failure")]
+    #[error("the node that handled the request sent neither an HTTP status nor an error")]
     NoStatus,
     #[error("{status} is not a valid HTTP status")]
     InvalidStatus { status: u16 },

@@ -40,7 +40,7 @@ const CHUNK_BYTES_MAX: usize = 16 * 1024;
 const STREAM_RESETS_MAX: usize = 50;
 /// Maximum amount by which a client's cancelled requests may outnumber its completed requests. A client that
 /// exceeds the limit is disconnected.
-pub const CANCELLED_MINUS_COMPLETED_MAX: u32 = 100;
+pub const EXCESS_CANCELLATIONS_MAX: u32 = 100;
 
 /// Returns an HTTP/2 server builder configured with this module's limits.
 pub fn server_builder(streams: StreamExecutor) -> http2::Builder<StreamExecutor> {
@@ -70,7 +70,7 @@ pub struct StreamExecutor {
 struct RequestCounts {
     in_flight: u32,
     /// Number of cancelled requests minus the number of requests that received a response.
-    cancelled_minus_completed: u32,
+    excess_cancellations: u32,
 }
 
 impl StreamExecutor {
@@ -95,8 +95,7 @@ impl StreamExecutor {
     /// Completes when the client has cancelled too many requests.
     pub async fn wait_until_too_many_cancellations(&self) {
         let mut counts = self.request_counts.subscribe();
-        let _ =
-            counts.wait_for(|counts| counts.cancelled_minus_completed > CANCELLED_MINUS_COMPLETED_MAX).await;
+        let _ = counts.wait_for(|counts| counts.excess_cancellations > EXCESS_CANCELLATIONS_MAX).await;
     }
 }
 
@@ -129,9 +128,9 @@ impl Drop for RequestCountGuard {
         let responded = self.progress.has_response_started.load(Relaxed);
         self.counts.send_modify(|counts| {
             counts.in_flight = counts.in_flight.saturating_sub(1);
-            counts.cancelled_minus_completed = match responded {
-                true => counts.cancelled_minus_completed.saturating_sub(1),
-                false => counts.cancelled_minus_completed.saturating_add(1),
+            counts.excess_cancellations = match responded {
+                true => counts.excess_cancellations.saturating_sub(1),
+                false => counts.excess_cancellations.saturating_add(1),
             };
         });
     }

@@ -80,8 +80,9 @@ pub(crate) enum ConnectError {
     )]
     NotInManifest { host: String, port: u16, field: &'static str },
     #[error(
-        "{0} has no public address: start the node with --allow-network and the host's address range. For a \
-         private network, but not for loopback, naming the IP address in the manifest also works"
+        "{0} has no public address, and workloads on this node may not reach its other addresses: start the \
+         node with --allow-network and the host's address range. For a private network, but not for \
+         loopback, naming the IP address in the manifest also works"
     )]
     NoPublicAddress(String),
     #[error("cannot resolve {host}: {reason}")]

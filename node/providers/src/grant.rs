@@ -101,11 +101,11 @@ struct NodeProvidersInner {
 /// The resources currently granted to one workload, and the state that persists when those grants change.
 struct WorkloadProviders {
     granted_resources: ArcSwap<GrantedResources>,
-    state_across_grants: StateAcrossGrants,
+    retained_state: RetainedWorkloadState,
 }
 
 /// The state of a workload that is retained when its grants change.
-struct StateAcrossGrants {
+struct RetainedWorkloadState {
     egress: Arc<WorkloadEgress>,
     store_bindings: Mutex<BTreeMap<String, StoreBinding>>,
     /// The total size of the workload's in-memory stores.
@@ -171,7 +171,7 @@ impl NodeProviders {
                 if known.granted_resources.load().uses != *uses {
                     known
                         .granted_resources
-                        .store(Arc::new(self.build_granted_resources(&known.state_across_grants, uses)));
+                        .store(Arc::new(self.build_granted_resources(&known.retained_state, uses)));
                 }
                 Arc::clone(known)
             }
@@ -197,13 +197,13 @@ impl NodeProviders {
     fn new_workload(&self, name: String, uses: &Uses) -> Arc<WorkloadProviders> {
         let egress = Arc::new(WorkloadEgress::new(name, &self.0.egress));
         let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory_store_budget)));
-        let retained = StateAcrossGrants {
+        let retained = RetainedWorkloadState {
             egress,
             store_bindings: Mutex::default(),
             memory_store_usage: Arc::new(total),
         };
         let grants = ArcSwap::from_pointee(self.build_granted_resources(&retained, uses));
-        Arc::new(WorkloadProviders { granted_resources: grants, state_across_grants: retained })
+        Arc::new(WorkloadProviders { granted_resources: grants, retained_state: retained })
     }
 
     /// Returns the resources currently granted to a workload.
@@ -232,11 +232,7 @@ impl NodeProviders {
         let trial =
             workload.granted_resources.load().bucket_access_check.as_ref().map(BucketAccessCheck::to_report);
         trial.or_else(|| {
-            workload
-                .state_across_grants
-                .lock_store_bindings()
-                .values()
-                .find_map(StoreBinding::migration_report)
+            workload.retained_state.lock_store_bindings().values().find_map(StoreBinding::migration_report)
         })
     }
 
@@ -255,7 +251,7 @@ impl NodeProviders {
         }
     }
 
-    fn build_granted_resources(&self, retained: &StateAcrossGrants, uses: &Uses) -> GrantedResources {
+    fn build_granted_resources(&self, retained: &RetainedWorkloadState, uses: &Uses) -> GrantedResources {
         let (
             NodeProvidersInner {
                 tls,
@@ -265,7 +261,7 @@ impl NodeProviders {
                 peers,
                 ..
             },
-            StateAcrossGrants { egress, memory_store_usage: total, .. },
+            RetainedWorkloadState { egress, memory_store_usage: total, .. },
         ) = (&*self.0, retained);
         let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
             if let Some(shared) = used.shared_store_name() {
@@ -316,7 +312,7 @@ impl NodeProviders {
     }
 }
 
-impl StateAcrossGrants {
+impl RetainedWorkloadState {
     fn lock_store_bindings(&self) -> MutexGuard<'_, BTreeMap<String, StoreBinding>> {
         self.store_bindings.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -340,7 +336,7 @@ impl Config for WorkloadProviders {
     fn get(&self, key: &str) -> Option<String> {
         let uses = &self.granted_resources.load().uses;
         match uses.secrets.get(key) {
-            Some(used) => secrets::value_for_guest(self.state_across_grants.egress.secrets()?, key, used),
+            Some(used) => secrets::value_for_guest(self.retained_state.egress.secrets()?, key, used),
             None => uses.config.get(key).cloned(),
         }
     }
@@ -360,7 +356,7 @@ impl HttpClient for WorkloadProviders {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
         let grants = self.granted_resources.load();
         if let Some(secrets) =
-            self.state_across_grants.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
+            self.retained_state.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
             && let Err(failure) =
                 placeholders::substitute_placeholders(secrets, &grants.uses.secrets, &mut request)
         {
@@ -384,7 +380,7 @@ impl Network for WorkloadProviders {
     }
 
     fn socket(&self) -> Option<SocketPlace> {
-        self.state_across_grants
+        self.retained_state
             .egress
             .resource_quota
             .try_acquire_connection()

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Minimum time without failures before a provider's outage ends. It keeps the status of a partly failing
 /// provider from flapping.
-const OUTAGE_QUIET_PERIOD: Duration = Duration::from_secs(3);
+const FAILURE_FREE_TIME_TO_END_OUTAGE: Duration = Duration::from_secs(3);
 /// Time for which a provider's refusal of reads or writes is remembered. During this time, only a successful
 /// request of the refused kind ends the outage. Afterwards, any successful request does.
-const REFUSED_ACCESS_KIND_TTL: Duration = Duration::from_secs(300);
+const ACCESS_REFUSAL_TTL: Duration = Duration::from_secs(300);
 /// Maximum length of a recorded error message. Servers' messages can be arbitrarily long.
 const OUTAGE_REASON_CHARS_MAX: usize = 400;
 
@@ -70,7 +70,7 @@ impl OutageState {
     fn has_ended(&self) -> bool {
         self.has_succeeded_since_failure
             && self.last_failure_at.elapsed()
-                >= self.refused_access_kind.map_or(OUTAGE_QUIET_PERIOD, |_| REFUSED_ACCESS_KIND_TTL)
+                >= self.refused_access_kind.map_or(FAILURE_FREE_TIME_TO_END_OUTAGE, |_| ACCESS_REFUSAL_TTL)
     }
 }
 

@@ -68,7 +68,7 @@ enum LoginFileProblem {
     MetadataUnreadable(io::Error),
     #[error("the file is not a regular file")]
     NotAFile,
-    #[error("other users can access the file: chmod 600")]
+    #[error("other users can access the file: restrict it with `chmod 600`")]
     AccessibleToOtherUsers,
     #[error("the file has more than {} bytes", limit::SECRET_BYTES_MAX)]
     TooLarge,

@@ -20,7 +20,7 @@ pub(crate) enum SizeLimitError {
     ResponseTooLarge,
     #[error("the stores of this workload would exceed {most} MiB", most = limit::MEMORY_BYTES_MAX >> 20)]
     WorkloadMemoryFull,
-    #[error("the node has no memory left for stores")]
+    #[error("the node has no memory left for in-memory stores")]
     NodeMemoryFull,
 }
 

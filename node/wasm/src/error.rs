@@ -70,7 +70,7 @@ pub enum LoadError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The component imports interfaces that the host does not grant.
-    #[error("{component} imports interfaces that this host does not grant: {}; granted interfaces: {granted}", missing.join("; "))]
+    #[error("{component} imports interfaces that this node does not grant: {}; granted interfaces: {granted}", missing.join("; "))]
     MissingImports {
         /// Name of the component's release.
         component: String,

@@ -13,14 +13,14 @@ pub(super) const PROXIMITY_TERM: Term = Term {
     name: "near",
     about: "the node must be within the required distance; -1 for each microsecond of round-trip time, at most \
          -900,000 for each target",
-    filter: Some(|choice, candidate| first_target_too_far(choice, candidate).is_none()),
+    filter: Some(|choice, candidate| first_violated_proximity_rule(choice, candidate).is_none()),
     rejection_reason: proximity_rejection_reason,
     scoring: Scoring::ByNode(proximity_score),
 };
 
 /// Returns the first target that is certainly too far away, the round-trip time to it (`None` if there is no
 /// path), and the limit in milliseconds.
-fn first_target_too_far<'c>(
+fn first_violated_proximity_rule<'c>(
     choice: &'c Choice,
     candidate: &CandidateContext,
 ) -> Option<(&'c Near, Option<u32>, u32)> {
@@ -39,7 +39,9 @@ fn first_target_too_far<'c>(
 }
 
 fn proximity_rejection_reason(choice: &Choice, candidate: &CandidateContext) -> Verdict {
-    let Some((near, us, limit_ms)) = first_target_too_far(choice, candidate) else { return Verdict::Fits };
+    let Some((near, us, limit_ms)) = first_violated_proximity_rule(choice, candidate) else {
+        return Verdict::Fits;
+    };
     Verdict::TooFar(near.to.to_string(), us, limit_ms)
 }
 

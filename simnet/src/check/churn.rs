@@ -1,14 +1,14 @@
 //! Checks that slots do not move needlessly, that tables stay bounded, and that traffic stays within budget.
 //!
-//! - In a stable cluster, no slot moves from A to B and back to A within [`MOVE_BACK_DELAY_MIN`].
+//! - In a stable cluster, no slot moves from A to B and back to A within [`SLOT_MOVE_BACK_DELAY_MIN`].
 //! - When one node leaves a stable cluster, others take over as many slots as it held, plus at most a quarter
 //!   and [`EXTRA_SLOT_MOVES_MAX`], provided that updates reach all nodes immediately. Handovers to a node that
 //!   joined earlier are not counted.
 //! - A node's tables stay within the limits that it reports.
-//! - In a stable mesh without adversaries, a node sends at most [`GROUND_BYTES_PER_S_MAX`], excluding
+//! - In a stable mesh without adversaries, a node sends at most [`GROUND_NODE_BYTES_PER_S_MAX`], excluding
 //!   workload messages.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::claim::Claim;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Minimum time before a slot that moved may move back.
-pub const MOVE_BACK_DELAY_MIN: Duration = Duration::from_secs(60);
+pub const SLOT_MOVE_BACK_DELAY_MIN: Duration = Duration::from_secs(60);
 /// Slack in the limit on slot moves after a node's departure. The limit is 125 % of the slots that the node
 /// held, plus this number.
 pub const EXTRA_SLOT_MOVES_MAX: u32 = 2;
@@ -28,11 +28,11 @@ pub const EXTRA_SLOT_MOVES_MAX: u32 = 2;
 /// over one second per node in the mesh if that is longer. A long window is needed because node records are
 /// refreshed every fifteen minutes and spread by reconciliation, so a node's traffic varies from minute to
 /// minute.
-pub const GROUND_BYTES_PER_S_MAX: u64 = 2_000;
+pub const GROUND_NODE_BYTES_PER_S_MAX: u64 = 2_000;
 /// How long the cluster must have been free of faults before the limits on slot moves are checked.
 const STABLE_TIME_MIN: Duration = Duration::from_secs(60);
 /// Time after a node's departure during which slot moves are attributed to that departure.
-const DEPARTURE_MOVE_WINDOW: Duration = Duration::from_secs(30);
+const SLOT_MOVE_WINDOW_AFTER_DEPARTURE: Duration = Duration::from_secs(30);
 /// Maximum time that nodes take to reconnect after a partition. Only then does each side learn which slots
 /// the other side holds.
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
@@ -40,7 +40,7 @@ const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
 const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
 /// Interval between checks that a node's in-memory tables are within their size limits. Each check covers one
 /// node.
-const TABLE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const TABLE_SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The host that holds a slot, and the time at which it claimed the slot.
 type HolderAndClaimTime = (usize, Mono);
@@ -109,7 +109,7 @@ impl Checker for Churn {
                 Ok(())
             }
             Observed::Settled if cluster.time >= self.next_check_at => {
-                self.next_check_at = cluster.time + TABLE_CHECK_INTERVAL;
+                self.next_check_at = cluster.time + TABLE_SIZE_CHECK_INTERVAL;
                 self.last_checked_host = (self.last_checked_host + 1) % cluster.hosts.len();
                 check_table_limits(cluster, self.last_checked_host)?;
                 self.check_departure_moves(cluster)?;
@@ -157,10 +157,10 @@ impl Churn {
         *holders = [second, Some((host, now))];
         let (Some((a, _)), Some((b, since))) = (first, second) else { return Ok(()) };
         // The fault that moved the slot off A happened before B claimed it.
-        let is_stable = cluster.calm_for() >= now.since(since) + DEPARTURE_MOVE_WINDOW
+        let is_stable = cluster.calm_for() >= now.since(since) + SLOT_MOVE_WINDOW_AFTER_DEPARTURE
             && cluster.time_since_link_fault() >= RECONNECT_TIME_MAX;
         let should_check = is_stable && cluster.is_honest() && !either_is_revoked(cluster, a, b);
-        if a == host && should_check && now.since(since) < MOVE_BACK_DELAY_MIN {
+        if a == host && should_check && now.since(since) < SLOT_MOVE_BACK_DELAY_MIN {
             let (name, n) = slot;
             let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
             return Err(format!("{name}/{n} moved from {a} to {b} and back in {:?}", now.since(since)));
@@ -171,8 +171,9 @@ impl Churn {
     /// Checks that the number of slots that moved after a node's departure is not much larger than the number
     /// of slots that the node held.
     fn check_departure_moves(&mut self, cluster: &Cluster) -> Result<(), String> {
-        let has_settled =
-            |departure: &mut Departure| cluster.time.since(departure.left_at) >= DEPARTURE_MOVE_WINDOW;
+        let has_settled = |departure: &mut Departure| {
+            cluster.time.since(departure.left_at) >= SLOT_MOVE_WINDOW_AFTER_DEPARTURE
+        };
         let Some(Departure { host, left_at: at, slots_held: share, slot_move_count: moves }) =
             self.tracked_departure.take_if(has_settled)
         else {
@@ -196,7 +197,8 @@ impl Churn {
             self.traffic_window = None;
             return Ok(());
         }
-        let sent = |i: usize| cluster.ground_bytes_sent(i) - cluster.message_log.workload_bytes(i);
+        let sent =
+            |i: usize| cluster.bytes_sent_on_ground_links(i) - cluster.message_log.workload_bytes_sent(i);
         // Each node refreshes its record every fifteen minutes and forwards those of all others, so
         // per-minute traffic is uneven in a large zone.
         let period = TRAFFIC_WINDOW_MIN.max(Duration::from_secs(cluster.hosts.len() as u64));
@@ -214,7 +216,7 @@ impl Churn {
         let millis = now.since(since).as_millis().max(1) as u64;
         for (i, before) in before.into_iter().enumerate() {
             let rate = sent(i).saturating_sub(before) * 1_000 / millis;
-            if rate > GROUND_BYTES_PER_S_MAX {
+            if rate > GROUND_NODE_BYTES_PER_S_MAX {
                 return Err(format!(
                     "{} exceeds its traffic budget: {rate} bytes per second",
                     cluster.hosts[i].name
@@ -235,7 +237,7 @@ fn updates_spread_immediately(cluster: &Cluster) -> bool {
 /// Returns whether either host considers the other revoked. In that case they place slots independently.
 fn either_is_revoked(cluster: &Cluster, a: usize, b: usize) -> bool {
     let sees_revoked = |one: usize, other: usize| {
-        let authority = cluster.authority_on_host(one, RecordSet::DurableAndPending);
+        let authority = cluster.authority_on_host(one, RecordScope::DurableAndPending);
         authority.is_some_and(|authority| authority.is_revoked(&cluster.hosts[other].id.into()))
     };
     sees_revoked(a, b) || sees_revoked(b, a)

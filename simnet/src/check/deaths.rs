@@ -7,7 +7,7 @@
 //! - A node that loses contact with more than half of its mesh first suspects that it is itself isolated (the
 //!   state "self-doubt"), and declares no member down while in that state.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::{Event, EventKind, Output};
@@ -94,12 +94,12 @@ impl Deaths {
         let stable_times = [
             cluster.time_since_link_fault(),
             cluster.time_since_link_degradation(),
-            cluster.uptime_without_duplicate(dead),
-            cluster.uptime_without_duplicate(host),
+            cluster.uptime_as_sole_key_holder(dead),
+            cluster.uptime_as_sole_key_holder(host),
         ];
         let cause = event.cause.as_deref().unwrap_or_default();
         // A watcher that the victim rejects as revoked correctly finds the victim silent.
-        let authority = cluster.authority_on_host(dead, RecordSet::DurableAndPending);
+        let authority = cluster.authority_on_host(dead, RecordScope::DurableAndPending);
         let is_revoked = |i: usize| {
             let key = cluster.hosts[i].id.into();
             authority.as_ref().is_some_and(|authority| authority.is_revoked(&key))

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Checkers must allow for both, because a node applies submitted records only once they are durable, but
 /// records from peers as soon as their write is pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RecordSet {
+pub(super) enum RecordScope {
     Durable,
     DurableAndPending,
 }
@@ -28,13 +28,13 @@ impl Cluster {
     pub(super) fn records_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         kind: RecordKind,
         key: Option<&str>,
     ) -> Vec<&[u8]> {
         match record_set {
-            RecordSet::Durable => self.hosts[i].disk.durable_about(kind, key),
-            RecordSet::DurableAndPending => self.hosts[i].disk.about(kind, key),
+            RecordScope::Durable => self.hosts[i].disk.durable_about(kind, key),
+            RecordScope::DurableAndPending => self.hosts[i].disk.about(kind, key),
         }
     }
 
@@ -43,7 +43,7 @@ impl Cluster {
     fn effective_records_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         kind: RecordKind,
         key: Option<&str>,
     ) -> Vec<Record> {
@@ -52,12 +52,13 @@ impl Cluster {
             |bytes: Vec<&[u8]>| bytes.into_iter().filter_map(|bytes| self.read(bytes)).collect::<Vec<_>>();
         let mut records = read(self.records_on_host(i, record_set, kind, key));
         records.retain(|record| !mine(record));
-        records.extend(read(self.records_on_host(i, RecordSet::Durable, kind, key)).into_iter().filter(mine));
+        records
+            .extend(read(self.records_on_host(i, RecordScope::Durable, kind, key)).into_iter().filter(mine));
         records
     }
 
     /// Returns the roles and revocations that follow from a host's trust records.
-    pub(super) fn authority_on_host(&self, i: usize, record_set: RecordSet) -> Option<Authority> {
+    pub(super) fn authority_on_host(&self, i: usize, record_set: RecordScope) -> Option<Authority> {
         let (mesh, genesis) = Genesis::verify(&self.world.genesis, None, &*self.signature_cache).ok()?;
         let mut authority = Authority::new(mesh, genesis);
         for bytes in self.records_on_host(i, record_set, RecordKind::TRUST, None) {
@@ -73,7 +74,7 @@ impl Cluster {
     pub(super) fn effective_spec_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
         authority: &Authority,
     ) -> Option<WorkloadSpec> {
@@ -87,7 +88,7 @@ impl Cluster {
     pub(super) fn requested_spec_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
         authority: &Authority,
     ) -> Option<(WorkloadSpec, Wall)> {
@@ -108,7 +109,7 @@ impl Cluster {
     pub(super) fn cordon_state_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         node: NodeId,
         authority: &Authority,
     ) -> Service {
@@ -124,10 +125,10 @@ impl Cluster {
 
     /// Returns the workloads in which `node` claims a slot that is not draining, according to a host's
     /// records.
-    pub(super) fn held_workloads_on_host(
+    pub(super) fn workloads_held_by_node(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         node: NodeId,
     ) -> Vec<String> {
         let records = self.records_on_host(i, record_set, RecordKind::CLAIM, None).into_iter();
@@ -144,7 +145,7 @@ impl Cluster {
     pub(super) fn peer_claims_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
     ) -> Vec<(NodeId, Claim)> {
         let records = self.records_on_host(i, record_set, RecordKind::CLAIM, Some(name)).into_iter();
@@ -160,7 +161,7 @@ impl Cluster {
     pub(super) fn remote_assignments_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
     ) -> Vec<(NodeId, Allotment)> {
         let followed = self.hosts[i].node.as_ref().and_then(|node| node.followed_leader());
@@ -173,7 +174,7 @@ impl Cluster {
     pub(super) fn assignments_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
     ) -> Vec<(NodeId, Allotment)> {
         let recognized = self.leaders_recognized_by_host(i, record_set);
@@ -188,7 +189,7 @@ impl Cluster {
     /// Returns the slots of a workload that any leader has assigned to `zone`, according to a host's records.
     pub(super) fn claims_assigned_to_zone(&self, i: usize, zone: &str, name: &str) -> Vec<Claim> {
         let records = self
-            .records_on_host(i, RecordSet::DurableAndPending, RecordKind::ALLOTMENT, Some(name))
+            .records_on_host(i, RecordScope::DurableAndPending, RecordKind::ALLOTMENT, Some(name))
             .into_iter();
         let assignments = records.filter_map(|bytes| Allotment::decode(self.read(bytes)?.body()).ok());
         assignments.filter(|assignment| assignment.zone == zone).map(|assignment| assignment.claim).collect()
@@ -199,7 +200,7 @@ impl Cluster {
     /// - its own leader;
     /// - leaders of other parts of its zone;
     /// - leaders of other zones, unless its own leader lists them as gone.
-    pub(super) fn leaders_recognized_by_host(&self, i: usize, record_set: RecordSet) -> BTreeSet<NodeId> {
+    pub(super) fn leaders_recognized_by_host(&self, i: usize, record_set: RecordScope) -> BTreeSet<NodeId> {
         let node = self.hosts[i].node.as_ref();
         let followed = node.and_then(|node| node.followed_leader());
         let records = self.effective_records_on_host(i, record_set, RecordKind::SUMMARY, None).into_iter();

@@ -2,7 +2,7 @@
 //! run.
 
 use super::Checker;
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::settled::{converged, members_agree};
 use super::yielding::HostView;
 use crate::cluster::Cluster;
@@ -55,12 +55,12 @@ fn check_island_converged(cluster: &Cluster, island: usize) -> Result<(), String
     let mut names: BTreeSet<WorkloadName> = node.workloads().into_iter().map(|w| w.name).collect();
     let instances = cluster.up_in(island).flat_map(|(_, host)| host.instances.values());
     names.extend(instances.map(|instance| instance.workload.clone()));
-    let Some(authority) = cluster.authority_on_host(first, RecordSet::DurableAndPending) else {
+    let Some(authority) = cluster.authority_on_host(first, RecordScope::DurableAndPending) else {
         return Ok(());
     };
     for name in names {
         let spec =
-            cluster.effective_spec_on_host(first, RecordSet::DurableAndPending, name.as_str(), &authority);
+            cluster.effective_spec_on_host(first, RecordScope::DurableAndPending, name.as_str(), &authority);
         let all = cluster.zones_in(island);
         if spec.as_ref().is_some_and(|spec| spec.is_on_each_node()) {
             // Each zone has slots of its own.
@@ -165,7 +165,7 @@ impl<'a> ZoneSlots<'a> {
         HostView {
             cluster: self.cluster,
             host: self.representative_host,
-            record_set: RecordSet::DurableAndPending,
+            record_scope: RecordScope::DurableAndPending,
             authority,
         }
     }
@@ -329,7 +329,8 @@ fn would_admit_replica(
     let is_malicious = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
     // A satellite accepts slots only during a contact.
     !host.is_scheduled()
-        && cluster.cordon_state_on_host(view.host, view.record_set, host.id, view.authority) == Service::Open
+        && cluster.cordon_state_on_host(view.host, view.record_scope, host.id, view.authority)
+            == Service::Open
         && view.conflicting_workload(name.as_str(), host.id, spec).is_none()
         && satisfies_spread(cluster, host, spec, slot, holders)
         && !host.options.broken

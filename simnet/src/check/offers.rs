@@ -4,7 +4,7 @@
 //! check uses the claims on the placer's disk whose holders the placer sees as alive. A draining claim does
 //! not hold a slot, and a slot that should move to another node is offered on purpose.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::yielding::HostView;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -56,7 +56,7 @@ fn check_offered_slot_not_held(cluster: &Cluster, host: usize, offer: &Event) ->
         else {
             return Vec::new();
         };
-        let view = HostView { cluster, host, record_set, authority: &authority };
+        let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
         let claims = cluster.peer_claims_on_host(host, record_set, workload.as_str());
         let holds = |(holder, claim): &(NodeId, Claim)| {
             claim.at(slot).is_some_and(|range| range.phase != Phase::Draining)
@@ -67,8 +67,8 @@ fn check_offered_slot_not_held(cluster: &Cluster, host: usize, offer: &Event) ->
     };
     // A pending write may add a claim that is not yet in effect, or remove one, so require the claim in both
     // sets.
-    let latest_holders = holders(RecordSet::DurableAndPending);
-    match holders(RecordSet::Durable).into_iter().find(|holder| latest_holders.contains(holder)) {
+    let latest_holders = holders(RecordScope::DurableAndPending);
+    match holders(RecordScope::Durable).into_iter().find(|holder| latest_holders.contains(holder)) {
         None => Ok(()),
         Some(holder) => Err(format!("{}, which it knows to be held by {}", offer.text, node.name(holder))),
     }

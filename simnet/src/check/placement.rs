@@ -11,7 +11,7 @@
 //! - a host accepts no slot if it is cordoned, holds a workload that must be kept apart, or already holds the
 //!   maximum number of replicas per node.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::rollouts;
 use super::yielding::HostView;
 use super::{Checker, Observed};
@@ -60,7 +60,7 @@ impl Checker for Placement {
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_claims(cluster, host, writes);
                 if !cluster.is_controlled(host) {
-                    self.unchecked_claims.extend(newly_claimed_workloads(cluster, host, writes));
+                    self.unchecked_claims.extend(workloads_with_new_slots(cluster, host, writes));
                 }
             }
             Observed::Killed => self.resources_by_instance.retain(|(i, _), _| *i != host),
@@ -70,7 +70,7 @@ impl Checker for Placement {
                 for (name, held_count) in std::mem::take(&mut self.unchecked_claims) {
                     let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
                     if let (Some(why), Some(_)) =
-                        (refusal(RecordSet::DurableAndPending), refusal(RecordSet::Durable))
+                        (refusal(RecordScope::DurableAndPending), refusal(RecordScope::Durable))
                     {
                         return Err(format!("the host claimed a slot of {name}, but {why}"));
                     }
@@ -127,9 +127,9 @@ impl Placement {
         if cluster.durable_claim(host, name).is_none_or(|claim| claim.at(slot).is_none()) {
             return Err("the host has no durable claim on the slot".into());
         }
-        let wanted = self.spec_permitting_start(cluster, host, start, RecordSet::DurableAndPending);
+        let wanted = self.spec_permitting_start(cluster, host, start, RecordScope::DurableAndPending);
         let spec = wanted.or_else(|why| {
-            self.spec_permitting_start(cluster, host, start, RecordSet::Durable).or(Err(why))
+            self.spec_permitting_start(cluster, host, start, RecordScope::Durable).or(Err(why))
         })?;
         let need = instance_resources(&spec, start);
         let admitted = self
@@ -147,7 +147,7 @@ impl Placement {
         cluster: &Cluster,
         host: usize,
         start: &Start,
-        record_set: RecordSet,
+        record_set: RecordScope,
     ) -> Result<WorkloadSpec, String> {
         let (name, slot) = (start.workload.as_str(), start.slot);
         let authority =
@@ -228,8 +228,8 @@ fn instance_resources(spec: &WorkloadSpec, start: &Start) -> Resources {
 /// have seen. Several revisions are considered because the requested revision can change between accepting a
 /// replica and starting it.
 fn min_requested_resources(cluster: &Cluster, host: usize, name: &str) -> Option<Resources> {
-    let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending)?;
-    let specs = [RecordSet::DurableAndPending, RecordSet::Durable]
+    let authority = cluster.authority_on_host(host, RecordScope::DurableAndPending)?;
+    let specs = [RecordScope::DurableAndPending, RecordScope::Durable]
         .map(|record_set| cluster.effective_spec_on_host(host, record_set, name, &authority));
     let needs = specs.iter().flatten().flat_map(|spec| {
         let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
@@ -250,7 +250,7 @@ fn min_per_resource(one: &Resources, other: &Resources) -> Resources {
 
 /// Returns the workloads in which `writes` claim new slots, each with the number of slots that the host
 /// already holds. Slots released by the same record are not counted.
-fn newly_claimed_workloads(cluster: &Cluster, host: usize, writes: &[Write]) -> Vec<(String, u32)> {
+fn workloads_with_new_slots(cluster: &Cluster, host: usize, writes: &[Write]) -> Vec<(String, u32)> {
     let mut claimed = Vec::new();
     let mut last: BTreeMap<String, Claim> = BTreeMap::new();
     for write in writes {
@@ -279,7 +279,7 @@ fn newly_claimed_workloads(cluster: &Cluster, host: usize, writes: &[Write]) -> 
 fn rejection_reason(
     cluster: &Cluster,
     host: usize,
-    record_set: RecordSet,
+    record_set: RecordScope,
     name: &str,
     held_count: u32,
 ) -> Option<String> {
@@ -289,7 +289,7 @@ fn rejection_reason(
         return Some("the host is cordoned".into());
     }
     let spec = cluster.effective_spec_on_host(host, record_set, name, &authority)?;
-    let view = HostView { cluster, host, record_set, authority: &authority };
+    let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
     if let Some(other) = view.conflicting_workload(name, me, &spec) {
         return Some(format!("the host holds {other}, which must be kept apart from the claimed workload"));
     }

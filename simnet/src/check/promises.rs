@@ -2,7 +2,7 @@
 //! and when it accepts an offer of a slot (`Fits`). Also checks that acknowledged data survives a crash: a
 //! restarted node has every record that it ever acknowledged, or a newer version.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::record_precedence;
@@ -22,7 +22,7 @@ pub struct PromisesKept {
     /// restarted placer reuses ids while responses to its earlier offers may still arrive.
     slots_by_offer: BTreeMap<(NodeId, NodeId, u64), BTreeSet<WorkloadSlot>>,
     /// The newest version of each record that each host acknowledged, by encoded record id.
-    acknowledged_versions_by_host: BTreeMap<usize, BTreeMap<Vec<u8>, (Hlc, Hash)>>,
+    acknowledged_records_by_host: BTreeMap<usize, BTreeMap<Vec<u8>, (Hlc, Hash)>>,
     /// Hosts that have started and have not yet emitted all their initial outputs.
     starting_hosts: BTreeSet<usize>,
 }
@@ -67,7 +67,7 @@ impl PromisesKept {
             return Err(format!("{record:?} was acknowledged, but is not durable"));
         }
         let newest =
-            self.acknowledged_versions_by_host.entry(host).or_default().entry(wire::encode(record.id()));
+            self.acknowledged_records_by_host.entry(host).or_default().entry(wire::encode(record.id()));
         let newest = newest.or_insert_with(|| record_precedence(&record));
         *newest = record_precedence(&record).max(*newest);
         Ok(())
@@ -107,7 +107,7 @@ impl PromisesKept {
 
     /// Checks that a restarted node has the records that it acknowledged in earlier incarnations.
     fn check_records_survived_restart(&mut self, cluster: &Cluster, host: usize) -> Result<(), String> {
-        let Some(all) = self.acknowledged_versions_by_host.get_mut(&host) else { return Ok(()) };
+        let Some(all) = self.acknowledged_records_by_host.get_mut(&host) else { return Ok(()) };
         let disk = &cluster.hosts[host].disk;
         if disk.is_blank() || disk.is_rolled_back() {
             // The disk itself was lost, so losing records stored only there is expected.
@@ -116,7 +116,7 @@ impl PromisesKept {
         }
         let in_memory: BTreeSet<Hash> =
             cluster.hosts[host].node.iter().flat_map(|node| node.digests()).collect();
-        let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending);
+        let authority = cluster.authority_on_host(host, RecordScope::DurableAndPending);
         for (key, (hlc, digest)) in all {
             let held = cluster.hosts[host].disk.record(key).and_then(|bytes| cluster.read(bytes));
             let Some(held) = held else {

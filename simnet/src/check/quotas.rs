@@ -1,7 +1,7 @@
 //! Computes how many replicas of a workload fit within its namespace's quota. This reimplements the nodes'
 //! calculation from a host's records alone, one replica at a time.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::quota::Quota;
@@ -20,7 +20,7 @@ impl Cluster {
     fn quota_on_host(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         namespace: &Namespace,
         authority: &Authority,
     ) -> Option<Quota> {
@@ -38,7 +38,7 @@ impl Cluster {
     pub(super) fn replicas_within_quota(
         &self,
         i: usize,
-        record_set: RecordSet,
+        record_set: RecordScope,
         name: &str,
         spec: &WorkloadSpec,
         authority: &Authority,

@@ -8,7 +8,7 @@
 //! Sessions in which a record is rejected, sessions with a malicious host, sessions between zones and partial
 //! sessions are not checked.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::{node_record_ttl, record_precedence};
@@ -57,7 +57,7 @@ struct SampledSession {
     started_at: Mono,
     /// The records that each side had when it entered the session.
     initial_digests: [Option<DigestSet>; 2],
-    is_closed_by_side: [bool; 2],
+    is_end_closed: [bool; 2],
     /// The earliest wall-clock time seen on each side during the session. It is used to identify records that
     /// a node deferred because of a future timestamp, since that timestamp may have passed when the session
     /// is checked.
@@ -100,7 +100,7 @@ impl Checker for Reconciled {
             Observed::Output(Output::SyncClose { id }) => {
                 if let Some((session, end)) = self.find_sampled_session(cluster, host, *id) {
                     session.record_wall_time(end, cluster.corrected_wall_time(host));
-                    session.is_closed_by_side[end] = true;
+                    session.is_end_closed[end] = true;
                 }
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::RecordRefused => {
@@ -113,7 +113,7 @@ impl Checker for Reconciled {
                 self.sampled_session
                     .take_if(|session| cluster.time.since(session.started_at) > SESSION_TIMEOUT);
                 if let Some(session) =
-                    self.sampled_session.take_if(|session| session.is_closed_by_side == [true, true])
+                    self.sampled_session.take_if(|session| session.is_end_closed == [true, true])
                 {
                     return self.check_session(cluster, &session);
                 }
@@ -146,7 +146,7 @@ impl Reconciled {
             session_number: number,
             started_at,
             initial_digests: [None, None],
-            is_closed_by_side: [false, false],
+            is_end_closed: [false, false],
             earliest_wall_times: clocks,
             latest_wall_time: latest,
         });
@@ -179,7 +179,7 @@ impl Reconciled {
             let Some(initial) = &session.initial_digests[sender] else { continue };
             let ends = (session.host_indices[sender], session.host_indices[receiver]);
             let clocks = (session.earliest_wall_times[receiver], session.latest_wall_time);
-            check_nothing_omitted(cluster, ends, clocks, initial, (&now[sender], &now[receiver]))?;
+            check_receiver_has_all_records(cluster, ends, clocks, initial, (&now[sender], &now[receiver]))?;
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl Reconciled {
 }
 
 /// Checks that the receiver has every record that the sender had before the session and still has.
-fn check_nothing_omitted(
+fn check_receiver_has_all_records(
     cluster: &Cluster,
     (sender, receiver): (usize, usize),
     clocks: (Wall, Wall),
@@ -253,7 +253,7 @@ fn would_accept_record(cluster: &Cluster, i: usize, (clock, latest): (Wall, Wall
     let early = record.hlc().wall > clock.min(now) + limit::CLOCK_AHEAD_MAX / 2;
     // The key of a certificate record names the node whose certificate is renewed.
     let renewed = id.key.parse::<PublicKey>().ok().filter(|_| id.kind == RecordKind::CERTIFICATE);
-    let revoked = cluster.authority_on_host(i, RecordSet::DurableAndPending).is_none_or(|authority| {
+    let revoked = cluster.authority_on_host(i, RecordScope::DurableAndPending).is_none_or(|authority| {
         authority.is_revoked(&id.author) || renewed.is_some_and(|node| authority.is_revoked(&node))
     });
     host.up().is_some() && id.author != host.id.into() && !(superseded || is_expiring || early || revoked)

@@ -10,7 +10,7 @@
 //!   author, or the node whose certificate it renews, was revoked.
 //! - The records in a node's memory match the durable and pending records on its disk.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::{disk_key, node_record_ttl, record_precedence};
@@ -177,7 +177,7 @@ fn check_record_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write
     let Some(record) = held.filter(|record| PERMANENT_RECORD_KINDS.contains(&record.id().kind)) else {
         return Ok(());
     };
-    let authority = cluster.authority_on_host(host, RecordSet::DurableAndPending);
+    let authority = cluster.authority_on_host(host, RecordScope::DurableAndPending);
     let mut revoked = authority.is_some_and(|authority| is_revoked(&authority, record.id()));
     // The revocation itself may be in the same batch.
     revoked |= writes.iter().any(|write| match write {
@@ -205,7 +205,7 @@ fn check_memory_matches_disk(cluster: &Cluster, i: usize) -> Result<(), String> 
     }
     let in_memory: BTreeSet<Hash> = node.digests().collect();
     let (authority, now) =
-        (cluster.authority_on_host(i, RecordSet::DurableAndPending), cluster.corrected_wall_time(i));
+        (cluster.authority_on_host(i, RecordScope::DurableAndPending), cluster.corrected_wall_time(i));
     let mut written = BTreeSet::new();
     for bytes in host.disk.latest_records() {
         let Some(record) = cluster.read(bytes) else { continue };

@@ -6,7 +6,7 @@
 //! there. The limit is lifted once the new revision has settled in `max_unavailable` slots. The previous
 //! revision must not start in a slot where the new one has settled, unless the new one failed.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::claim::{Claim, ClaimRange};
@@ -49,7 +49,7 @@ impl Checker for Rollouts {
                     let judge =
                         |record_set| check_started_revision(cluster, host, &start, record_set, settled_here);
                     if let (Err(why), Err(_)) =
-                        (judge(RecordSet::DurableAndPending), judge(RecordSet::Durable))
+                        (judge(RecordScope::DurableAndPending), judge(RecordScope::Durable))
                     {
                         let (name, slot) = (&start.workload, start.slot);
                         return Err(format!("{name}/{slot} was started, but {why}"));
@@ -88,7 +88,7 @@ fn check_started_revision(
     cluster: &Cluster,
     host: usize,
     start: &Start,
-    record_set: RecordSet,
+    record_set: RecordScope,
     settled_here: Option<u64>,
 ) -> Result<(), String> {
     let (name, slot) = (start.workload.as_str(), start.slot);
@@ -192,7 +192,7 @@ pub(super) fn is_new_revision(spec: &WorkloadSpec, start: &Start) -> Option<bool
 fn all_claims_on_host(
     cluster: &Cluster,
     host: usize,
-    record_set: RecordSet,
+    record_set: RecordScope,
     name: &str,
 ) -> Vec<(NodeId, Claim)> {
     let mut claims = cluster.peer_claims_on_host(host, record_set, name);

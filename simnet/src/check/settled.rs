@@ -160,10 +160,10 @@ pub fn placed(cluster: &Cluster, workload: &str, replicas: u32) -> Result<(), St
     if islands.is_empty() && replicas > 0 {
         return Err("no node has the workload".into());
     }
-    islands.into_iter().try_for_each(|island| check_placed_in_island(cluster, island, &name, replicas))
+    islands.into_iter().try_for_each(|island| check_all_slots_placed(cluster, island, &name, replicas))
 }
 
-fn check_placed_in_island(
+fn check_all_slots_placed(
     cluster: &Cluster,
     island: usize,
     name: &WorkloadName,

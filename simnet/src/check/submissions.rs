@@ -1,7 +1,7 @@
 //! Checks that submitted records still exist at the end of a run. Checking that nodes have the same records
 //! is not enough, because that also holds if every node lost a record.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
 use orbweave_core::WorkloadSpec;
 use orbweave_state::record::{Record, RecordId, RecordKind};
@@ -55,7 +55,9 @@ pub fn refused(cluster: &Cluster, submissions: &BTreeMap<RecordId, (usize, u64)>
 /// Returns whether a record is a workload whose release fails verification.
 fn has_invalid_release(cluster: &Cluster, host: usize, record: &Record) -> bool {
     let Ok(spec) = WorkloadSpec::decode(record.body()) else { return false };
-    let Some(authority) = cluster.authority_on_host(host, RecordSet::DurableAndPending) else { return false };
+    let Some(authority) = cluster.authority_on_host(host, RecordScope::DurableAndPending) else {
+        return false;
+    };
     let (guard, now) = (RollbackGuard::new(), cluster.corrected_wall_time(host));
     record.id().kind == RecordKind::WORKLOAD
         && Release::verify(&spec.release, &authority, &guard, now, &*cluster.signature_cache).is_err()

@@ -19,7 +19,7 @@
 //! others, or stop a slot that it does not claim to run. The same rules make the loser of a conflict wait for
 //! the winner, and keep the winner running.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::yielding::HostView;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
@@ -101,7 +101,7 @@ impl WorkKept {
         mine: &ClaimRange,
     ) -> Result<(), String> {
         let any = |record_set| has_reason_to_release(cluster, host, record_set, name, (slot, mine));
-        if any(RecordSet::DurableAndPending) || any(RecordSet::Durable) {
+        if any(RecordScope::DurableAndPending) || any(RecordScope::Durable) {
             return Ok(());
         }
         Err(format!("the node released its running slot {name}/{slot} (epoch {}) for no reason", mine.epoch))
@@ -112,7 +112,7 @@ impl WorkKept {
 fn has_reason_to_release(
     cluster: &Cluster,
     host: usize,
-    record_set: RecordSet,
+    record_set: RecordScope,
     name: &str,
     (slot, mine): (u32, &ClaimRange),
 ) -> bool {
@@ -134,7 +134,7 @@ fn has_reason_to_release(
         return true;
     }
     let rule = spec.reconcile.unwrap_or_default();
-    let view = HostView { cluster, host, record_set, authority: &authority };
+    let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
     let yields = view.should_yield(name, slot, me, &spec);
     if spec.is_on_each_node() {
         let own = cluster.latest_own_claim(host, name).unwrap_or_default();
@@ -149,7 +149,7 @@ fn has_reason_to_release(
     };
     if yields
         && spec.exclusive.is_some()
-        && cluster.peer_claims_on_host(host, RecordSet::DurableAndPending, name).iter().any(waits)
+        && cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name).iter().any(waits)
     {
         return true;
     }
@@ -165,7 +165,7 @@ fn has_reason_to_release(
         };
         trusted && counts && running.is_some_and(comes_before)
     };
-    cluster.peer_claims_on_host(host, RecordSet::DurableAndPending, name).iter().any(wins)
+    cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name).iter().any(wins)
         || runs_in_another_zone(cluster, host, record_set, name, slot, rule)
 }
 
@@ -174,7 +174,7 @@ fn has_reason_to_release(
 fn runs_in_another_zone(
     cluster: &Cluster,
     host: usize,
-    record_set: RecordSet,
+    record_set: RecordScope,
     name: &str,
     slot: u32,
     rule: Reconcile,

@@ -5,7 +5,7 @@
 //! limit for its node's label value, or if its node holds a workload that must be kept apart from this one
 //! and whose name sorts first.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::claim::Claim;
@@ -19,7 +19,7 @@ use orbweave_trust::Authority;
 pub(super) struct HostView<'a> {
     pub cluster: &'a Cluster,
     pub host: usize,
-    pub record_set: RecordSet,
+    pub record_scope: RecordScope,
     pub authority: &'a Authority,
 }
 
@@ -33,7 +33,7 @@ impl Cluster {
 impl HostView<'_> {
     /// Returns whether the slot should move away from `holder`.
     pub fn should_yield(&self, name: &str, slot: u32, holder: NodeId, spec: &WorkloadSpec) -> bool {
-        self.cluster.cordon_state_on_host(self.host, self.record_set, holder, self.authority)
+        self.cluster.cordon_state_on_host(self.host, self.record_scope, holder, self.authority)
             == Service::Drained
             || !self.cluster.has_required_labels(&holder, spec)
             || self.exceeds_spread_limit(name, slot, holder, spec)
@@ -43,10 +43,10 @@ impl HostView<'_> {
     /// Returns the first workload on `holder`, in name order, that must not share a node with the workload
     /// `name`. The specification of either workload may impose this rule.
     pub fn conflicting_workload(&self, name: &str, holder: NodeId, spec: &WorkloadSpec) -> Option<String> {
-        let held = self.cluster.held_workloads_on_host(self.host, self.record_set, holder).into_iter();
+        let held = self.cluster.workloads_held_by_node(self.host, self.record_scope, holder).into_iter();
         let apart = |other: &String| {
             let theirs =
-                || self.cluster.effective_spec_on_host(self.host, self.record_set, other, self.authority);
+                || self.cluster.effective_spec_on_host(self.host, self.record_scope, other, self.authority);
             let names = |spec: &WorkloadSpec, name: &str| {
                 !spec.deleted && spec.policy().apart_from.iter().any(|n| n.as_str() == name)
             };
@@ -76,11 +76,11 @@ impl HostView<'_> {
     /// claim.
     fn live_claims(&self, name: &str) -> Vec<(NodeId, Claim)> {
         let node = self.cluster.hosts[self.host].node.as_ref();
-        let mut claims = self.cluster.peer_claims_on_host(self.host, self.record_set, name);
+        let mut claims = self.cluster.peer_claims_on_host(self.host, self.record_scope, name);
         claims.retain(|(holder, _)| node.is_some_and(|node| node.counts(*holder)));
-        let own = match self.record_set {
-            RecordSet::DurableAndPending => self.cluster.latest_own_claim(self.host, name),
-            RecordSet::Durable => self.cluster.durable_claim(self.host, name),
+        let own = match self.record_scope {
+            RecordScope::DurableAndPending => self.cluster.latest_own_claim(self.host, name),
+            RecordScope::Durable => self.cluster.durable_claim(self.host, name),
         };
         claims.extend(own.map(|claim| (self.cluster.hosts[self.host].id, claim)));
         claims

@@ -6,7 +6,7 @@
 //! taking slots. Two processes with one key are not checked: their records replace each other, so no disk
 //! shows which of them took a slot.
 
-use super::knowledge::RecordSet;
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use orbweave_core::Output;
@@ -43,15 +43,15 @@ impl Checker for Allotments {
                     let spec = authority.and_then(|a| cluster.effective_spec_on_host(host, known, &name, &a));
                     spec.is_some_and(|spec| spec.is_on_each_node())
                 };
-                if on_each_node(RecordSet::DurableAndPending) || on_each_node(RecordSet::Durable) {
+                if on_each_node(RecordScope::DurableAndPending) || on_each_node(RecordScope::Durable) {
                     return Ok(());
                 }
                 let holds = |known| {
                     let elsewhere = cluster.remote_assignments_on_host(host, known, &name).into_iter();
                     elsewhere.filter(|(_, a)| a.keeps(slot)).map(|(leader, _)| leader).collect::<Vec<_>>()
                 };
-                let latest_holders = holds(RecordSet::DurableAndPending);
-                match holds(RecordSet::Durable).into_iter().find(|leader| latest_holders.contains(leader)) {
+                let latest_holders = holds(RecordScope::DurableAndPending);
+                match holds(RecordScope::Durable).into_iter().find(|leader| latest_holders.contains(leader)) {
                     None => Ok(()),
                     Some(leader) => {
                         let leader =

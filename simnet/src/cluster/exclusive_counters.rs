@@ -26,7 +26,7 @@ type WorkloadSlot = (WorkloadName, u32);
 /// The state of the test counters that simulated exclusive workloads increment: pending requests,
 /// acknowledged values and errors.
 #[derive(Debug, Default)]
-pub(crate) struct ExclusiveCounters {
+pub(crate) struct ExclusiveWorkCounters {
     /// Outstanding counter increments, by command id. Each entry holds the requesting host and instance, the
     /// slot, and the slot's highest acknowledged value at the time of the request.
     pending_increments: BTreeMap<u64, ((usize, InstanceId), WorkloadSlot, u64)>,
@@ -38,7 +38,7 @@ pub(crate) struct ExclusiveCounters {
     last_errors: BTreeMap<(usize, InstanceId), String>,
 }
 
-impl ExclusiveCounters {
+impl ExclusiveWorkCounters {
     /// Returns the sum of the counters of a workload's slots.
     pub fn counter_total(&self, workload: &str) -> u64 {
         self.highest_value_by_slot
@@ -53,23 +53,23 @@ impl Cluster {
     /// Returns the total of an exclusive workload's test counters. Each slot contributes its highest
     /// acknowledged counter value.
     pub fn counted(&self, workload: &str) -> u64 {
-        self.exclusive_counters.counter_total(workload)
+        self.exclusive_work_counters.counter_total(workload)
     }
 
     /// Returns the number of counter increments by simulated exclusive work that failed or had an
     /// indeterminate outcome.
     pub fn refused_counts(&self) -> u64 {
-        self.exclusive_counters.error_count
+        self.exclusive_work_counters.error_count
     }
 
     /// Checks that every running instance of exclusive work can reach its data.
     pub(crate) fn check_exclusive_data_reachable(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             for (id, instance) in &host.instances {
-                let why = self.exclusive_counters.last_errors.get(&(i, *id)).map(String::as_str);
+                let why = self.exclusive_work_counters.last_errors.get(&(i, *id)).map(String::as_str);
                 let waits = |(host, requester): (usize, InstanceId)| (host, requester) == (i, *id);
                 let waiting = || {
-                    self.exclusive_counters
+                    self.exclusive_work_counters
                         .pending_increments
                         .values()
                         .filter(|request| waits(request.0))
@@ -90,8 +90,8 @@ impl Cluster {
         let Some(running) = self.hosts[i].instances.get(&instance) else { return };
         let slot = (running.workload.clone(), running.slot);
         self.last_command_id += 1;
-        let highest = self.exclusive_counters.highest_value_by_slot.get(&slot).copied().unwrap_or(0);
-        self.exclusive_counters
+        let highest = self.exclusive_work_counters.highest_value_by_slot.get(&slot).copied().unwrap_or(0);
+        self.exclusive_work_counters
             .pending_increments
             .insert(self.last_command_id, ((i, instance), slot.clone(), highest));
         let id = CommandId(self.last_command_id);
@@ -106,7 +106,8 @@ impl Cluster {
         id: CommandId,
         result: Result<Outcome, String>,
     ) {
-        let Some(((_, instance), slot, floor)) = self.exclusive_counters.pending_increments.remove(&id.0)
+        let Some(((_, instance), slot, floor)) =
+            self.exclusive_work_counters.pending_increments.remove(&id.0)
         else {
             return;
         };
@@ -114,14 +115,14 @@ impl Cluster {
             Ok(Outcome::Number(number)) => number,
             Ok(_) => return,
             Err(why) => {
-                self.exclusive_counters.error_count += 1;
-                self.exclusive_counters.last_errors.insert((i, instance), why);
+                self.exclusive_work_counters.error_count += 1;
+                self.exclusive_work_counters.last_errors.insert((i, instance), why);
                 return;
             }
         };
-        self.exclusive_counters.last_errors.remove(&(i, instance));
-        let is_new = self.exclusive_counters.acknowledged_values.insert((slot.clone(), number));
-        let highest = self.exclusive_counters.highest_value_by_slot.entry(slot.clone()).or_insert(0);
+        self.exclusive_work_counters.last_errors.remove(&(i, instance));
+        let is_new = self.exclusive_work_counters.acknowledged_values.insert((slot.clone(), number));
+        let highest = self.exclusive_work_counters.highest_value_by_slot.entry(slot.clone()).or_insert(0);
         *highest = number.max(*highest);
         if !is_new || number <= floor {
             let (name, slot) = slot;

@@ -25,7 +25,7 @@ pub(crate) struct MessageLog {
     /// When each workload first accepted each message.
     delivered_at: BTreeMap<(MessageId, WorkloadName), Mono>,
     /// Bytes of workload traffic that each host sent over ground links.
-    workload_bytes_by_host: BTreeMap<usize, u64>,
+    workload_bytes_sent_by_host: BTreeMap<usize, u64>,
 }
 
 /// A message that an instance published, with its host and time.
@@ -57,13 +57,13 @@ impl MessageLog {
 
     /// Returns the bytes of workload traffic that a host sent over ground links. These bytes do not count
     /// against the limit on a node's own protocol traffic.
-    pub fn workload_bytes(&self, host: usize) -> u64 {
-        self.workload_bytes_by_host.get(&host).copied().unwrap_or(0)
+    pub fn workload_bytes_sent(&self, host: usize) -> u64 {
+        self.workload_bytes_sent_by_host.get(&host).copied().unwrap_or(0)
     }
 
     /// Records bytes of workload traffic that a host sent over ground links.
-    pub fn add_workload_bytes(&mut self, host: usize, bytes: u64) {
-        *self.workload_bytes_by_host.entry(host).or_default() += bytes;
+    pub fn add_workload_bytes_sent(&mut self, host: usize, bytes: u64) {
+        *self.workload_bytes_sent_by_host.entry(host).or_default() += bytes;
     }
 }
 

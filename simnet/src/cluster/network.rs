@@ -35,7 +35,7 @@ pub(crate) struct StreamId {
 #[derive(Debug)]
 pub(crate) struct SyncStream {
     pub responder: u32,
-    pub is_closed_by_side: [bool; 2],
+    pub is_end_closed: [bool; 2],
 }
 
 /// A unit of traffic on a link.
@@ -123,20 +123,20 @@ impl Cluster {
         packet: Packet,
     ) {
         let ends = [from, to as usize];
-        let before = ends.map(|end| self.ground_bytes_sent(end));
+        let before = ends.map(|end| self.bytes_sent_on_ground_links(end));
         let (Packet::Datagram(bytes) | Packet::StreamMessage(bytes)) = &packet else { return };
         let length = wire_length(bytes);
         self.send_packet(from, to, reliability, length, packet);
         if is_workload_traffic {
             for (end, before) in ends.into_iter().zip(before) {
-                let bytes = self.ground_bytes_sent(end) - before;
-                self.message_log.add_workload_bytes(end, bytes);
+                let bytes = self.bytes_sent_on_ground_links(end) - before;
+                self.message_log.add_workload_bytes_sent(end, bytes);
             }
         }
     }
 
     /// Returns the total bytes that a host has sent over ground links.
-    pub(crate) fn ground_bytes_sent(&self, host: usize) -> u64 {
+    pub(crate) fn bytes_sent_on_ground_links(&self, host: usize) -> u64 {
         [Class::Lan, Class::Wan].map(|class| self.meter().of(host as u32, class).bytes).iter().sum()
     }
 
@@ -165,7 +165,7 @@ impl Cluster {
         if id.ours && self.connected(i, peer) {
             self.reconciliation_streams
                 .entry(stream)
-                .or_insert(SyncStream { responder: peer as u32, is_closed_by_side: [false, false] });
+                .or_insert(SyncStream { responder: peer as u32, is_end_closed: [false, false] });
         }
         if self.reconciliation_streams.contains_key(&stream) {
             self.send_packet(
@@ -185,7 +185,7 @@ impl Cluster {
             return;
         };
         let Some(entry) = self.reconciliation_streams.get_mut(&stream) else { return };
-        entry.is_closed_by_side[usize::from(i as u32 != stream.initiator)] = true;
+        entry.is_end_closed[usize::from(i as u32 != stream.initiator)] = true;
         self.send_packet(i, peer as u32, Care::Ordered, STREAM_CLOSE_BYTES, Packet::SyncStreamClosed(stream));
     }
 
@@ -231,8 +231,7 @@ impl Cluster {
     /// open.
     fn sync_id_if_open(&self, stream: StreamId, host: usize) -> Option<SyncId> {
         let ours = host as u32 == stream.initiator;
-        let SyncStream { responder: to, is_closed_by_side: closed } =
-            self.reconciliation_streams.get(&stream)?;
+        let SyncStream { responder: to, is_end_closed: closed } = self.reconciliation_streams.get(&stream)?;
         if closed[usize::from(!ours)] {
             return None;
         }

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Failure reason of an instance that cannot start.
 const START_FAILURE_REASON: &str = "the instance cannot start on this host";
 /// Environment variable that makes an instance fail to start on every host.
-pub(crate) const FAIL_START_VARIABLE: &str = "BAD";
+pub(crate) const START_FAILURE_ENV_VAR: &str = "BAD";
 /// Duration of one task of a job.
 const TASK_DURATION: Duration = Duration::from_millis(20);
 /// Number of round trips per blob fetch: one for the request and one for the end of the response.
@@ -191,7 +191,7 @@ impl Cluster {
         let host = &mut self.hosts[i];
         host.started.push((self.time, workload.clone(), slot));
         let statement = release.statement();
-        let bad = env.iter().any(|(name, _)| name == FAIL_START_VARIABLE);
+        let bad = env.iter().any(|(name, _)| name == START_FAILURE_ENV_VAR);
         let (component, sequence) = (statement.blake3, statement.sequence);
         let since = self.time;
         let entry = Instance { workload, slot, component, sequence, env, running: false, exclusive, since };

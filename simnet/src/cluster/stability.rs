@@ -84,7 +84,7 @@ impl Cluster {
 
     /// Returns how long a host has run without interruption and without another process using its key. Such a
     /// duplicate would take over the host's links.
-    pub(crate) fn uptime_without_duplicate(&self, i: usize) -> Duration {
+    pub(crate) fn uptime_as_sole_key_holder(&self, i: usize) -> Duration {
         match self.other_host_with_same_key(i) {
             Some(_) if self.has_running_duplicate(i) => Duration::ZERO,
             Some(duplicate) => self.uptime(i).min(self.time.since(self.last_host_state_change_at(duplicate))),

@@ -15,7 +15,7 @@ pub struct Layout {
     /// Loss, duplication and reordering added to all links.
     pub weather: WeatherLine,
     /// Number of active cuts for each direction between two hosts.
-    cut_counts_by_direction: BTreeMap<(String, String), u32>,
+    active_cuts_by_host_pair: BTreeMap<(String, String), u32>,
 }
 
 /// The file format of `orbweave up --links`.
@@ -37,7 +37,7 @@ impl Layout {
             host_sites: schedule.hosts.iter().flat_map(group_sites).collect(),
             link_settings: schedule.links.clone(),
             weather: WeatherLine::default(),
-            cut_counts_by_direction: BTreeMap::new(),
+            active_cuts_by_host_pair: BTreeMap::new(),
         }
     }
 
@@ -45,18 +45,18 @@ impl Layout {
     /// be undone separately.
     pub fn cut(&mut self, from: &[String], to: &[String]) {
         for pair in host_pairs(from, to) {
-            *self.cut_counts_by_direction.entry(pair).or_default() += 1;
+            *self.active_cuts_by_host_pair.entry(pair).or_default() += 1;
         }
     }
 
     /// Undoes one [`Layout::cut`] from the hosts in `from` to those in `to`.
     pub fn mend(&mut self, from: &[String], to: &[String]) {
         for pair in host_pairs(from, to) {
-            if let Some(cuts) = self.cut_counts_by_direction.get_mut(&pair) {
+            if let Some(cuts) = self.active_cuts_by_host_pair.get_mut(&pair) {
                 *cuts = cuts.saturating_sub(1);
             }
         }
-        self.cut_counts_by_direction.retain(|_, cuts| *cuts > 0);
+        self.active_cuts_by_host_pair.retain(|_, cuts| *cuts > 0);
     }
 
     /// Blocks traffic in both directions between the hosts in `side` and all other hosts.
@@ -75,7 +75,7 @@ impl Layout {
 
     /// Removes all link cuts and partitions.
     pub fn mend_all(&mut self) {
-        self.cut_counts_by_direction.clear();
+        self.active_cuts_by_host_pair.clear();
     }
 
     fn hosts_outside(&self, side: &[String]) -> Vec<String> {
@@ -85,7 +85,7 @@ impl Layout {
     /// Serializes the layout as a links file.
     pub fn to_toml(&self, seed: u64) -> Result<String, String> {
         let mut link = self.link_overrides();
-        for (from, to) in self.cut_counts_by_direction.keys() {
+        for (from, to) in self.active_cuts_by_host_pair.keys() {
             let (from, to) = (vec![from.clone()], vec![to.clone()]);
             link.push(LinkLine { from, to, contacts: Some(Vec::new()), ..LinkLine::default() });
         }

@@ -13,7 +13,7 @@ const TRANSFER_DURATION_MIN_MS: u64 = 5;
 pub struct Times {
     started_at_ms_by_host: BTreeMap<usize, u64>,
     /// When each specification was first accepted, and the hosts that have accepted it.
-    first_accept_time_and_hosts_by_spec: BTreeMap<String, (u64, BTreeSet<usize>)>,
+    propagation_by_spec: BTreeMap<String, (u64, BTreeSet<usize>)>,
     running_hosts_by_slot: BTreeMap<(String, u32), BTreeSet<usize>>,
     /// Slots that have not run since their host was killed, and the time of the kill.
     lost_at_ms_by_slot: BTreeMap<(String, u32), u64>,
@@ -36,8 +36,7 @@ impl Times {
                 }
             }
             Told::Accepted(spec) => {
-                let (since, known) =
-                    self.first_accept_time_and_hosts_by_spec.entry(spec).or_insert((at_ms, BTreeSet::new()));
+                let (since, known) = self.propagation_by_spec.entry(spec).or_insert((at_ms, BTreeSet::new()));
                 // Skip hosts that were stopped in the meantime: their delay is not caused by the network.
                 let was_up = self.started_at_ms_by_host.get(&host).is_some_and(|up| up <= since);
                 if known.insert(host) && known.len() > 1 && was_up {

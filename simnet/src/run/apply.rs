@@ -2,7 +2,7 @@
 
 use super::ActiveRun;
 use crate::adversary;
-use crate::cluster::outputs::FAIL_START_VARIABLE;
+use crate::cluster::outputs::START_FAILURE_ENV_VAR;
 use crate::cluster::record_reader::record_precedence;
 use crate::disk::Disk;
 use crate::schedule::{Action, Deploy, Kind, ServiceLine, Timed, WeatherLine};
@@ -134,7 +134,7 @@ impl ActiveRun {
             Action::Deploy(deploy) => self.deploy(deploy),
             Action::Publish(line) => self.publish_messages(line),
             Action::RunJob { job, node, tasks, lot, stewards, from } => {
-                let (stewards, entry) = (self.find_hosts(stewards), self.command_receiving_host(node));
+                let (stewards, entry) = (self.find_hosts(stewards), self.host_for_operator_command(node));
                 let mut spec = self.cluster.job(*tasks, *lot, &stewards);
                 let source = from.as_ref().and_then(|from| self.operator_log.jobs.get_key_value(from));
                 spec.source = source.and_then(|(name, source)| self.cluster.source(name, source));
@@ -320,7 +320,7 @@ impl ActiveRun {
 
     /// Returns the host that receives an operator's command: the host named `node` if it is usable, or else
     /// the next usable host of the same mesh (island).
-    pub(super) fn command_receiving_host(&self, node: &str) -> Option<usize> {
+    pub(super) fn host_for_operator_command(&self, node: &str) -> Option<usize> {
         let first = self.find_host(node)?;
         let island = &self.cluster.hosts_by_island[self.cluster.island_by_host[first]];
         let from = island.partition_point(|i| *i < first);
@@ -353,7 +353,7 @@ impl ActiveRun {
         }
         let bad = deploy.bad && self.operator_log.last_good_revisions.contains_key(&deploy.workload);
         if bad {
-            spec.env.insert(FAIL_START_VARIABLE.into(), "yes".into());
+            spec.env.insert(START_FAILURE_ENV_VAR.into(), "yes".into());
         }
         spec.rollout = deploy.rollout.map(|line| Rollout {
             max_unavailable: line.at_a_time,
@@ -376,7 +376,7 @@ impl ActiveRun {
 
     /// Submits the next generation of a workload. Returns `false` if no host can receive it.
     pub fn submit_workload(&mut self, workload: &str, mut spec: WorkloadSpec, node: &str) -> bool {
-        let Some(i) = self.command_receiving_host(node) else { return false };
+        let Some(i) = self.host_for_operator_command(node) else { return false };
         let previous = self.operator_log.workload_specs.get(workload);
         spec.generation = previous.map_or(0, |previous| previous.generation) + 1;
         let now = self.cluster.wall();
@@ -392,7 +392,7 @@ impl ActiveRun {
 
     fn change_voters(&mut self, workload: &str, node: &str, voters: &[String]) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted).cloned();
-        let Some((known, i)) = known.zip(self.command_receiving_host(node)) else { return false };
+        let Some((known, i)) = known.zip(self.host_for_operator_command(node)) else { return false };
         let Ok(name) = workload.parse::<WorkloadName>() else { return false };
         let voters: Vec<NodeId> =
             self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
@@ -437,7 +437,7 @@ impl ActiveRun {
 
     fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted);
-        let Some((known, i)) = known.zip(self.command_receiving_host(node)) else { return false };
+        let Some((known, i)) = known.zip(self.host_for_operator_command(node)) else { return false };
         let deletion = WorkloadSpec::deletion(known.generation + 1);
         let spec = WorkloadSpec { exclusive: known.exclusive.clone(), ..deletion };
         let mut options = WorkloadOptions::default();
@@ -450,7 +450,7 @@ impl ActiveRun {
     }
 
     pub(super) fn submit_cordon(&mut self, node: &str, service: ServiceLine, at: &str) -> bool {
-        let (Some(target), Some(i)) = (self.find_host(node), self.command_receiving_host(at)) else {
+        let (Some(target), Some(i)) = (self.find_host(node), self.host_for_operator_command(at)) else {
             return false;
         };
         let generation = self.operator_log.cordon_generations.entry(target).or_default();
@@ -463,7 +463,7 @@ impl ActiveRun {
     }
 
     fn submit_quota(&mut self, namespace: &Namespace, bounds: Bounds, at: &str) -> bool {
-        let Some(i) = self.command_receiving_host(at) else { return false };
+        let Some(i) = self.host_for_operator_command(at) else { return false };
         let generation = self.operator_log.quota_generations.entry(namespace.clone()).or_default();
         *generation += 1;
         let quota = Quota { generation: *generation, bounds };
@@ -474,7 +474,7 @@ impl ActiveRun {
 
     pub(super) fn revoke_node(&mut self, node: &str, at: &str) -> bool {
         let Some(victim) = self.find_host(node) else { return false };
-        if self.command_receiving_host(at).is_none_or(|entry| entry == victim) {
+        if self.host_for_operator_command(at).is_none_or(|entry| entry == victim) {
             return false;
         }
         self.operator_log.revoked_hosts.insert(victim);
@@ -483,7 +483,7 @@ impl ActiveRun {
     }
 
     fn submit_revocation(&mut self, at: &str, key: orbweave_model::PublicKey) -> bool {
-        let Some(i) = self.command_receiving_host(at) else { return false };
+        let Some(i) = self.host_for_operator_command(at) else { return false };
         let record = self.cluster.world.revocation(key, self.cluster.wall());
         self.submit_and_log(i, record);
         true

@@ -115,11 +115,11 @@ impl ActiveRun {
             }
             Expect::FirstPlacerKnew { p50_ms, p99_ms } => measured
                 .host_failures
-                .first_placer_detection_ms()
+                .detection_by_top_placer_ms()
                 .check_limits("failure detection by the first placer", *p50_ms, *p99_ms),
             Expect::NearlyAllKnew { p50_ms, p99_ms } => measured
                 .host_failures
-                .nearly_all_detection_ms()
+                .detection_by_99_percent_ms()
                 .check_limits("failure detection by 99 % of the nodes", *p50_ms, *p99_ms),
             Expect::Reunited { ms, round_trips, overhead_percent } => {
                 let reunions = measured.partition_heals();

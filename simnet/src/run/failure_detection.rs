@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Percentage of nodes that counts as "nearly all" when measuring how long nodes take to detect a host
 /// failure.
-const NEARLY_ALL_NODES_PERCENT: usize = 99;
+const DETECTION_TIME_PERCENTILE: usize = 99;
 /// Detection time recorded for a node that never detected the failure.
 const NEVER_DETECTED: Duration = Duration::MAX;
 
@@ -60,7 +60,7 @@ impl HostFailures {
 
     /// Returns the failure detection times of the highest-ranked placers, in milliseconds. Each is measured
     /// from a host's failure until the placer of one of its slots detected the failure.
-    pub fn first_placer_detection_ms(&self) -> Quantiles {
+    pub fn detection_by_top_placer_ms(&self) -> Quantiles {
         let placer_times = |death: &HostFailure| -> Vec<Duration> {
             death
                 .top_ranked_placers
@@ -72,18 +72,18 @@ impl HostFailures {
     }
 
     /// Returns the time from a failure until 99 % of the other nodes detected it, in milliseconds.
-    pub fn nearly_all_detection_ms(&self) -> Quantiles {
+    pub fn detection_by_99_percent_ms(&self) -> Quantiles {
         Quantiles::from_samples(
-            self.0.iter().map(|death| saturating_millis(death.nearly_all_detection_time())).collect(),
+            self.0.iter().map(|death| saturating_millis(death.time_until_99_percent_detected())).collect(),
         )
     }
 }
 
 impl HostFailure {
-    fn nearly_all_detection_time(&self) -> Duration {
+    fn time_until_99_percent_detected(&self) -> Duration {
         let mut times: Vec<Duration> = self.detection_times.values().copied().collect();
         times.sort_unstable();
-        let required = (self.observer_count * NEARLY_ALL_NODES_PERCENT).div_ceil(100);
+        let required = (self.observer_count * DETECTION_TIME_PERCENTILE).div_ceil(100);
         required.checked_sub(1).and_then(|last| times.get(last)).copied().unwrap_or(NEVER_DETECTED)
     }
 }

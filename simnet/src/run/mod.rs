@@ -36,7 +36,8 @@ use crate::check::{Checker, SurplusReplicaChecker, Violation};
 use crate::cluster::Cluster;
 use crate::decision_timer::ProcessingTimer;
 use crate::schedule::{
-    DataAction, DataPlan, Expect, Expectation, FaultOptions, PathAction, PathsPlan, Scenario, Schedule,
+    ConnectivityPlan, DataAction, Expect, Expectation, FaultOptions, PathAction, Scenario, Schedule,
+    StorageTestPlan,
 };
 use apply::OperatorLog;
 use measure::{MetricsObserver, RunMetrics};
@@ -85,8 +86,8 @@ impl Default for RunOptions {
 pub struct Run {
     seed: u64,
     schedule: Schedule,
-    network_paths_plan: Option<PathsPlan>,
-    stored_data_plan: Option<DataPlan>,
+    network_paths_plan: Option<ConnectivityPlan>,
+    stored_data_plan: Option<StorageTestPlan>,
     checkers: Option<Vec<Box<dyn Checker>>>,
     extra_checkers: Vec<Box<dyn Checker>>,
     record_all_events: bool,
@@ -119,8 +120,10 @@ impl Run {
     #[doc(hidden)]
     pub fn of_scenario(scenario: Scenario, seed: u64) -> Self {
         let Scenario { mut schedule, paths, data } = scenario;
-        let end_ms =
-            paths.as_ref().map_or(0, PathsPlan::end_ms).max(data.as_ref().map_or(0, DataPlan::end_ms));
+        let end_ms = paths
+            .as_ref()
+            .map_or(0, ConnectivityPlan::end_ms)
+            .max(data.as_ref().map_or(0, StorageTestPlan::end_ms));
         schedule.faults_s = schedule.faults_s.max(end_ms.div_ceil(1_000));
         Self { network_paths_plan: paths, stored_data_plan: data, ..Self::of(schedule, seed) }
     }
@@ -286,7 +289,7 @@ impl ActiveRun {
     fn run_fault_phase(
         &mut self,
         schedule: &Schedule,
-        (paths, data): (Option<&PathsPlan>, Option<&DataPlan>),
+        (paths, data): (Option<&ConnectivityPlan>, Option<&StorageTestPlan>),
         seed: u64,
     ) {
         let mut agenda: Vec<(u64, ScheduledItem<'_>)> = Vec::new();

@@ -101,7 +101,7 @@ impl ActiveRun {
         let Some(action) = self.pending_operator_actions.first() else { return Ok(()) };
         let risks = match action {
             DataAction::Retire { node, at } => {
-                self.find_host(node).zip(self.command_receiving_host(at)).and_then(|(i, entry)| {
+                self.find_host(node).zip(self.host_for_operator_command(at)).and_then(|(i, entry)| {
                     Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
                 })
             }
@@ -125,7 +125,7 @@ impl ActiveRun {
                     // No host was up to receive the command.
                     self.submit_cordon(node, ServiceLine::Drained, at);
                 }
-                let entry = self.command_receiving_host(at)?;
+                let entry = self.host_for_operator_command(at)?;
                 let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
                     self.cluster.data_workloads().all(|name| queried.current_voters(name).is_some());
@@ -154,7 +154,7 @@ impl ActiveRun {
                 (may_lose && self.revoke_node(node, at)).then_some("revoked")
             }
             DataAction::Order { workload, voters, at } => {
-                let (entry, name) = (self.command_receiving_host(at)?, workload.parse().ok()?);
+                let (entry, name) = (self.host_for_operator_command(at)?, workload.parse().ok()?);
                 let after = self.cluster.hosts[entry].up()?.current_voters(&name)?.change();
                 let voters = self.find_hosts(voters).into_iter().map(|i| self.cluster.hosts[i].id).collect();
                 let record = self.cluster.world.sign_voter_change_request(
@@ -204,7 +204,7 @@ impl ActiveRun {
         at: &str,
     ) -> bool {
         let Some((entry, node)) =
-            self.command_receiving_host(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
+            self.host_for_operator_command(at).and_then(|i| Some((i, self.cluster.hosts[i].up()?)))
         else {
             return false;
         };

@@ -93,7 +93,7 @@ pub struct Report {
 
 /// Number of leading words of a convergence error that `Report::symptom` includes. These words distinguish
 /// different causes of non-convergence.
-const SYMPTOM_WORD_COUNT: usize = 6;
+const ERROR_SUMMARY_WORD_COUNT: usize = 6;
 /// Number of log lines kept for a failed run.
 const FAILURE_LOG_LINES: usize = 120;
 
@@ -115,7 +115,7 @@ impl Report {
         let failure = self.failure()?;
         let why = self.unconverged.as_deref().filter(|_| self.violations.is_empty()).unwrap_or_default();
         let words = why.split_whitespace().filter(|word| word.chars().all(|c| c.is_alphabetic() || c == ','));
-        let words: Vec<&str> = words.take(SYMPTOM_WORD_COUNT).collect();
+        let words: Vec<&str> = words.take(ERROR_SUMMARY_WORD_COUNT).collect();
         Some(format!("{failure} {}", words.join(" ")).trim_end().to_owned())
     }
 
@@ -185,8 +185,8 @@ impl ActiveRun {
             recovery_ms: measured.recovery_ms(),
             delivery_ms: Quantiles::from_samples(cluster.delivery_ms(None)),
             bytes_per_node_s: whole.bytes_per_node_s,
-            first_placer_ms: measured.host_failures.first_placer_detection_ms(),
-            nearly_all_ms: measured.host_failures.nearly_all_detection_ms(),
+            first_placer_ms: measured.host_failures.detection_by_top_placer_ms(),
+            nearly_all_ms: measured.host_failures.detection_by_99_percent_ms(),
             filled: measured
                 .placement_rate_trackers
                 .iter()

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// host writes and reads keys and objects in the stores of the table's workloads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct DataPlan {
+pub struct StorageTestPlan {
     /// Delay before a dead voter is replaced, in milliseconds.
     pub replace_after_ms: u64,
     /// Mean time between two storage operations of one host on one workload, in milliseconds.
@@ -22,10 +22,10 @@ pub struct DataPlan {
     pub writes_within_ms: Option<u64>,
     /// The operator's actions.
     #[serde(rename = "event", skip_serializing_if = "Vec::is_empty")]
-    pub events: Vec<DataEvent>,
+    pub events: Vec<TimedOperatorAction>,
 }
 
-impl Default for DataPlan {
+impl Default for StorageTestPlan {
     fn default() -> Self {
         Self {
             replace_after_ms: DEFAULT_VOTER_REPLACEMENT_DELAY.as_millis() as u64,
@@ -39,7 +39,7 @@ impl Default for DataPlan {
 /// An operator action from the `[data]` table, and the time at which it is requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct DataEvent {
+pub struct TimedOperatorAction {
     /// Time of the action, in milliseconds since the start of the run.
     pub at_ms: u64,
     /// The operator action to perform.
@@ -131,7 +131,7 @@ impl DataAction {
     }
 }
 
-impl DataPlan {
+impl StorageTestPlan {
     /// Returns the time of the last event, in milliseconds.
     pub(crate) fn end_ms(&self) -> u64 {
         self.events.iter().map(|event| event.at_ms).max().unwrap_or(0)

@@ -23,7 +23,7 @@ const OLD_CERTIFICATE_AGE_HOURS: (u64, u64) = (45 * 24, 88 * 24);
 /// mesh to settle, and one minute in which traffic is checked.
 const STABILITY_PHASE_S: u64 = 190;
 /// Limit on the share of malicious hosts: at most one in this many hosts is malicious.
-const HOSTS_PER_MALICIOUS_HOST_MIN: usize = 5;
+const MALICIOUS_AT_MOST_ONE_IN: usize = 5;
 
 /// IDs of the random number streams. Each part of the schedule generator has its own stream, so that changing
 /// one part does not affect the others.
@@ -461,7 +461,7 @@ impl<'a> ScheduleGenerator<'a> {
     /// malicious hosts.
     fn add_malicious_member(&mut self, at: u64) {
         let node = self.random_host_index();
-        if (self.malicious_hosts.len() + 1) * HOSTS_PER_MALICIOUS_HOST_MIN <= self.initial_host_count
+        if (self.malicious_hosts.len() + 1) * MALICIOUS_AT_MOST_ONE_IN <= self.initial_host_count
             || self.malicious_hosts.contains(&node)
         {
             self.malicious_hosts.insert(node);

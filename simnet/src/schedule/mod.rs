@@ -30,14 +30,14 @@ mod validate;
 pub use crate::link::WeatherLine;
 pub use action::{Action, Deploy, PublishLine, RolloutLine, ServiceLine, StoresLine, Timed, TopicsLine};
 #[doc(hidden)]
-pub use data::{DataAction, DataEvent, DataKind, DataPlan};
+pub use data::{DataAction, DataKind, StorageTestPlan, TimedOperatorAction};
 pub use file::ScenarioError;
 pub use kind::Kind;
 pub use options::FaultOptions;
 pub use orbit::{Place, Shell, Sky};
 pub use parts::{Expect, Expectation, Hosts, Kills, Medium, Net, Sight, Window};
 #[doc(hidden)]
-pub use paths::{PathAction, PathEvent, PathsPlan};
+pub use paths::{ConnectivityPlan, PathAction, PathEvent};
 pub use repeat::Repeat;
 #[doc(hidden)]
 pub use scenario::Scenario;

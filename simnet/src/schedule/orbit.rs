@@ -192,8 +192,10 @@ fn read_elements(text: &str) -> Result<Vec<(String, String)>, String> {
     let sets = Elements::parse_all(text).map_err(|e| e.to_string())?;
     let first = lines.iter().filter(|line| line.starts_with("1 "));
     let second = lines.iter().filter(|line| line.starts_with("2 "));
-    let pairs: Vec<(String, String)> =
-        first.zip(second).map(|(line1, line2)| (with_run_epoch(line1), (*line2).to_owned())).collect();
+    let pairs: Vec<(String, String)> = first
+        .zip(second)
+        .map(|(line1, line2)| (tle_line_with_run_epoch(line1), (*line2).to_owned()))
+        .collect();
     if pairs.len() == sets.len() {
         Ok(pairs)
     } else {
@@ -203,7 +205,7 @@ fn read_elements(text: &str) -> Result<Vec<(String, String)>, String> {
 
 /// Returns line 1 of a two-line element set, with its epoch replaced by the start of the run (year 2027, day
 /// 15.33333333).
-fn with_run_epoch(line: &str) -> String {
+fn tle_line_with_run_epoch(line: &str) -> String {
     let (head, tail) = (line.get(..18).unwrap_or_default(), line.get(32..68).unwrap_or_default());
     let line = format!("{head}27015.33333333{tail}");
     let digit = |c: char| c.to_digit(10).unwrap_or(u32::from(c == '-'));

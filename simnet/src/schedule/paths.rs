@@ -12,7 +12,7 @@ const HOSTS_MAX: usize = 200;
 /// faults are healed, unless they leave some hosts without any path.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct PathsPlan {
+pub struct ConnectivityPlan {
     /// Whether path probes and relays are disabled. Disabling them demonstrates the failures that they
     /// normally prevent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -64,7 +64,7 @@ pub enum PathAction {
     },
 }
 
-impl PathsPlan {
+impl ConnectivityPlan {
     /// Returns the time at which the last event ends, in milliseconds.
     pub(crate) fn end_ms(&self) -> u64 {
         let end = |event: &PathEvent| match event.action {

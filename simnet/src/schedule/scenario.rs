@@ -1,7 +1,7 @@
 //! Complete scenario files. [`Schedule`] is a released type that cannot gain fields, so [`Scenario`] holds
 //! the additional tables.
 
-use super::{DataPlan, PathsPlan, ScenarioError, Schedule};
+use super::{ConnectivityPlan, ScenarioError, Schedule, StorageTestPlan};
 use serde::{Deserialize, Serialize};
 
 /// A complete scenario file.
@@ -10,18 +10,18 @@ pub struct Scenario {
     /// All parts of the scenario file except the `[paths]` and `[data]` tables.
     pub schedule: Schedule,
     /// The `[paths]` table. Without it, hosts are linked directly and run no path selection.
-    pub paths: Option<PathsPlan>,
+    pub paths: Option<ConnectivityPlan>,
     /// The `[data]` table. Without it, no simulated storage clients run: only replicas use stores, and no
     /// objects are written.
-    pub data: Option<DataPlan>,
+    pub data: Option<StorageTestPlan>,
 }
 
 /// The `[paths]` and `[data]` tables of a scenario file, which are not part of a [`Schedule`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PathsAndDataTables {
-    paths: Option<PathsPlan>,
-    data: Option<DataPlan>,
+struct NonScheduleTables {
+    paths: Option<ConnectivityPlan>,
+    data: Option<StorageTestPlan>,
 }
 
 impl From<Schedule> for Scenario {
@@ -33,9 +33,9 @@ impl From<Schedule> for Scenario {
 impl Scenario {
     /// Parses and validates a scenario file. Errors name the line and the field.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let (tables, rest) = split_off_paths_and_data_tables(text);
+        let (tables, rest) = split_off_non_schedule_tables(text);
         let schedule = Schedule::parse(&rest)?;
-        let PathsAndDataTables { paths, data } =
+        let NonScheduleTables { paths, data } =
             toml::from_str(&tables).map_err(|e| ScenarioError::Toml(e.to_string()))?;
         let error = |table: &str, why| {
             let line = text.lines().position(|line| parse_table_name(line) == Some(table)).unwrap_or(0) + 1;
@@ -53,7 +53,7 @@ impl Scenario {
             return schedule;
         }
         let tables =
-            toml::to_string(&PathsAndDataTables { paths: self.paths.clone(), data: self.data.clone() });
+            toml::to_string(&NonScheduleTables { paths: self.paths.clone(), data: self.data.clone() });
         format!("{schedule}\n{}", tables.unwrap_or_else(|error| format!("# {error}\n")))
     }
 }
@@ -67,7 +67,7 @@ fn parse_table_name(line: &str) -> Option<&str> {
 
 /// Splits a scenario file into the text of the `[paths]` and `[data]` tables and the remaining text. In each
 /// part, blank lines replace the lines of the other part, so that errors report the original line numbers.
-fn split_off_paths_and_data_tables(text: &str) -> (String, String) {
+fn split_off_non_schedule_tables(text: &str) -> (String, String) {
     let (mut tables, mut rest, mut is_table) = (String::new(), String::new(), false);
     for line in text.lines() {
         is_table = parse_table_name(line).map_or(is_table, |name| matches!(name, "paths" | "data"));

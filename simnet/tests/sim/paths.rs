@@ -147,7 +147,7 @@ fn peer_reachable_only_by_probes_keeps_its_replicas_and_gets_no_requests() {
     cluster.run(secs(60));
     let (node, other) = (cluster.hosts[1].up().expect("a node"), cluster.hosts[2].id);
     assert_eq!(cluster.hosts[2].instances.len(), 1);
-    assert!(node.is_heard_indirectly(other) && node.counts(other));
+    assert!(node.is_peer_seen_indirectly(other) && node.counts(other));
     assert_eq!(node.member_state(other), MemberState::Suspect);
     let replicas = &node.routes()[0].replicas;
     assert!(replicas.len() == 2 && replicas.iter().all(|(holder, ..)| *holder != other));

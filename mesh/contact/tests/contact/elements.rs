@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn no_changed_character_makes_the_reader_panic_or_changes_the_numbers_unseen(at in 0_usize..138, byte in 0x20_u8..0x7f) {
+    fn a_changed_character_causes_no_panic_and_no_undetected_change(at in 0_usize..138, byte in 0x20_u8..0x7f) {
         let (name, lines) = ISS.split_once('\n').unwrap();
         let mut changed = lines.as_bytes().to_vec();
         let at = at + at / 69;

@@ -13,7 +13,7 @@ pub(crate) enum BlobStoreError {
     OpenFailed { dir: PathBuf, cause: String },
     /// The blob store stopped after a failed write and has not been reopened yet. A later attempt may
     /// succeed.
-    #[error("the store stopped after a failed write and will be reopened shortly")]
+    #[error("the blob store stopped after a failed write and will be reopened shortly")]
     Reopening,
     #[error("the garbage collector of the blob store has stopped")]
     GarbageCollectorStopped,

@@ -50,7 +50,7 @@ const FAST_STARTUP_WINDOW_BYTES: u64 = 512 * 1024;
 const TARGET_QUEUE_SCALE_BYTES: f64 = 16.0 * 1024.0;
 /// Upper limit on the RTT in the formula for a flow's target queue size at the bottleneck. A longer RTT is
 /// clamped to this value.
-const QUEUE_SIZING_RTT_MAX: Duration = Duration::from_millis(200);
+const TARGET_QUEUE_RTT_CAP: Duration = Duration::from_millis(200);
 /// Maximum sustained loss, as a fraction of the delivered bytes, that is treated as random loss rather than
 /// congestion.
 const SUSTAINED_LOSS_TOLERANCE: f64 = 0.04;
@@ -484,7 +484,7 @@ impl PathModel {
     /// A smaller flow gets a proportionally larger queue, so flows converge to equal shares.
     fn steady_window(&self, mtu: u64) -> u64 {
         let rate = self.delivery_rate.bandwidth_estimate();
-        let queue_max = rate * self.modelled_rtt().min(QUEUE_SIZING_RTT_MAX).as_secs_f64();
+        let queue_max = rate * self.modelled_rtt().min(TARGET_QUEUE_RTT_CAP).as_secs_f64();
         let queue = (queue_max * TARGET_QUEUE_SCALE_BYTES).sqrt().min(queue_max);
         (rate * self.modelled_rtt().as_secs_f64() + queue + 2.0 * mtu as f64) as u64
     }

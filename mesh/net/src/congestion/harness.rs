@@ -119,7 +119,7 @@ impl Simulation {
 
     fn transport_config(&self) -> TransportConfig {
         let mut transport = TransportConfig::default();
-        super::configure_transport_with_queue_drain_time(
+        super::configure_transport_with_first_drain_at(
             &mut transport,
             self.started_at + super::QUEUE_DRAIN_PERIOD,
         );

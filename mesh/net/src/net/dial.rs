@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_model::NodeId;
 use orbweave_model::limit::ADDRESSES_MAX;
-use orbweave_paths::{PathKind, peer_address};
+use orbweave_paths::{PathKind, peer_placeholder_address};
 use quinn::Connection;
 use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
@@ -112,7 +112,7 @@ async fn connect_via_relay(shared: &SharedNetState, to: &PeerAddress) -> Option<
         }
     };
     timeout(DIAL_DEADLINE, route).await.ok()?;
-    try_handshake(shared, to.node, peer_address(to.node)).await
+    try_handshake(shared, to.node, peer_placeholder_address(to.node)).await
 }
 
 async fn connect_via_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option<Connection> {

@@ -6,7 +6,7 @@
 //! issuer hides the token from the member.
 
 use super::SharedNetState;
-use crate::hello::{self, IssuerRelayRequest, PendingAdmissionReply};
+use crate::hello::{self, JoinRelayRequest, PendingAdmissionReply};
 use crate::limit::{HELLO_DEADLINE, JOIN_DEADLINE, RELAYED_JOIN_BYTES_MAX};
 use crate::stream::RELAYED_JOIN_STREAM_KIND;
 use crate::{NetError, tls};
@@ -25,7 +25,7 @@ const REPLY_TICKET_TOKEN_KNOWN: u8 = 1;
 pub(crate) async fn relay_join(
     shared: &SharedNetState,
     connection: &Connection,
-    request: IssuerRelayRequest,
+    request: JoinRelayRequest,
     (verdict, from_joiner): (PendingAdmissionReply, RecvStream),
 ) -> Result<(), NetError> {
     let opened = timeout(HELLO_DEADLINE, open_issuer_stream(shared, request)).await;
@@ -46,7 +46,7 @@ pub(crate) async fn relay_join(
 
 async fn open_issuer_stream(
     shared: &SharedNetState,
-    request: IssuerRelayRequest,
+    request: JoinRelayRequest,
 ) -> Result<(SendStream, RecvStream), &'static str> {
     const NO_LINK_MESSAGE: &str = "the relaying member has no link to the ticket's issuer";
     shared.options.relay_bytes_per_s.ok_or("the contacted member does not relay (--no-relay)")?;

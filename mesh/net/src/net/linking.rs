@@ -74,7 +74,7 @@ async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming
             establish_link(shared, connection, admitted, peer, Some(verdict)).await;
         }
         Ok(AcceptOutcome::JoinHandled) => debug!(peer = %peer.short(), "responded to a join request"),
-        Ok(AcceptOutcome::IssuerRelayRequested(request, verdict, recv)) => {
+        Ok(AcceptOutcome::JoinRelayRequested(request, verdict, recv)) => {
             let result = introduction::relay_join(shared, &connection, request, (verdict, recv)).await;
             debug!(peer = %peer.short(), ?result, "a joining node requested a relay to its ticket's issuer");
         }

@@ -3,9 +3,9 @@
 
 use super::SharedNetState;
 use crate::counters::increment;
-use crate::limit::{HELLO_DEADLINE, TUNNELS_AWAITING_LINK_MAX, TUNNELS_AWAITING_LINK_PER_IP_MAX};
+use crate::limit::{HELLO_DEADLINE, PENDING_TUNNELS_MAX, PENDING_TUNNELS_PER_IP_MAX};
 use crate::tls;
-use crate::tunnel::{TunnelAwaitingLinkPermit, spawn_tunnel, websocket_limits};
+use crate::tunnel::{PendingTunnelPermit, spawn_tunnel, websocket_limits};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Weak};
@@ -20,14 +20,14 @@ use tracing::debug;
 struct TunnelLimiter(Vec<Weak<IpAddr>>);
 
 impl TunnelLimiter {
-    fn try_acquire(&mut self, ip: IpAddr) -> Option<TunnelAwaitingLinkPermit> {
+    fn try_acquire(&mut self, ip: IpAddr) -> Option<PendingTunnelPermit> {
         let source = match ip.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from(u128::from(ip) >> 64 << 64).into(),
             ip => ip,
         };
         self.0.retain(|permit| permit.strong_count() > 0);
         let from_source = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == source).count();
-        if self.0.len() >= TUNNELS_AWAITING_LINK_MAX || from_source >= TUNNELS_AWAITING_LINK_PER_IP_MAX {
+        if self.0.len() >= PENDING_TUNNELS_MAX || from_source >= PENDING_TUNNELS_PER_IP_MAX {
             return None;
         }
         let permit = Arc::new(source);
@@ -62,7 +62,7 @@ pub(crate) async fn accept_tunnels(
     }
 }
 
-async fn accept_tunnel(shared: Arc<SharedNetState>, stream: TcpStream, permit: TunnelAwaitingLinkPermit) {
+async fn accept_tunnel(shared: Arc<SharedNetState>, stream: TcpStream, permit: PendingTunnelPermit) {
     let handshake = async {
         stream.set_nodelay(true)?;
         let stream = shared.tls.accept(stream).await?;
@@ -87,9 +87,9 @@ mod tests {
         let mut limiter = TunnelLimiter::default();
         let mut admit = |ip: String| limiter.try_acquire(ip.parse().expect("an address"));
         let mut held: Vec<_> = (0..500).filter_map(|n| admit(format!("2001:db8::{n}"))).collect();
-        assert_eq!(held.len(), TUNNELS_AWAITING_LINK_PER_IP_MAX);
+        assert_eq!(held.len(), PENDING_TUNNELS_PER_IP_MAX);
         held.extend((0..250).filter_map(|n| admit(format!("::ffff:192.0.2.{n}"))));
-        assert_eq!(held.len(), TUNNELS_AWAITING_LINK_MAX);
+        assert_eq!(held.len(), PENDING_TUNNELS_MAX);
         held.swap_remove(0);
         assert!(admit("2001:db8::1".into()).is_some());
     }

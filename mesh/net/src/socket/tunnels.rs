@@ -3,7 +3,7 @@
 use crate::limit::TUNNELS_PER_PEER_MAX;
 use bytes::Bytes;
 use orbweave_model::NodeId;
-use orbweave_paths::tunnel_address;
+use orbweave_paths::tunnel_placeholder_address;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,7 +31,7 @@ impl TunnelTable {
     }
 
     pub(crate) fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
-        let address = tunnel_address(self.next_tunnel_number.fetch_add(1, Ordering::Relaxed));
+        let address = tunnel_placeholder_address(self.next_tunnel_number.fetch_add(1, Ordering::Relaxed));
         let mut open = self.lock_open_tunnels();
         let peer_tunnels: Vec<_> =
             open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();

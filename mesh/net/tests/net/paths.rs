@@ -179,7 +179,7 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
     let unlinked = other_node(join(issuer.id, member.address, b"token", b"token").await);
     assert_eq!(
         unlinked,
-        Failure::NonIssuerResponded("the relaying member has no link to the ticket's issuer".into())
+        Failure::OtherNodeResponded("the relaying member has no link to the ticket's issuer".into())
     );
     link(&mut issuer, &mut member).await;
     assert_eq!(issuer.net.ticket_addresses(&[].into()), [issuer.address, member.address]);
@@ -197,7 +197,7 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
     let unknown = other_node(join(issuer.id, member.address, b"guess", b"token").await);
     assert_eq!(
         unknown,
-        Failure::NonIssuerResponded(
+        Failure::OtherNodeResponded(
             "the issuer does not recognise this ticket, or the ticket has expired".into()
         )
     );

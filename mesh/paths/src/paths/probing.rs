@@ -34,7 +34,7 @@ const PROBE_ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
 /// Pause between probe rounds while a peer responds only on a path that forwards probes but not data. It is
 /// short because each response proves the peer alive for only five seconds.
 const PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH: Duration = Duration::from_millis(1_500);
-pub(crate) const LIVENESS_WITHOUT_DATA_PATH_TTL: Duration = Duration::from_secs(5);
+pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
 const PENDING_PROBE_TTL: Duration = Duration::from_secs(6);
 const PENDING_PROBES_PER_PEER_MAX: usize = 192;
 const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
@@ -52,7 +52,7 @@ impl Paths {
             peer.timer_due_at = None;
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
-                    peer.link.as_ref().and_then(|link| link.suspect_if_silent_at).is_some_and(|at| at <= now);
+                    peer.link.as_ref().and_then(|link| link.silence_deadline).is_some_and(|at| at <= now);
                 match &peer.current_probe_round {
                     Some(_) => self.continue_probe_round(now, id),
                     None if is_silent => self.mark_path_suspect(now, id),
@@ -147,7 +147,7 @@ impl Paths {
             _ => {
                 let responded_recently = peer
                     .last_probe_only_response
-                    .is_some_and(|(_, at)| now.since(at) < LIVENESS_WITHOUT_DATA_PATH_TTL);
+                    .is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL);
                 !round.is_path_confirmed
                     && (peer.probe_round_count == 0 || (responded_recently && !round.has_probe_only_response))
             }
@@ -241,16 +241,14 @@ impl Paths {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = peer.current_probe_round.take() else { return };
         peer.probe_round_count = peer.probe_round_count.saturating_add(1);
-        let pause = if peer
-            .last_probe_only_response
-            .is_some_and(|(_, at)| now.since(at) < LIVENESS_WITHOUT_DATA_PATH_TTL)
-        {
-            PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH
-        } else if peer.probe_round_count <= FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE {
-            PEER_TRIGGERED_ROUND_INTERVAL_MIN * peer.probe_round_count
-        } else {
-            pause - jitter
-        };
+        let pause =
+            if peer.last_probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL) {
+                PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH
+            } else if peer.probe_round_count <= FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE {
+                PEER_TRIGGERED_ROUND_INTERVAL_MIN * peer.probe_round_count
+            } else {
+                pause - jitter
+            };
         let requested = peer.next_round_at;
         let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round_at = Some(next);

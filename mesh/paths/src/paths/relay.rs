@@ -65,7 +65,7 @@ pub(crate) struct LearnedRoute {
     updated_at: Mono,
     /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
     /// delivery.
-    last_frame_neighbour_and_time: (ShortId, Mono),
+    last_frame_from: (ShortId, Mono),
 }
 
 impl LearnedRoute {
@@ -88,7 +88,7 @@ impl LearnedRoutes {
         if let Some(route) = self.0.get_mut(&node) {
             if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_verified)
             {
-                route.last_frame_neighbour_and_time = (via, now);
+                route.last_frame_from = (via, now);
                 return;
             }
         } else if self.0.len() >= LEARNED_ROUTES_MAX {
@@ -103,7 +103,7 @@ impl LearnedRoutes {
                 is_probe_only,
                 is_verified: is_proven,
                 updated_at: now,
-                last_frame_neighbour_and_time: (via, now),
+                last_frame_from: (via, now),
             },
         );
     }
@@ -260,7 +260,7 @@ impl Paths {
             return None;
         }
         let route = self.relay_routes.get(now, header.destination)?;
-        let (neighbour, at) = route.last_frame_neighbour_and_time;
+        let (neighbour, at) = route.last_frame_from;
         // A probe must not advertise a route that data cannot take.
         let is_probe_only =
             header.is_probe_only || (is_ping && (route.is_probe_only || route.via != neighbour));

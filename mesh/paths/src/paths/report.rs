@@ -1,7 +1,7 @@
 //! Reports the state of each path to operators.
 
 use super::Paths;
-use super::probing::LIVENESS_WITHOUT_DATA_PATH_TTL;
+use super::probing::PROBE_ONLY_RESPONSE_TTL;
 use crate::address::is_tunnel;
 use crate::peer::{Path, PathHealth, Peer};
 use orbweave_model::{Mono, NodeId};
@@ -91,7 +91,7 @@ impl Paths {
 
     fn describe_path(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
         let refused =
-            peer.last_probe_only_response.filter(|(_, at)| now.since(*at) < LIVENESS_WITHOUT_DATA_PATH_TTL);
+            peer.last_probe_only_response.filter(|(_, at)| now.since(*at) < PROBE_ONLY_RESPONSE_TTL);
         let (path, reason) = match (&peer.link, refused) {
             (Some(link), _) if link.health != PathHealth::Lost => match link.path {
                 Path::Direct(address) if is_tunnel(address) => (PathKind::Tcp, Reason::UdpFailed),

@@ -1,6 +1,6 @@
 //! Responds to peers' probes, and selects a path from the responses to this node's probes.
 
-use super::probing::LIVENESS_WITHOUT_DATA_PATH_TTL;
+use super::probing::PROBE_ONLY_RESPONSE_TTL;
 use super::{Output, Paths, RELAY_SEARCH_DURATION};
 use crate::address::{ShortId, is_tunnel, is_unicast};
 use crate::frame::{Header, Kind};
@@ -159,8 +159,7 @@ impl Paths {
             return;
         }
         // A peer that was unresponsive may have restarted, in which case only a dial reaches it.
-        if peer.last_probe_only_response.is_none_or(|(_, at)| now.since(at) >= LIVENESS_WITHOUT_DATA_PATH_TTL)
-        {
+        if peer.last_probe_only_response.is_none_or(|(_, at)| now.since(at) >= PROBE_ONLY_RESPONSE_TTL) {
             peer.redial_retry = RetryState::default();
         }
         (peer.last_probe_only_response, peer.preferred_relay, peer.relay_search_until) =

@@ -5,7 +5,9 @@ use orbweave_golden::pinned;
 use orbweave_model::Mono;
 use orbweave_paths::frame::{Header, OVERHEAD_BYTES};
 use orbweave_paths::message::{Message, Ping, Pong, RelayedPong};
-use orbweave_paths::{FrameAction, FrameSessionInfo, LinkInfo, Output, Paths, Route, peer_address};
+use orbweave_paths::{
+    FrameAction, FrameSessionInfo, LinkInfo, Output, Paths, Route, peer_placeholder_address,
+};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
@@ -66,7 +68,7 @@ fn three_node_chain() -> ([Paths; 3], Vec<Vec<u8>>) {
 }
 
 fn frame_for_node_2(sender: &mut Paths, packet: &[u8]) -> Vec<u8> {
-    let Route::Framed(hop) = sender.route(NOW, peer_address(key(2).node_id()), 1, true) else {
+    let Route::Framed(hop) = sender.route(NOW, peer_placeholder_address(key(2).node_id()), 1, true) else {
         panic!("no route")
     };
     let mut frame = Vec::new();

@@ -5,8 +5,8 @@ use orbweave_model::{Mono, NodeId};
 use orbweave_paths::frame::Header;
 use orbweave_paths::message::Message;
 use orbweave_paths::{
-    Config, FrameAction, FrameSessionInfo, LinkInfo, Output, PathKind, Paths, Route, is_frame, peer_address,
-    tunnel_address,
+    Config, FrameAction, FrameSessionInfo, LinkInfo, Output, PathKind, Paths, Route, is_frame,
+    peer_placeholder_address, tunnel_placeholder_address,
 };
 use orbweave_trust::SecretKey;
 use rand::{RngExt, SeedableRng};
@@ -174,7 +174,7 @@ impl Network {
 
     fn open_tunnel(&mut self, a: usize, b: usize) -> SocketAddr {
         self.tunnels.push([a, b]);
-        tunnel_address(self.tunnels.len() as u64 - 1)
+        tunnel_placeholder_address(self.tunnels.len() as u64 - 1)
     }
 
     fn mapped_source(&mut self, from: usize, to: SocketAddr) -> SocketAddr {
@@ -186,7 +186,7 @@ impl Network {
 
     fn transmit(&mut self, from: usize, to: SocketAddr, bytes: Vec<u8>) {
         self.frames_sent += usize::from(is_frame(&bytes));
-        let tunnel = (0..).zip(&self.tunnels).find(|(number, _)| tunnel_address(*number) == to);
+        let tunnel = (0..).zip(&self.tunnels).find(|(number, _)| tunnel_placeholder_address(*number) == to);
         let (receiver, source) = if let Some((_, [a, b])) = tunnel {
             (if from == *a { *b } else { *a }, to)
         } else {
@@ -265,7 +265,10 @@ impl Network {
                     if !self.nodes[me].homes.contains_key(&peer)
                         && self.nodes[me].paths.has_relay_route(self.now, id)
                     {
-                        self.link([(me, peer_address(id)), (peer, peer_address(self.nodes[me].id))]);
+                        self.link([
+                            (me, peer_placeholder_address(id)),
+                            (peer, peer_placeholder_address(self.nodes[me].id)),
+                        ]);
                     }
                 }
                 Output::OpenTunnel(id) => {

@@ -396,18 +396,18 @@ impl Membership {
         // Many nodes learn of a new node at the same time, so stagger their probes.
         let soon = self.now + self.random_jitter(backoff) + backoff / 4;
         let peer = self.peers.entry(node).or_insert_with(|| Peer::new_not_yet_seen(0, backoff));
-        let is_update = generation > peer.signed_generation
+        let is_update = generation > peer.record_generation
             || (peer.status == PeerStatus::NotYetSeen && peer.next_probe_timer_at().is_none());
-        peer.signed_generation = peer.signed_generation.max(generation);
-        if is_update && peer.status != PeerStatus::Alive && peer.signed_generation >= peer.generation {
-            if peer.signed_generation > peer.generation {
-                (peer.status, peer.generation) = (PeerStatus::NotYetSeen, peer.signed_generation);
+        peer.record_generation = peer.record_generation.max(generation);
+        if is_update && peer.status != PeerStatus::Alive && peer.record_generation >= peer.generation {
+            if peer.record_generation > peer.generation {
+                (peer.status, peer.generation) = (PeerStatus::NotYetSeen, peer.record_generation);
             }
             if peer.status == PeerStatus::NotYetSeen {
                 let soon = peer.next_probe_at.map_or(soon, |at| at.min(soon));
                 (peer.announce_backoff, peer.probe_round, peer.next_probe_at) = (backoff, None, Some(soon));
             }
-        } else if peer.is_alive() && peer.signed_generation > peer.generation {
+        } else if peer.is_alive() && peer.record_generation > peer.generation {
             self.start_probe_round(node);
         }
         self.peers_needing_timer_update.push(node);

@@ -91,7 +91,7 @@ pub(super) struct Peer {
     /// The generation in which the peer was seen or is expected.
     pub generation: u64,
     /// The highest generation in the peer's signed record.
-    pub signed_generation: u64,
+    pub record_generation: u64,
     /// Whether to keep sending announcements until the peer becomes a member.
     pub should_announce: bool,
     pub announce_backoff: Duration,
@@ -114,7 +114,7 @@ pub(super) struct Peer {
     pub down_at: Option<Mono>,
     pub down_notice_sent_at: Option<Mono>,
     /// The last time that this node moved to a new generation because this peer reported it as down.
-    pub last_forced_our_generation_bump_at: Option<Mono>,
+    pub last_refuted_down_report_at: Option<Mono>,
     pub load_report: Option<Box<(Vec<u8>, Mono)>>,
     /// Version and send time of the last load report sent to the peer.
     pub last_sent_load_report: Option<Box<(u64, Mono)>>,
@@ -126,7 +126,7 @@ impl Peer {
         Self {
             status: PeerStatus::NotYetSeen,
             generation,
-            signed_generation: generation,
+            record_generation: generation,
             should_announce: false,
             announce_backoff: backoff,
             is_watched: false,
@@ -141,7 +141,7 @@ impl Peer {
             down_reports: PeerReports::default(),
             down_at: None,
             down_notice_sent_at: None,
-            last_forced_our_generation_bump_at: None,
+            last_refuted_down_report_at: None,
             load_report: None,
             last_sent_load_report: None,
             timer_due_at: None,

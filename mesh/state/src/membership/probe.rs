@@ -228,7 +228,7 @@ impl Membership {
         }
         peer.down_notice_sent_at = Some(now);
         let known =
-            Some(peer.generation.max(peer.signed_generation)).filter(|known| *known > down_generation);
+            Some(peer.generation.max(peer.record_generation)).filter(|known| *known > down_generation);
         self.send(
             node,
             Frame::DownNotice(DownNotice { generation, down_generation, highest_generation: known }).encode(),

@@ -176,7 +176,7 @@ impl Membership {
         }
         let (backoff, now) = (self.timing.announce_min, self.now);
         let peer = self.peers.entry(from).or_insert_with(|| Peer::new_not_yet_seen(generation, backoff));
-        if generation < peer.generation.max(peer.signed_generation) {
+        if generation < peer.generation.max(peer.record_generation) {
             self.send_down_notice(from, generation);
             return Ok(SenderStatus::Stale);
         }
@@ -257,7 +257,7 @@ impl Membership {
         if had_sent_verdict {
             self.retract_unresponsive_report(Identity { node, generation });
         }
-        self.update_isolation_on_contact(node);
+        self.update_isolation_on_peer_seen(node);
     }
 
     fn store_load_report(&mut self, from: NodeId, load: Option<Vec<u8>>) {
@@ -315,11 +315,11 @@ impl Membership {
         let may_renew =
             self.generation_incremented_at.is_none_or(|at| now.since(at) >= timing.renewal_spacing);
         let cooldown_elapsed =
-            peer.last_forced_our_generation_bump_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
+            peer.last_refuted_down_report_at.is_none_or(|at| now.since(at) >= timing.accuser_cooldown);
         if !may_renew || !(cooldown_elapsed || self.peers_reporting_this_node_down.len() > 1) {
             return;
         }
-        peer.last_forced_our_generation_bump_at = Some(now);
+        peer.last_refuted_down_report_at = Some(now);
         self.advance_generation_past(
             known.unwrap_or(generation).clamp(generation, generation.saturating_add(GENERATION_JUMP_MAX)),
         );

@@ -41,7 +41,7 @@ pub(super) struct IsolationState {
     down_decisions_paused_until: Mono,
     /// Peers that have not yet responded to the current connectivity check.
     peers_yet_to_respond: BTreeSet<NodeId>,
-    last_check_time_and_peer_limit: Option<(Mono, usize)>,
+    last_connectivity_check: Option<(Mono, usize)>,
 }
 
 impl IsolationState {
@@ -95,7 +95,7 @@ impl Membership {
     }
 
     /// Re-evaluates whether this node is isolated, after contact with a peer that may have been missing.
-    pub(super) fn update_isolation_on_contact(&mut self, node: NodeId) {
+    pub(super) fn update_isolation_on_peer_seen(&mut self, node: NodeId) {
         if self.isolation.peers_yet_to_respond.remove(&node) && self.isolation.peers_yet_to_respond.is_empty()
         {
             self.must_reevaluate_suspected_peers = true;
@@ -111,12 +111,12 @@ impl Membership {
         let now = self.now;
         if self
             .isolation
-            .last_check_time_and_peer_limit
+            .last_connectivity_check
             .is_some_and(|(at, last)| now.since(at) < CONNECTIVITY_CHECK_INTERVAL && last >= peer_limit)
         {
             return;
         }
-        self.isolation.last_check_time_and_peer_limit = Some((now, peer_limit));
+        self.isolation.last_connectivity_check = Some((now, peer_limit));
         let mut live = self.live_peers();
         if !live.is_empty() {
             let first = self.rng.random_range(0..live.len());

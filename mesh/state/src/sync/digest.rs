@@ -34,7 +34,7 @@ pub(super) fn range_fingerprint(salt: u64, total: &Total) -> [u8; RANGE_FINGERPR
 
 /// Returns a short hash of a record's identity, salted for one session.
 pub(super) fn salted_record_id_hash(salt: u64, entry: &Entry) -> [u8; RECORD_ID_HASH_BYTES] {
-    salted_hash(salt, &entry.record.identity_hash().to_le_bytes())
+    salted_hash(salt, &entry.record.id_hash().to_le_bytes())
 }
 
 fn salted_hash<const N: usize>(salt: u64, message: &[u8]) -> [u8; N] {

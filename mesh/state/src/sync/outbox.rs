@@ -9,11 +9,11 @@ use std::sync::Arc;
 /// Encodes the outgoing frames of a reconciliation session, and limits the total size of the records that
 /// they carry.
 #[derive(Debug, Default)]
-pub(super) struct BudgetedFrameEncoder {
+pub(super) struct FrameEncoder {
     bytes_sent: usize,
 }
 
-impl BudgetedFrameEncoder {
+impl FrameEncoder {
     /// Encodes a turn and its records as frames. Records beyond the session's budget are omitted, and the
     /// next session finds them again.
     pub fn encode_frames(&mut self, turn: Turn, envelopes: Vec<Arc<[u8]>>) -> Vec<Vec<u8>> {

@@ -27,7 +27,7 @@ const RECORDS_PER_SUBRANGE: u64 = 8;
 const SUBRANGES_MAX: u64 = 16;
 /// Minimum and maximum number of subranges in the first split. A wider first split saves a round trip in
 /// large stores.
-const FIRST_SPLIT_SUBRANGES_MIN_MAX: (u64, u64) = (16, 256);
+const FIRST_SPLIT_SUBRANGE_LIMITS: (u64, u64) = (16, 256);
 const FIRST_SPLIT_RECORDS_PER_SUBRANGE: u64 = 64;
 /// Maximum size of one message. Ranges that do not fit are left to the next session.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -61,7 +61,7 @@ pub(super) fn split_whole_key_space(view: &View, salt: u64) -> RangeComparison {
         &Key::FIRST,
         None,
         (count / FIRST_SPLIT_RECORDS_PER_SUBRANGE)
-            .clamp(FIRST_SPLIT_SUBRANGES_MIN_MAX.0, FIRST_SPLIT_SUBRANGES_MIN_MAX.1),
+            .clamp(FIRST_SPLIT_SUBRANGE_LIMITS.0, FIRST_SPLIT_SUBRANGE_LIMITS.1),
     );
     writer.comparison
 }

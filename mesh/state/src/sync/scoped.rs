@@ -74,7 +74,7 @@ impl Session {
         self.phase = super::SessionPhase::WithScheduledLinkNode(Phase::ListSent(
             entries.iter().map(|entry| entry.key()).collect(),
         ));
-        wire::encode(&Frame::RecordList { now: self.reported_time(now), offered_digests: offer })
+        wire::encode(&Frame::RecordList { now: self.time_reported_to_peer(now), offered_digests: offer })
     }
 
     /// Responds to a record list. `concerns` holds the keys of the records that are relevant to the peer,
@@ -91,7 +91,7 @@ impl Session {
             concerns.iter().filter(|key| !peer_has.contains(&(key.wall, digest::digest_prefix(&key.digest))));
         let records = take_records_within_size_limit(missing.filter_map(|key| view.get(key)));
         let transfer = ScheduledLinkTransfer {
-            now: Some(self.reported_time(now)),
+            now: Some(self.time_reported_to_peer(now)),
             records,
             wanted_bitmap: Some(want.into()),
         };

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// reconcile repeatedly always start with that exchange. Other sessions always use the tags: ignoring them
 /// would also transfer every superseded record, and a collision hides a record only while just one side has
 /// the newer one.
-const IGNORE_TAGS_ONE_IN_N_SESSIONS: u64 = 8;
+const IGNORE_ID_HASHES_ONE_IN_N_SESSIONS: u64 = 8;
 
 impl Session {
     /// Sends the responder's first turn, which reports that the stores are equal, offers the records added
@@ -36,7 +36,7 @@ impl Session {
     ) -> Result<Step, SyncError> {
         let view = store.live_in(self.scope, self.expiry_cutoff);
         let mut reply = Turn {
-            now: Some(self.reported_time(now)),
+            now: Some(self.time_reported_to_peer(now)),
             store_position: Some(store.mark()),
             ..Turn::default()
         };
@@ -219,7 +219,9 @@ impl Session {
     /// Removes superseded records from both `wants` and `to_send`, so that if each side has a record with the
     /// same identity, only the newer record is transferred.
     fn skip_superseded_records(&self, offers: &[Offered], wants: &mut [bool], to_send: &mut Vec<&Entry>) {
-        if self.are_incremental_updates_exchanged && self.salt.is_multiple_of(IGNORE_TAGS_ONE_IN_N_SESSIONS) {
+        if self.are_incremental_updates_exchanged
+            && self.salt.is_multiple_of(IGNORE_ID_HASHES_ONE_IN_N_SESSIONS)
+        {
             return;
         }
         let peer_tags: BTreeMap<_, (Wall, usize)> = offers

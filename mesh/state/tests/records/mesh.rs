@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 250, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn two_and_five_stores_end_with_the_same_whatever_happened_to_them(seed: u64, five: bool, steps in 10..150_usize) {
+    fn two_and_five_stores_converge_after_any_history(seed: u64, five: bool, steps in 10..150_usize) {
         let mut world = World::new(if five { 5 } else { 2 }, seed);
         for _ in 0..steps {
             world.step();

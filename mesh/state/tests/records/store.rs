@@ -62,7 +62,7 @@ proptest! {
     }
 
     #[test]
-    fn a_barred_author_is_gone_whichever_came_first(order in pool_indices(), at in 0..30_usize) {
+    fn records_of_a_banned_author_are_removed_in_any_order(order in pool_indices(), at in 0..30_usize) {
         let at = at.min(order.len());
         let mut store = store_of(pick(&order[..at]));
         store.bar(key(2).public());

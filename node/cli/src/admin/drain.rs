@@ -18,7 +18,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// not fail immediately, because a node that has just joined may still unblock the drain.
 const BLOCKED_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that `drain --wait` waits for the mesh to start copying data to a node that has just joined.
-const SPARE_NODE_COPY_START_TIMEOUT: Duration = Duration::from_secs(15);
+const DATA_COPY_START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of entries in each list of a drain error: the remaining replicas, and the problems that
 /// block the drain.
 const ERROR_LIST_ENTRIES_MAX: usize = 20;
@@ -43,7 +43,7 @@ pub async fn wait_until_safe_to_stop(
         if view.blockers.is_empty() && !replicas.is_empty() {
             view.blockers.push(Blocker::for_held_replicas(name, replicas.len()));
         }
-        if view.may_improve && started.elapsed() < SPARE_NODE_COPY_START_TIMEOUT.min(timeout / 2) {
+        if view.may_improve && started.elapsed() < DATA_COPY_START_TIMEOUT.min(timeout / 2) {
             view.blockers.push(Blocker::new_self_resolving(
                 "waiting for other nodes to take over the remaining copies".to_owned(),
             ));

@@ -30,7 +30,7 @@ pub(crate) struct NodeFlags {
     pub reclaim_after: Option<Delay>,
     /// The values of `--forget` that name one of these flags.
     #[arg(skip)]
-    pub forgotten: Vec<ForgetFlag>,
+    pub forgotten: Vec<ForgettableNodeFlag>,
 }
 
 impl NodeFlags {
@@ -47,7 +47,7 @@ impl NodeFlags {
 
 /// A value of `--forget` that resets one of the flags in [`NodeFlags`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ForgetFlag {
+pub(crate) enum ForgettableNodeFlag {
     /// Advertised addresses
     Advertise,
     /// Re-enable relaying
@@ -69,14 +69,15 @@ pub(crate) enum ForgetFlag {
 #[derive(Debug, Clone, Copy)]
 enum ForgettableSetting {
     PublicApi(Forget),
-    Extension(ForgetFlag),
+    Extension(ForgettableNodeFlag),
 }
 
 impl ValueEnum for ForgettableSetting {
     fn value_variants<'a>() -> &'a [Self] {
         static ALL: LazyLock<Vec<ForgettableSetting>> = LazyLock::new(|| {
             let released = Forget::value_variants().iter().filter(|flag| **flag != Forget::All);
-            let added = ForgetFlag::value_variants().iter().copied().map(ForgettableSetting::Extension);
+            let added =
+                ForgettableNodeFlag::value_variants().iter().copied().map(ForgettableSetting::Extension);
             let all = ForgettableSetting::PublicApi(Forget::All);
             released.copied().map(ForgettableSetting::PublicApi).chain(added).chain([all]).collect()
         });

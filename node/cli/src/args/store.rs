@@ -27,7 +27,7 @@ pub enum DataCommand {
     #[command(
         after_help = "Examples:\n  orbweave store keys shop\n  orbweave store keys shop/carts --prefix user:"
     )]
-    Keys(KeysArgs),
+    Keys(StoreKeysArgs),
     /// Print the value of a key or the contents of an object
     #[command(
         after_help = "Examples:\n  orbweave store get shop/carts user:7\n  orbweave store get shop/images logo.png > logo.png"
@@ -62,7 +62,7 @@ pub struct StoreSelectionArgs {
 
 /// The arguments of `store keys`.
 #[derive(Debug, Clone, Args)]
-pub struct KeysArgs {
+pub struct StoreKeysArgs {
     #[command(flatten)]
     pub store: StoreSelectionArgs,
     /// List only keys that start with this text

@@ -140,7 +140,7 @@ pub fn node_not_found_error(nodes: &[NodeView], name: &str) -> Failure {
 }
 
 /// Builds the error for a name that matches neither a workload nor any of `nodes`.
-pub async fn name_not_found_error(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
+pub async fn workload_or_node_not_found_error(client: &Client, nodes: &[NodeView], name: &str) -> Failure {
     let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
     if let Ok(name) = name.parse()
         && let Some(failure) = not_a_workload_error(client, &workloads, &name).await

@@ -55,7 +55,10 @@ pub async fn fetch_spec_if_allowed(
 }
 
 /// Fetches the options stored next to a workload's specification. Returns the defaults if there is no record.
-pub async fn fetch_options(client: &Client, name: &WorkloadName) -> Result<WorkloadOptions, Failure> {
+pub async fn fetch_workload_options(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<WorkloadOptions, Failure> {
     Ok(fetch_and_decode_spec(client, name, WorkloadOptions::decode).await?.unwrap_or_default())
 }
 
@@ -89,7 +92,7 @@ pub async fn submit_workload(
     name: &WorkloadName,
     spec: &WorkloadSpec,
 ) -> Result<(), Failure> {
-    let options = fetch_options(client, name).await?;
+    let options = fetch_workload_options(client, name).await?;
     submit_workload_with_options(client, operator, mesh, name, (spec, &options)).await
 }
 

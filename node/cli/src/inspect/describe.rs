@@ -6,7 +6,7 @@ use super::list::{
 use super::paths::{self, NodeWithPath};
 use super::preferences::{self, SpecSummary};
 use crate::args::DescribeArgs;
-use crate::client::naming::{match_node, name_not_found_error, node_not_found_error};
+use crate::client::naming::{match_node, node_not_found_error, workload_or_node_not_found_error};
 use crate::client::workloads::{fetch_spec_if_allowed, fetch_workload_details_from_all_holders};
 use crate::logs::follow::{NodeNames, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback, sanitise_for_terminal};
@@ -65,7 +65,7 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     let node = match match_node(&nodes, &args.name)? {
         Some(node) => node,
         None if args.node => return Err(node_not_found_error(&nodes, &args.name)),
-        None => return Err(name_not_found_error(client, &nodes, &args.name).await),
+        None => return Err(workload_or_node_not_found_error(client, &nodes, &args.name).await),
     };
     let instances: Vec<InstanceView> = client.get("/v1/instances?everywhere=true").await?;
     let held: Vec<_> = instances.into_iter().filter(|i| i.node == Some(node.id)).collect();

@@ -27,7 +27,7 @@ const REPORT_EVENTS_MAX: usize = 2_000;
 const REPORT_ENDPOINTS: [&str; 8] =
     ["status", "nodes", "paths", "zones", "workloads", "quotas", "instances", "jobs"];
 /// Number of entries at the start of `REPORT_ENDPOINTS` whose responses contain no text written by guests.
-const ENDPOINTS_WITHOUT_GUEST_TEXT_COUNT: usize = 5;
+const GUEST_TEXT_ENDPOINTS_START: usize = 5;
 
 const REPORT_HEADER: &str = "This is a diagnostic report on an orbweave node. Keys, tokens, tickets and the environments \
      of\nworkloads are omitted, and anything that looks like a secret is redacted. The report contains \
@@ -73,7 +73,7 @@ async fn build_diagnostic_report(client: &Client, dir: &StateDir) -> String {
     );
     let mut public = String::new();
     for (i, endpoint) in REPORT_ENDPOINTS.into_iter().enumerate() {
-        if i == ENDPOINTS_WITHOUT_GUEST_TEXT_COUNT {
+        if i == GUEST_TEXT_ENDPOINTS_START {
             public.clone_from(&text);
         }
         section(&mut text, endpoint, &fetch_report_section(client, endpoint).await);

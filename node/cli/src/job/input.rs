@@ -58,7 +58,7 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Sourc
         fs::read(path)
     };
     let text = text.map_err(|e| input_read_error(path, &e))?;
-    let text = decode_bom(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
+    let text = to_utf8_if_bom(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
     let lines: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
     if lines.is_empty() {
         return Err(Failure::new(format!("{} has no lines, so there are no tasks", path.display())));
@@ -68,7 +68,7 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Sourc
 
 /// Converts text that starts with a byte-order mark to UTF-8 without the mark. Other input is unchanged,
 /// because a task may accept arbitrary bytes.
-fn decode_bom(bytes: Vec<u8>) -> Result<Vec<u8>, ManifestError> {
+fn to_utf8_if_bom(bytes: Vec<u8>) -> Result<Vec<u8>, ManifestError> {
     match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest.to_vec()),
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 0, 0xfe, 0xff, ..] => {

@@ -271,7 +271,7 @@ impl JobSubmitter<'_> {
             print_job_exists_note(name);
             return Ok(true);
         }
-        let unreachable = unreachable_possible_coordinators(name, &self.nodes);
+        let unreachable = unreachable_coordinator_candidates(name, &self.nodes);
         if !unreachable.is_empty() && !self.force_submission {
             return Err(Failure::new(format!(
                 "cannot determine whether {name} has already run: the nodes that would store the job ({}) \
@@ -296,7 +296,10 @@ impl JobSubmitter<'_> {
 }
 
 fn print_job_exists_note(name: &WorkloadName) {
-    output::note(&format!("{name} already exists and is not run again, even if its settings have changed"));
+    output::note(&format!(
+        "the job {name} already exists and is not run again, even if its settings have changed; to run a \
+         new job, use another name"
+    ));
 }
 
 /// Returns the task count and batch size of a job that reads the output of the job `source`. The new job
@@ -354,7 +357,7 @@ fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeV
 ///
 /// After a partition of more than 45 minutes, the records of the unreachable nodes have expired. The nodes
 /// are then not found, and the job runs again.
-fn unreachable_possible_coordinators(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
+fn unreachable_coordinator_candidates(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
     // A node that has left or is cordoned may also be a coordinator.
     let all = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);
     let mut coordinators = rank::placers(name.as_str(), 0, all, STEWARDS_MAX);
@@ -408,7 +411,7 @@ mod tests {
             states.iter().enumerate().map(node).collect()
         };
         let unreachable_count = |states: &[NodeState]| {
-            unreachable_possible_coordinators(&"nightly".parse().unwrap(), &nodes(states)).len()
+            unreachable_coordinator_candidates(&"nightly".parse().unwrap(), &nodes(states)).len()
         };
         use NodeState::{Alive, Down, Left};
         assert_eq!(unreachable_count(&[Alive]), 0);

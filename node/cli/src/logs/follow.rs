@@ -6,7 +6,7 @@ use super::tail::Tail;
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
 use crate::client::naming::workload_not_found_error;
 use crate::output::{
-    self, Format, TextColour, colourise, format_host_log_message, hints, sanitise_for_terminal,
+    self, Format, TextColour, colourise, format_runtime_log_message, hints, sanitise_for_terminal,
 };
 use orbweave_api::Client;
 use orbweave_api::client::{Item, Lines};
@@ -96,7 +96,7 @@ fn print_raw(
     only: Option<GuestStream>,
 ) -> Result<(), Failure> {
     match line.stream {
-        LogStream::Host => output::note(&format_host_log_message(&line.text)),
+        LogStream::Host => output::note(&format_runtime_log_message(&line.text)),
         LogStream::Stderr if only.is_none() => drop(std::io::stderr().lock().write_all(bytes)),
         LogStream::Stdout | LogStream::Stderr => output::print_bytes(bytes)?,
     }
@@ -237,7 +237,7 @@ fn format_log_line(line: &LogLine, colour: bool) -> String {
         LogStream::Host => colourise(colour, TextColour::Cyan, " host"),
     };
     let text = match line.stream {
-        LogStream::Host => format_host_log_message(&line.text),
+        LogStream::Host => format_runtime_log_message(&line.text),
         LogStream::Stdout | LogStream::Stderr => sanitise_for_terminal(&line.text),
     };
     format!("{time} {}/{}{stream} {text}", line.workload, line.instance)
@@ -258,8 +258,11 @@ pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
         None => format!("{name} "),
     });
     let took = event.took_ms.map(|ms| format!(" ({ms} ms)")).unwrap_or_default();
-    let cause =
-        event.cause.as_ref().map(|cause| format!(": {}", format_host_log_message(cause))).unwrap_or_default();
+    let cause = event
+        .cause
+        .as_ref()
+        .map(|cause| format!(": {}", format_runtime_log_message(cause)))
+        .unwrap_or_default();
     let node = names.get(&event.node).cloned().unwrap_or_else(|| event.node.short());
     let node = colourise(colour, TextColour::Dim, &format!("{node:<10}"));
     format!(
@@ -299,7 +302,7 @@ mod tests {
         };
         assert_eq!(format_log_line(&line, false), "00:00:01.500 hello/i7 stderr a\u{fffd}[2Jb\tc");
         assert_eq!(
-            format_host_log_message("a call ended:\n0: main\u{1b}"),
+            format_runtime_log_message("a call ended:\n0: main\u{1b}"),
             "a call ended:\n    0: main\u{fffd}"
         );
     }

@@ -35,7 +35,7 @@ pub fn explain_join_error(ticket: &Ticket, error: &JoinError) -> Failure {
 /// Returns the most likely cause of a failed join, and its fix. Selects the most specific cause that explains
 /// the failed connection attempts.
 fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (String, String) {
-    use traversal::Failure::{ConnectionRefused, NoRoute, NonIssuerResponded};
+    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNodeResponded};
     let peer = format!("--peer {}@HOST:PORT", ticket.issuer);
     let public_address = format!(
         "if that node has a public address or a forwarded port, add {peer} here, or restart that node with \
@@ -59,7 +59,7 @@ fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (St
     if relevant.is_empty() {
         return ("the ticket has no address".to_owned(), public_address);
     }
-    if any(|failure| matches!(failure, NonIssuerResponded(_))) {
+    if any(|failure| matches!(failure, OtherNodeResponded(_))) {
         let cause =
             "another node responded and could not pass the request on, so the issuer is down or has moved";
         return (cause.to_owned(), format!("{is_running}, then make a new ticket or add {peer}"));
@@ -158,7 +158,7 @@ fn diagnose_proxy(attempts: &[&FailedJoinAttempt], peer: &str) -> Option<(&'stat
 mod tests {
     use super::*;
     use orbweave_model::{MeshId, NodeId, Wall};
-    use traversal::Failure::{ConnectionRefused, NoRoute, NonIssuerResponded, Proxy, Timeout};
+    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNodeResponded, Proxy, Timeout};
 
     fn proxy(cause: ProxyError) -> traversal::Failure {
         Proxy { proxy: "http://proxy.example/".to_owned(), cause }
@@ -230,7 +230,7 @@ mod tests {
             (public(Timeout), "the address is wrong", "--peer 0202"),
             (public(ConnectionRefused), "the node is down, or", "orbweave status"),
             (public(proxy(ProxyError::Timeout)), "the HTTP proxy", "NO_PROXY"),
-            (public(NonIssuerResponded("no route".into())), "another node responded", "new ticket"),
+            (public(OtherNodeResponded("no route".into())), "another node responded", "new ticket"),
             (vec![("[2001:db8::1]:8081", NoRoute), loopback()], "no route to these IPv6", "--peer NODEID"),
             (Vec::new(), "the ticket has no address", "--advertise"),
         ] {

@@ -3,8 +3,8 @@
 
 use crate::args::node::{BASE_PORT_MAX, INSTANCES_MAX, to_absolute_path};
 use crate::args::{
-    CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgetFlag, InterfaceArg, NodeArgs, NodeFlags,
-    PeerArg, RelayLimit, ZoneArg,
+    CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgettableNodeFlag, InterfaceArg, NodeArgs,
+    NodeFlags, PeerArg, RelayLimit, ZoneArg,
 };
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
@@ -188,13 +188,13 @@ impl Settings {
     fn with_node_flags(mut self, flags: &NodeFlags) -> Self {
         for flag in &flags.forgotten {
             match flag {
-                ForgetFlag::Advertise => self.advertise = None,
-                ForgetFlag::NoRelay => self.relay = None,
-                ForgetFlag::RelayLimit => self.relay_limit = None,
-                ForgetFlag::FallbackPort => self.fallback_port = None,
-                ForgetFlag::PortMapping => self.port_mapping = None,
-                ForgetFlag::ReplaceVotersAfter => self.replace_voters_after = None,
-                ForgetFlag::ReclaimAfter => self.reclaim_after = None,
+                ForgettableNodeFlag::Advertise => self.advertise = None,
+                ForgettableNodeFlag::NoRelay => self.relay = None,
+                ForgettableNodeFlag::RelayLimit => self.relay_limit = None,
+                ForgettableNodeFlag::FallbackPort => self.fallback_port = None,
+                ForgettableNodeFlag::PortMapping => self.port_mapping = None,
+                ForgettableNodeFlag::ReplaceVotersAfter => self.replace_voters_after = None,
+                ForgettableNodeFlag::ReclaimAfter => self.reclaim_after = None,
             }
         }
         let network = &flags.network;

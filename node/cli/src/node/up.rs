@@ -111,8 +111,10 @@ fn certificate_files(settings: &Settings) -> Result<Option<CertificateFiles>, Fa
             Ok(Some(CertificateFiles { key: key.unwrap_or_else(|| certificate.clone()), certificate }))
         }
         (None, None) => Ok(None),
-        (None, Some(key)) => Err(Failure::new(format!("the TLS key {} has no certificate", key.display()))
-            .fix("specify the certificate with --tls-cert FILE, or remove the key with --forget tls-key")),
+        (None, Some(key)) => {
+            Err(Failure::new(format!("the TLS key {} is configured without a certificate", key.display()))
+                .fix("specify the certificate with --tls-cert FILE, or remove the key with --forget tls-key"))
+        }
     }
 }
 
@@ -280,7 +282,7 @@ pub(crate) fn check_can_start_with_flags(
         listen_tcp(admin).map_err(listen_error(admin))?;
     }
     if !fresh_store && dir.has(&dir.database())? {
-        Storage::open_without_entries(&dir.database())
+        Storage::open_without_key_value_entries(&dir.database())
             .map_err(|error| repair::explain_storage_error(dir, &error))?;
     }
     Ok(())

@@ -4,7 +4,7 @@ mod export;
 mod import;
 mod remote;
 
-use crate::args::store::{DataCommand, GetArgs, KeysArgs, StoreSelectionArgs};
+use crate::args::store::{DataCommand, GetArgs, StoreKeysArgs, StoreSelectionArgs};
 use crate::output::{self, Format};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use orbweave_api::Client;
@@ -37,7 +37,7 @@ impl StoreSelectionArgs {
     }
 }
 
-async fn list_keys(client: &Client, args: KeysArgs) -> Result<(), Failure> {
+async fn list_keys(client: &Client, args: StoreKeysArgs) -> Result<(), Failure> {
     let (store, prefix) = (args.store.open(client).await?, args.prefix.unwrap_or_default());
     let is_json = args.output.format == Format::Json;
     let (mut after, mut is_first) = (cursor_before_prefix(&prefix), true);

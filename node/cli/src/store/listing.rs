@@ -146,7 +146,7 @@ pub fn format_group_details(group: &GroupView) -> String {
         let rows = group.stores.iter().map(|store| usage_cells(group, Some(store)).into());
         text.push_str(&format_table(&["STORE", "KIND", "KEYS", "SIZE", "FILL"], rows.collect()));
     }
-    for finding in stores::group_problems(group)
+    for finding in stores::voter_group_findings(group)
         .into_iter()
         .chain(stores::outdated_voters_finding(std::slice::from_ref(group)))
     {

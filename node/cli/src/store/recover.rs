@@ -6,7 +6,7 @@ use crate::args::store::RecoverArgs;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::workload_not_found_error;
 use crate::client::nodes::fetch_nodes_of_all_zones;
-use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
+use crate::client::workloads::{fetch_spec, fetch_workload_options, submit_workload_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -43,7 +43,7 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     let Some(current) = fetch_spec(client, name).await? else {
         return Err(workload_not_found_error(client, name).await);
     };
-    let mut options = fetch_options(client, name).await?;
+    let mut options = fetch_workload_options(client, name).await?;
     let mut spec = WorkloadSpec { generation: current.generation + 1, ..current };
     let voters = spec.exclusive.as_mut().or(options.stores.as_mut().map(|stores| &mut stores.voters));
     let voters = voters.ok_or_else(|| no_voters_error(&group.name))?;
@@ -84,7 +84,7 @@ async fn fetch_group_without_quorum(client: &Client, name: &WorkloadName) -> Res
 /// completes.
 async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<VoterView>, Failure> {
     let exclusive = fetch_spec(client, &group.workload).await?.and_then(|spec| spec.exclusive);
-    let stores = fetch_options(client, &group.workload).await?.stores;
+    let stores = fetch_workload_options(client, &group.workload).await?.stores;
     let Some(voters) = exclusive.or(stores.map(|stores| stores.voters)) else { return Ok(Vec::new()) };
     let nodes = fetch_nodes_of_all_zones(client).await?;
     let mut previous = Vec::new();
@@ -133,10 +133,14 @@ fn select_recovery_source_voter<'a>(
                  --data, deploy again, and restore a backup with `orbweave store import`"
             )))
         }
-        ([], Some(from)) => Err(Failure::new(format!("{from:?} is not a ready voter of {shown}"))
-            .fix(format!("use --from with one of: {names}"))),
-        _ => Err(Failure::new(format!("several voters of {shown} have a copy"))
-            .fix(format!("choose one of these voters with --from: {names}"))),
+        ([], Some(from)) => {
+            Err(Failure::new(format!("{from:?} is not a reachable voter of {shown} with a complete copy"))
+                .fix(format!("use --from with one of: {names}")))
+        }
+        _ => Err(Failure::new(format!(
+            "several voters of {shown} have a copy, and the recovery can use only one"
+        ))
+        .fix(format!("choose one of these voters with --from: {names}"))),
     }
 }
 

@@ -119,8 +119,8 @@ fn manifest_fields(spec: &WorkloadSpec) -> BTreeMap<String, String> {
         insert("spec.partition.stopAfter", span(ms));
     }
     let rules = [
-        ("replace", manifest_rule_name(&contract.replace)),
-        ("reconcile", manifest_rule_name(&spec.reconcile.unwrap_or_default())),
+        ("replace", partition_rule_name(&contract.replace)),
+        ("reconcile", partition_rule_name(&spec.reconcile.unwrap_or_default())),
     ];
     rules.into_iter().for_each(|(name, rule)| insert(&format!("spec.partition.{name}"), rule));
     if let Some(rollout) = &spec.rollout {
@@ -140,7 +140,7 @@ fn manifest_fields(spec: &WorkloadSpec) -> BTreeMap<String, String> {
 }
 
 /// Returns the name under which a partition rule (`replace` or `reconcile`) is written in manifests.
-fn manifest_rule_name(rule: &impl Serialize) -> String {
+fn partition_rule_name(rule: &impl Serialize) -> String {
     serde_json::to_value(rule).ok().and_then(|rule| Some(rule.as_str()?.to_owned())).unwrap_or_default()
 }
 

@@ -12,7 +12,7 @@ use crate::args::{DeployArgs, SourceArgs};
 use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
 use crate::client::workloads::{
-    fetch_options, fetch_spec, fetch_workload_details, submit_workload_with_options,
+    fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
 use crate::output::{self, Format};
 use crate::signing;
@@ -185,7 +185,8 @@ async fn prepare_workload(
     let name = &file.manifest.metadata.name;
     let path = file.component();
     let component = Component::read(&path, &args.registries.plain()).await?;
-    let (current, current_options) = (fetch_spec(client, name).await?, fetch_options(client, name).await?);
+    let (current, current_options) =
+        (fetch_spec(client, name).await?, fetch_workload_options(client, name).await?);
     if let Some(store) = SharedStoreName::from_owner_workload(name)
         .filter(|_| current.as_ref().is_none_or(|current| current.deleted))
     {

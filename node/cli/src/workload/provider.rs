@@ -9,7 +9,7 @@ use super::secret;
 use super::uses::{format_container_provider, format_store_provider};
 use crate::args::{ProviderArgs, ProviderCommand, ProviderListArgs, ProviderSetArgs};
 use crate::client::naming::fetch_deployed_spec;
-use crate::client::workloads::{fetch_options, submit_workload_with_options};
+use crate::client::workloads::{fetch_workload_options, submit_workload_with_options};
 use crate::output::{self, Format, cell, format_table};
 use crate::signing;
 use crate::store::voters;
@@ -89,7 +89,7 @@ pub fn ensure_no_copy_in_progress(name: &WorkloadName, uses: &Uses) -> Result<()
 }
 
 async fn list_providers(client: &Client, args: &ProviderListArgs) -> Result<(), Failure> {
-    let mut rows = provider_rows(&fetch_uses(client, &args.name).await?);
+    let mut rows = provider_rows(&fetch_uses_section(client, &args.name).await?);
     let outages = fetch_outages(client, &args.name).await?;
     for row in &mut rows {
         row.failing.extend(outages.iter().filter(|outage| outage.name == row.name).cloned());
@@ -145,9 +145,9 @@ fn provider_rows(uses: &Uses) -> Vec<ProviderRow> {
     stores.chain(containers).collect()
 }
 
-async fn fetch_uses(client: &Client, name: &WorkloadName) -> Result<Uses, Failure> {
+async fn fetch_uses_section(client: &Client, name: &WorkloadName) -> Result<Uses, Failure> {
     fetch_deployed_spec(client, name).await?;
-    Ok(fetch_options(client, name).await?.uses.unwrap_or_default())
+    Ok(fetch_workload_options(client, name).await?.uses.unwrap_or_default())
 }
 
 /// Returns whether two addresses share a server and name the same database or bucket on it.
@@ -184,7 +184,7 @@ impl<'a> ProviderSwap<'a> {
     }
 
     async fn set_provider(&self, args: &ProviderSetArgs) -> Result<(), Failure> {
-        let uses = fetch_uses(self.client, self.workload_name).await?;
+        let uses = fetch_uses_section(self.client, self.workload_name).await?;
         let before = uses.migration.as_ref();
         let (store, to) = match Target::parse_argument(&args.provider, args.secret.clone(), &uses)? {
             Target::Store(store, to) => (store, to),
@@ -263,7 +263,7 @@ impl<'a> ProviderSwap<'a> {
     async fn ensure_target_provider_unused(&self, url: &str) -> Result<(), Failure> {
         let workloads: Vec<WorkloadView> = self.client.get("/v1/workloads").await?;
         for WorkloadView { name, .. } in &workloads {
-            let uses = fetch_options(self.client, name).await?.uses.unwrap_or_default();
+            let uses = fetch_workload_options(self.client, name).await?.uses.unwrap_or_default();
             let next =
                 uses.migration.filter(|_| name != self.workload_name).map(|next| (next.store, next.to));
             let mut stores = uses.stores.into_iter().chain(next);
@@ -281,7 +281,7 @@ impl<'a> ProviderSwap<'a> {
 
     async fn resume_or_cancel_migration(&self, cancels: bool) -> Result<(), Failure> {
         let name = self.workload_name;
-        let Some(mut migration) = fetch_uses(self.client, name).await?.migration else {
+        let Some(mut migration) = fetch_uses_section(self.client, name).await?.migration else {
             return Err(Failure::new(format!("no store of {name} is being moved"))
                 .fix(format!("see `orbweave provider ls {name}`")));
         };
@@ -344,7 +344,7 @@ impl<'a> ProviderSwap<'a> {
     async fn wait_until_migration_superseded(&self, migration: &Migration) -> Failure {
         loop {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-            match fetch_uses(self.client, self.workload_name).await {
+            match fetch_uses_section(self.client, self.workload_name).await {
                 Ok(uses) if uses.migration.as_ref().is_some_and(|now| now.id == migration.id) => {}
                 other => return other.err().unwrap_or_else(|| self.concurrent_change_error()),
             }
@@ -384,7 +384,8 @@ impl<'a> ProviderSwap<'a> {
         change: impl FnOnce(&mut Uses),
     ) -> Result<(), Failure> {
         let Self { client, workload_name: name, .. } = *self;
-        let (spec, current) = (fetch_deployed_spec(client, name).await?, fetch_options(client, name).await?);
+        let (spec, current) =
+            (fetch_deployed_spec(client, name).await?, fetch_workload_options(client, name).await?);
         let mut options = current.clone();
         let uses = options.uses.get_or_insert_default();
         if uses.migration.as_ref() != before {
@@ -408,7 +409,7 @@ impl<'a> ProviderSwap<'a> {
     }
 
     async fn print_result(&self, label: String, copied: Option<MigrationView>) -> Result<(), Failure> {
-        let row = provider_rows(&fetch_uses(self.client, self.workload_name).await?)
+        let row = provider_rows(&fetch_uses_section(self.client, self.workload_name).await?)
             .into_iter()
             .find(|row| row.name == label);
         let (name, provider) =

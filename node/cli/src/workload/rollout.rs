@@ -43,7 +43,7 @@ pub fn inherit_rollout_state(
         return;
     }
     rollout.previous = before.and_then(|before| before.previous.clone());
-    rollout.proven = is_revision_proven(before, view);
+    rollout.proven = has_revision_fully_settled(before, view);
     let attempt = before.and_then(|before| before.attempt);
     rollout.attempt = match state {
         Some(RolloutState::RolledBack) => Some(attempt.unwrap_or(0) + 1),
@@ -57,7 +57,7 @@ pub fn inherit_rollout_state(
 /// Returns `Some(true)` if the running revision is proven: it has settled in all replicas, in this generation
 /// or in an earlier generation with the same revision. Replicas that are added later start directly with a
 /// proven revision.
-pub fn is_revision_proven(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
+pub fn has_revision_fully_settled(before: Option<&Rollout>, view: Option<&RolloutView>) -> Option<bool> {
     let view = view.filter(|view| view.state != RolloutState::RolledBack)?;
     let settled = view.state == RolloutState::Complete && view.settled > 0;
     before.and_then(|before| before.proven).or(settled.then_some(true))
@@ -65,7 +65,7 @@ pub fn is_revision_proven(before: Option<&Rollout>, view: Option<&RolloutView>) 
 
 /// Gives a workload its own application generation, so that its change is rolled back independently of the
 /// application's other workloads.
-fn with_separate_application_generation(part: Option<PartOf>) -> Option<PartOf> {
+fn with_independent_rollback(part: Option<PartOf>) -> Option<PartOf> {
     // The current time gives a generation number that no other change uses.
     part.map(|part| PartOf { generation: output::now_ms().max(part.generation + 1), ..part })
 }
@@ -202,7 +202,7 @@ async fn set_rollout_paused(
         let attempt = Some(rollout.attempt.unwrap_or(0) + 1);
         let generation = current.generation + 1;
         let rollout = Some(Rollout { attempt, paused, ..rollout });
-        let part_of = with_separate_application_generation(current.part_of.clone());
+        let part_of = with_independent_rollback(current.part_of.clone());
         let spec = WorkloadSpec { generation, rollout, part_of, ..current };
         submit_workload(client, &operator, status.mesh, name, &spec).await?;
         return output::print(&format!("Retrying the rollout of {name} as generation {generation}\n"));
@@ -262,7 +262,7 @@ async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) 
     let before = target.generation;
     let spec = WorkloadSpec {
         generation: current.generation + 1,
-        part_of: with_separate_application_generation(current.part_of.clone()),
+        part_of: with_independent_rollback(current.part_of.clone()),
         rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..rollout }),
         ..with_revision(current, Revision { release: statement.sign(&publisher), ..target })
     };

@@ -83,7 +83,7 @@ async fn scaled_spec(
     let is_quarter = |max_unavailable: u32| max_unavailable == current.replicas.div_ceil(4);
     let mut rollout = current.rollout.clone();
     if let Some(rollout) = &mut rollout {
-        rollout.proven = rollout::is_revision_proven(Some(rollout), view.as_ref());
+        rollout.proven = rollout::has_revision_fully_settled(Some(rollout), view.as_ref());
         if is_quarter(rollout.max_unavailable) {
             // Keep the default of a quarter of the replicas.
             rollout.max_unavailable = replicas.div_ceil(4);

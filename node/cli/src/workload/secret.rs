@@ -74,7 +74,8 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
     }
     if !args.value.is_empty() {
         return Err(Failure::new(
-            "a value on the command line stays in the shell's history, and is visible to other users",
+            "a secret's value is not accepted on the command line, where it stays in the shell's history \
+             and is visible to other users",
         )
         .fix(format!(
             "run `orbweave secret set {name}` without the value: the command prompts for the value, or \

@@ -75,7 +75,9 @@ pub fn format_uses_lines(view: &UsesView) -> Vec<String> {
             .map(|(path, file)| format!("files {path}: {}", format_file_mount(file.scratch_bytes))),
     );
     lines.extend(
-        view.secrets.iter().map(|(name, hosts)| format!("secret {name}: {}", format_secret_access(hosts))),
+        view.secrets
+            .iter()
+            .map(|(name, hosts)| format!("secret {name}: {}", format_secret_visibility(hosts))),
     );
     lines
 }
@@ -105,7 +107,7 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
         let plain = if used.plain_http { ", also without TLS" } else { "" };
         (
             format!("spec.uses.secrets.{name}"),
-            format_secret_access(&format_destinations(&used.hosts)) + plain + &header,
+            format_secret_visibility(&format_destinations(&used.hosts)) + plain + &header,
         )
     }));
     fields
@@ -134,7 +136,7 @@ pub fn format_container_provider(
     ])
 }
 
-fn format_secret_access(hosts: &[String]) -> String {
+fn format_secret_visibility(hosts: &[String]) -> String {
     if hosts.is_empty() { "its value".to_owned() } else { format!("a placeholder for {}", hosts.join(", ")) }
 }
 

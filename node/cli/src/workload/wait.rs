@@ -4,7 +4,7 @@ use crate::client::interrupt::run_until_interrupted;
 use crate::client::workloads::{fetch_workload_details, fetch_workload_details_from_all_holders};
 use crate::logs::follow::fetch_failure_events;
 use crate::output::{
-    self, colour_on_stderr, colourise, format_host_log_message, phase_colour, sanitise_for_terminal,
+    self, colour_on_stderr, colourise, format_runtime_log_message, phase_colour, sanitise_for_terminal,
 };
 use indicatif::ProgressBar;
 use orbweave_api::Client;
@@ -188,7 +188,7 @@ impl DeployProgress {
                 let cause = event
                     .cause
                     .as_ref()
-                    .map(|c| format!(": {}", format_host_log_message(c)))
+                    .map(|c| format!(": {}", format_runtime_log_message(c)))
                     .unwrap_or_default();
                 self.print_line(&format!("  {}{cause}", event.text));
             }
@@ -210,7 +210,9 @@ fn timeout_error(
 ) -> Failure {
     let within = Span(timeout);
     let Some(description) = description else {
-        return Failure::new(format!("{name} is still unknown to the node after {within}"));
+        return Failure::new(format!(
+            "timed out: the node still has no record of the workload {name} after {within}"
+        ));
     };
     let replicas = description.workload.replicas;
     let mut text = format!(

@@ -15,7 +15,7 @@ use orbweave_scheduler::zones;
 
 /// Limit on how outdated a placer's view of this node may be, in batches of slots. If this node holds more
 /// batches of a large workload than the placer has seen, beyond this limit, it refuses the offer as stale.
-const SLOT_BATCHES_UNKNOWN_TO_PLACER_MAX: u32 = 2;
+const PLACER_LAG_BATCHES_MAX: u32 = 2;
 /// Maximum length, in characters, of the reason sent when a release is refused.
 const REFUSAL_REASON_CHARS_MAX: usize = 200;
 
@@ -113,7 +113,7 @@ fn refuse_if_placer_view_stale(input: &OfferContext<'_>) -> Option<Verdict> {
     let assignment = input.view.zones.slot_zone_assignment(name, slot);
     // Many batches of a large workload are placed concurrently, so no placer sees all of them.
     let batch_size = input.desired_workload.placement_batch_size();
-    let unseen = if batch_size > 1 { SLOT_BATCHES_UNKNOWN_TO_PLACER_MAX * batch_size } else { 0 };
+    let unseen = if batch_size > 1 { PLACER_LAG_BATCHES_MAX * batch_size } else { 0 };
     let is_stale = matches!(
         assignment,
         SlotZoneAssignment::PreparingInOtherZone | SlotZoneAssignment::RunningInOtherZone

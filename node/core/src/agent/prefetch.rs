@@ -28,7 +28,7 @@ const STANDBY_RETRY_DELAY: Duration = Duration::from_secs(30);
 const FETCH_FOR_OTHER_NODES_BACKOFF: Backoff =
     Backoff { initial: Duration::from_millis(250), max: Duration::from_secs(8) };
 /// Placeholder slot number that stands for the whole workload in rendezvous hashing.
-const WHOLE_WORKLOAD_SLOT: u32 = u32::MAX;
+const STANDBY_RANKING_PSEUDO_SLOT: u32 = u32::MAX;
 
 /// The state of a prefetched component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl AgentView<'_> {
     pub fn standbys(&self, name: &WorkloadName) -> Vec<NodeId> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return Vec::new() };
         let fit = self.members.alive_members().filter(|node| self.is_standby_candidate(name, desired, *node));
-        rank::placers(name.as_str(), WHOLE_WORKLOAD_SLOT, fit, STANDBY_COUNT)
+        rank::placers(name.as_str(), STANDBY_RANKING_PSEUDO_SLOT, fit, STANDBY_COUNT)
     }
 
     /// Returns whether this node is a standby for the workload.
@@ -63,7 +63,14 @@ impl AgentView<'_> {
         let fits = |node| self.is_standby_candidate(name, desired, node);
         let alive = self.members.alive_members();
         fits(self.me)
-            && rank::is_placer(self.me, name.as_str(), WHOLE_WORKLOAD_SLOT, alive, STANDBY_COUNT, fits)
+            && rank::is_placer(
+                self.me,
+                name.as_str(),
+                STANDBY_RANKING_PSEUDO_SLOT,
+                alive,
+                STANDBY_COUNT,
+                fits,
+            )
     }
 
     fn is_standby_candidate(&self, name: &WorkloadName, desired: &DesiredWorkload, node: NodeId) -> bool {
@@ -76,11 +83,7 @@ impl AgentView<'_> {
 impl Agent {
     /// Returns the release that this node should prepare as a standby, if any. Preparation waits until the
     /// workload is running.
-    pub fn release_to_prepare_as_standby(
-        &self,
-        view: &AgentView<'_>,
-        name: &WorkloadName,
-    ) -> Option<Release> {
+    pub fn pending_standby_release(&self, view: &AgentView<'_>, name: &WorkloadName) -> Option<Release> {
         let desired = view.catalogue.workloads().get(name).filter(|desired| desired.slot_count() > 0)?;
         let release = desired.release.as_ref().ok()?;
         let prefetch = self.prefetches.get(&release.statement().blake3);

@@ -87,7 +87,7 @@ impl RolloutState {
 
     /// Returns whether the new revision is proven, which means that it has settled in at least
     /// `max_unavailable` slots or in all slots. Failures of a proven revision do not cause a rollback.
-    pub(super) fn is_revision_proven(&self) -> bool {
+    pub(super) fn has_settled_in_enough_slots(&self) -> bool {
         self.had_fully_settled_before_scale_up
             || self.settled_slot_count + self.remote_settled_slot_count >= self.max_unavailable
             || self.is_complete()

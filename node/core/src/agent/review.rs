@@ -139,7 +139,7 @@ impl Agent {
         if (is_on_each || plant::on(Plant::DrainDropsTheLast)) && service == Service::Drained {
             return Some("this node is drained".to_owned());
         }
-        if is_on_each && self.count_active_slots(view, view.me, name, slot) > 0 {
+        if is_on_each && self.count_active_slots_below(view, view.me, name, slot) > 0 {
             return Some("the workload runs one replica per node, and this node already has one".to_owned());
         }
         if let Some(why) = view.zones.describe_remote_holder(name, slot) {

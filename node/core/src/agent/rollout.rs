@@ -138,7 +138,7 @@ impl Agent {
             || state.is_some_and(|state| {
                 // An empty slot can safely start a revision that is proven elsewhere. A node that only has
                 // capacity for the previous revision waits.
-                let proven = runs.is_none() && state.is_revision_proven();
+                let proven = runs.is_none() && state.has_settled_in_enough_slots();
                 proven
                     || state.has_revision_ever_settled(slot)
                     || (!rollout.paused && state.may_start_new_revision(slot))
@@ -160,7 +160,7 @@ impl Agent {
     ) -> impl Iterator<Item = &'a Release> + use<'a> {
         let state = self.rollouts.get(name);
         let has_failed = state.is_some_and(RolloutState::has_failed);
-        let is_proven = !has_failed && state.is_some_and(RolloutState::is_revision_proven);
+        let is_proven = !has_failed && state.is_some_and(RolloutState::has_settled_in_enough_slots);
         let desired = catalogue.workloads().get(name);
         let latest = desired.filter(|_| !has_failed).map(DesiredWorkload::latest_revision);
         let previous = desired.filter(|_| !is_proven).and_then(DesiredWorkload::previous_revision);
@@ -253,7 +253,9 @@ impl Agent {
         };
         slot.revision_mark_and_failure_count = Some((mark, failures));
         let is_blameless = |state: &RolloutState| {
-            state.has_failed() || state.is_revision_proven() || state.has_revision_ever_settled(number)
+            state.has_failed()
+                || state.has_settled_in_enough_slots()
+                || state.has_revision_ever_settled(number)
         };
         if failures < ROLLOUT_FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
             return false;

@@ -25,7 +25,7 @@ impl AgentView<'_> {
 
     /// Splits one holder's slot range into groups whose slots either all move to another node or all stay.
     /// Omits slots beyond the workload's slot count, because a claim may name any slot number.
-    pub fn split_into_yield_groups(
+    pub fn group_slots_that_move_together(
         &self,
         name: &WorkloadName,
         slots: SlotRange,
@@ -96,7 +96,7 @@ impl Agent {
         }
         // Of two workloads that must be kept apart, the one whose name sorts first stays.
         let mut apart = view.catalogue.anti_affine_workloads(name, spec).filter(|other| *other < name);
-        let other = apart.find(|other| self.count_active_slots(view, holder, other, u32::MAX) > 0)?;
+        let other = apart.find(|other| self.count_active_slots_below(view, holder, other, u32::MAX) > 0)?;
         Some(format!("the workload must be kept apart from {other}, which is on the same node"))
     }
 
@@ -114,20 +114,21 @@ impl Agent {
     ) -> bool {
         let Some(at_most) = spread.at_most else { return false };
         if spread.over == OVER_NODES {
-            return self.count_active_slots(view, holder, name, slot) >= at_most;
+            return self.count_active_slots_below(view, holder, name, slot) >= at_most;
         }
         let domain = |node: &NodeId| view.nodes.get(node)?.labels.get(&spread.over);
         let Some(here) = domain(&holder) else { return false };
         let holders = view.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
         let there =
             holders.filter(|other| domain(other) == Some(here) && view.members.has_effective_claims(*other));
-        let lower =
-            there.map(|other| self.count_active_slots(view, other, name, slot)).fold(0, u32::saturating_add);
+        let lower = there
+            .map(|other| self.count_active_slots_below(view, other, name, slot))
+            .fold(0, u32::saturating_add);
         lower >= at_most
     }
 
     /// Counts a node's non-draining slots of a workload whose slot number is less than `below`.
-    pub(super) fn count_active_slots(
+    pub(super) fn count_active_slots_below(
         &self,
         view: &AgentView<'_>,
         holder: NodeId,

@@ -49,7 +49,7 @@ pub(crate) struct Catalogue {
     /// Orphaned specification records, by workload. A record is orphaned if it was in effect when its
     /// author's key lost its permissions, and no other key has signed a replacement. Such a workload is
     /// treated as stopped.
-    orphaned_records: BTreeMap<WorkloadName, Record>,
+    records_of_revoked_authors: BTreeMap<WorkloadName, Record>,
     /// The state of the first reconciliation after startup. Until it is done, the catalogue may lack some
     /// workloads.
     initial_sync: InitialSync,
@@ -103,7 +103,7 @@ impl Catalogue {
             claimed_workloads_by_node: BTreeMap::new(),
             cordons: BTreeMap::new(),
             drained_nodes_keeping_data: BTreeSet::new(),
-            orphaned_records: BTreeMap::new(),
+            records_of_revoked_authors: BTreeMap::new(),
             initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
             changes: CatalogueChanges::default(),

@@ -2,7 +2,7 @@
 //! data.
 //!
 //! A revocation removes every record signed by the key. So `orbweave revoke` first signs a successor of each
-//! record with another key: the same specification with no replicas and a [`StopMarker`] in place of its
+//! record with another key: the same specification with no replicas and a [`RevocationMarker`] in place of its
 //! release. A node that finds no successor keeps the removed record as an *orphan* and treats it as stopped.
 //! Orphans are never sent to peers.
 
@@ -17,16 +17,16 @@ use orbweave_trust::{Authority, Release, Roles, Strict};
 
 /// Maximum generation number reported for a workload whose record was signed by a revoked key. The cap
 /// prevents that key from exhausting the generation numbers.
-const ORPHAN_GENERATION_MAX: u64 = u32::MAX as u64;
-/// Maximum encoded size of a [`StopMarker`] in bytes, excluding the original release that it contains.
-const STOP_MARKER_BYTES_MAX: usize = 128;
+const REVOKED_AUTHOR_GENERATION_MAX: u64 = u32::MAX as u64;
+/// Maximum encoded size of a [`RevocationMarker`] in bytes, excluding the original release that it contains.
+const REVOCATION_MARKER_BYTES_MAX: usize = 128;
 
 /// A marker that replaces the `release` field of a specification when a key revocation stops the workload.
 /// Because the marker is not a valid release, nodes of every version run no replicas. Commands that resubmit
 /// the specification preserve the marker.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct StopMarker {
+pub(crate) struct RevocationMarker {
     #[n(100)]
     pub revoked_key: PublicKey,
     #[n(101)]
@@ -39,7 +39,7 @@ pub(crate) struct StopMarker {
     pub component: Option<Hash>,
 }
 
-impl StopMarker {
+impl RevocationMarker {
     pub fn decode_from_spec(spec: &WorkloadSpec) -> Option<Self> {
         if spec.deleted || spec.replicas > 0 {
             return None;
@@ -67,11 +67,11 @@ impl WorkloadSpec {
     /// or already stopped specification is returned unchanged.
     #[must_use]
     pub fn to_stopped_by_revocation(&self, revoked: PublicKey) -> Self {
-        if self.deleted || StopMarker::decode_from_spec(self).is_some() {
+        if self.deleted || RevocationMarker::decode_from_spec(self).is_some() {
             return self.clone();
         }
-        let fits = self.release.len() + STOP_MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
-        let marker = StopMarker {
+        let fits = self.release.len() + REVOCATION_MARKER_BYTES_MAX <= limit::RELEASE_BYTES_MAX;
+        let marker = RevocationMarker {
             revoked_key: revoked,
             original_replicas: self.replicas,
             release: fits.then(|| self.release.clone().into()),
@@ -83,12 +83,12 @@ impl WorkloadSpec {
 
     /// Returns the key whose revocation stopped this specification, if any.
     pub fn revoked_key_causing_stop(&self) -> Option<PublicKey> {
-        StopMarker::decode_from_spec(self).map(|marker| marker.revoked_key)
+        RevocationMarker::decode_from_spec(self).map(|marker| marker.revoked_key)
     }
 
     /// Returns the specification as it was before [`WorkloadSpec::to_stopped_by_revocation`] stopped it.
     pub fn original_before_revocation(&self) -> Option<Self> {
-        let marker = StopMarker::decode_from_spec(self)?;
+        let marker = RevocationMarker::decode_from_spec(self)?;
         let (release, replicas) = (marker.release?.into(), marker.original_replicas);
         Some(Self { release, replicas, growth: None, ..self.clone() })
     }
@@ -98,7 +98,7 @@ impl WorkloadSpec {
 /// revoked.
 pub(super) fn stopped_spec_for_revoked_author(spec: &WorkloadSpec, author: PublicKey) -> WorkloadSpec {
     WorkloadSpec {
-        generation: spec.generation.min(ORPHAN_GENERATION_MAX),
+        generation: spec.generation.min(REVOKED_AUTHOR_GENERATION_MAX),
         ..spec.to_stopped_by_revocation(author)
     }
 }
@@ -120,15 +120,15 @@ impl Catalogue {
         }
         let revoked_at = revoked_at();
         for (name, desired) in lost.filter(|(_, desired)| desired.received_at <= revoked_at) {
-            self.orphaned_records.insert(name.clone(), desired.record.clone());
+            self.records_of_revoked_authors.insert(name.clone(), desired.record.clone());
         }
     }
 
     /// Restores from disk an orphan: a workload record that was retained after its author lost its
     /// permissions.
-    pub fn restore_orphaned_record(&mut self, name: WorkloadName, record: Record) {
-        if self.orphaned_records.get(&name).is_none_or(|held| held.hlc() < record.hlc()) {
-            self.orphaned_records.insert(name, record);
+    pub fn restore_record_of_revoked_author(&mut self, name: WorkloadName, record: Record) {
+        if self.records_of_revoked_authors.get(&name).is_none_or(|held| held.hlc() < record.hlc()) {
+            self.records_of_revoked_authors.insert(name, record);
         }
     }
 
@@ -140,21 +140,21 @@ impl Catalogue {
 
     /// Returns whether the workload's record in effect is an orphan, that is, its author has lost its
     /// permissions.
-    pub fn has_orphaned_record(&self, name: &WorkloadName) -> bool {
-        self.orphaned_records.contains_key(name)
+    pub fn has_record_of_revoked_author(&self, name: &WorkloadName) -> bool {
+        self.records_of_revoked_authors.contains_key(name)
     }
 
     /// Returns the workload's orphaned record, whose author has lost its permissions. If the best valid
     /// record, `valid`, supersedes the orphan by generation or timestamp, removes the orphan and returns
     /// `None`.
-    pub(super) fn effective_orphaned_record(
+    pub(super) fn effective_record_of_revoked_author(
         &mut self,
         ctx: &mut Context,
         authority: &Authority,
         name: &WorkloadName,
         valid: Option<(u64, &Record)>,
     ) -> Option<Record> {
-        let orphan = self.orphaned_records.get(name)?;
+        let orphan = self.records_of_revoked_authors.get(name)?;
         let generation = WorkloadSpec::decode(orphan.body()).map_or(0, |spec| spec.generation);
         if !valid.is_some_and(|(newer, record)| newer > generation || record.hlc() >= orphan.hlc()) {
             return Some(orphan.clone());
@@ -162,7 +162,7 @@ impl Catalogue {
         if authority.is_revoked(&orphan.id().author) {
             ctx.drop_record(orphan.id());
         }
-        self.orphaned_records.remove(name);
+        self.records_of_revoked_authors.remove(name);
         None
     }
 }

@@ -1,7 +1,7 @@
 //! Selects the specification in effect for each workload from conflicting records, and derives state from it.
 
 use super::Catalogue;
-use super::revoked::{StopMarker, stop_reason, stopped_spec_for_revoked_author};
+use super::revoked::{RevocationMarker, stop_reason, stopped_spec_for_revoked_author};
 use super::view::CatalogueView;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
@@ -180,7 +180,7 @@ impl Catalogue {
             .filter_map(|r| Some((WorkloadRecordBody::from_record(r).ok()?, r)))
             .max_by_key(|(body, r)| (body.spec.generation, r.hlc(), r.id().author));
         let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, *record));
-        let best = match self.effective_orphaned_record(ctx, view.authority, name, newest) {
+        let best = match self.effective_record_of_revoked_author(ctx, view.authority, name, newest) {
             Some(orphan) => WorkloadRecordBody::from_record(&orphan).ok().map(|body| (body, orphan)),
             None => valid.map(|(body, record)| (body, record.clone())),
         };
@@ -203,7 +203,7 @@ impl Catalogue {
             self.changes.may_have_unused_components = true;
             return;
         };
-        let (hlc, is_orphan) = (record.hlc(), self.has_orphaned_record(name));
+        let (hlc, is_orphan) = (record.hlc(), self.has_record_of_revoked_author(name));
         let spec = if is_orphan {
             stopped_spec_for_revoked_author(&body.spec, record.id().author).into()
         } else {
@@ -217,7 +217,7 @@ impl Catalogue {
         let verify = |release: &[u8], guard: &RollbackGuard| {
             Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.signature_verifier)
         };
-        let marker = StopMarker::decode_from_spec(&spec);
+        let marker = RevocationMarker::decode_from_spec(&spec);
         let (release, revoked) = match &marker {
             _ if spec.deleted => (Err("the workload is deleted".to_owned()), None),
             Some(marker) => (Err(marker.reason()), Some(marker.revoked_key)),

@@ -30,7 +30,7 @@ pub(crate) const PERSISTED_TIME_AHEAD_MAX: Duration =
     Duration::from_secs(2 * limit::CLOCK_AHEAD_MAX.as_secs());
 /// Maximum age of a peer's clock reading that can still mark the local time as disputed. The age allows for
 /// two connection attempts plus a margin.
-const DISPUTING_READING_AGE_MAX: Duration = Duration::from_secs(150);
+const DISAGREEING_PEER_READING_TTL: Duration = Duration::from_secs(150);
 /// Maximum offset of a peer's clock from the local one, in milliseconds.
 const PEER_OFFSET_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
 
@@ -240,8 +240,8 @@ impl Clock {
             && !self.is_system_time_before_floor
             && (self.correction_offset_ms == 0 || !self.agrees_with_corrected_time(reading.ahead_ms))
         {
-            let is_far =
-                reading.ahead_ms.abs() > tolerated && reading.measured_at + DISPUTING_READING_AGE_MAX > now;
+            let is_far = reading.ahead_ms.abs() > tolerated
+                && reading.measured_at + DISAGREEING_PEER_READING_TTL > now;
             return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::Fine };
         }
         if self.readings_by_peer.is_empty() || self.correction_offset_ms.abs() <= tolerated {
@@ -505,7 +505,7 @@ mod tests {
         assert_eq!(clock.compare_with_peers(Mono(0)), Verdict::Disputed(NodeId([1; 32]), 3_600_000));
         assert!(!clock.is_confirmed_by_peer(Mono(0)));
         assert_eq!(
-            clock.compare_with_peers(Mono(0) + DISPUTING_READING_AGE_MAX),
+            clock.compare_with_peers(Mono(0) + DISAGREEING_PEER_READING_TTL),
             Verdict::Fine,
             "the peer may be gone"
         );

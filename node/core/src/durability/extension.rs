@@ -77,7 +77,7 @@ pub(crate) struct KeyListingPage {
     pub entries: Vec<RegisterEntry>,
     /// The source node's voter state. Present only if the source had no more keys to list.
     #[n(4)]
-    pub final_source_state: Option<CopySourceVoterState>,
+    pub source_state_if_last_page: Option<CopySourceVoterState>,
     /// The highest ballot that the source has promised.
     #[n(5)]
     pub highest_ballot: Ballot,
@@ -123,7 +123,7 @@ mod tests {
             nonce: 2,
             keys: vec![(key.0.clone(), key.1.clone(), ballot, 66)],
             entries: vec![entry.clone()],
-            final_source_state: Some(CopySourceVoterState {
+            source_state_if_last_page: Some(CopySourceVoterState {
                 joined_voter_set: Change::default(),
                 sealed_for_voter_set: Some(Change::default()),
             }),

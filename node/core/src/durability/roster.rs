@@ -12,7 +12,7 @@ use orbweave_model::{NodeId, Signature, limit};
 pub(crate) const VOTER_HISTORY_MAX: usize = 112;
 /// Maximum number of old voter changes that a roster keeps. These changes predate the current specification,
 /// and are needed by nodes that still have an older specification.
-pub(crate) const VOTER_CHANGES_BEFORE_SPEC_MAX: usize = 8;
+pub(crate) const OLD_VOTER_CHANGES_KEPT_MAX: usize = 8;
 /// Maximum number of stores and containers whose size a roster reports.
 pub(crate) const STORE_USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
 
@@ -144,7 +144,7 @@ impl Roster {
             .chain(roster.sealed_for_successors.iter().map(|seal| &seal.voters))
             .chain(roster.proposed_voters.iter().map(|invitation| &invitation.voters));
         let is_bounded = sets.all(|set| is_valid_voter_set(set))
-            && roster.voter_change_history.len() <= VOTER_HISTORY_MAX + VOTER_CHANGES_BEFORE_SPEC_MAX
+            && roster.voter_change_history.len() <= VOTER_HISTORY_MAX + OLD_VOTER_CHANGES_KEPT_MAX
             && roster.voter_change_history.iter().all(|decision| decision.signatures.len() <= VOTERS_MAX)
             && roster.zone.len() <= limit::NAME_BYTES_MAX
             && roster.addresses.len() <= limit::ADDRESSES_MAX

@@ -117,7 +117,7 @@ impl Conclusion {
     ///
     /// `NotRun` becomes `GivenUp`. If only a minority recorded `NotRun`, another leader may have dispatched
     /// the batch in the meantime.
-    pub(crate) fn into_reproposed_conclusion(self) -> Self {
+    pub(crate) fn into_proposal_for_new_leader(self) -> Self {
         match self {
             Self::NotRun(why) => Self::GivenUp(why),
             other => other,

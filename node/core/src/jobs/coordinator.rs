@@ -282,7 +282,7 @@ impl Jobs {
 
     /// Handles the leader's request to record a batch's final result. A receipt is recorded only after the
     /// batch's output has been fetched.
-    pub(super) fn on_record_request(
+    pub(super) fn on_record_conclusion_request(
         &mut self,
         ctx: &mut Context,
         from: NodeId,

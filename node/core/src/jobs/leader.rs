@@ -37,7 +37,7 @@ const BATCH_ATTEMPTS_MAX: u32 = 5;
 /// Delay before a node that cannot run a job is tried again.
 const REFUSING_WORKER_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Number of dispatch rounds after which a job is abandoned if every node refused it in each round.
-const ALL_WORKERS_REFUSED_ROUNDS_MAX: u32 = 3;
+const REFUSED_DISPATCH_ROUNDS_MAX: u32 = 3;
 /// The initial and the maximum number of concurrent batches per worker.
 const WORKER_WINDOW_INITIAL_AND_MAX: (u32, u32) = (2, 64);
 /// Time for which a busy worker gets no new batch, unless it finishes one.
@@ -99,7 +99,7 @@ pub(crate) struct Leadership {
     refusing_workers_skipped_until: BTreeMap<NodeId, Mono>,
     /// Number of dispatch rounds in which all nodes refused the job, counted since a batch last ran.
     /// `is_refused_by_all_workers` is set during such a round.
-    all_workers_refused_round_count: u32,
+    refused_dispatch_round_count: u32,
     is_refused_by_all_workers: bool,
     /// Nodes that refused each batch.
     refusing_nodes_by_batch: BTreeMap<u32, BTreeSet<NodeId>>,
@@ -130,7 +130,7 @@ impl Leadership {
             output_fetches_in_progress: BTreeSet::new(),
             worker_windows: BTreeMap::new(),
             refusing_workers_skipped_until: BTreeMap::new(),
-            all_workers_refused_round_count: 0,
+            refused_dispatch_round_count: 0,
             is_refused_by_all_workers: false,
             refusing_nodes_by_batch: BTreeMap::new(),
             workers_with_ticket: BTreeSet::new(),
@@ -284,7 +284,7 @@ impl Jobs {
             leadership.batches_ready_to_dispatch = open;
         }
         for (batch, (_, conclusion)) in found {
-            self.propose_conclusion(ctx, name, batch, conclusion.into_reproposed_conclusion());
+            self.propose_conclusion(ctx, name, batch, conclusion.into_proposal_for_new_leader());
         }
         // Notify the coordinators that hold another job with this name that this job is accepted, and notify
         // the remaining coordinators that it has a leader.

@@ -87,7 +87,7 @@ impl Jobs {
         message: StewardMessage,
     ) {
         match message {
-            StewardMessage::Record(batch) => self.on_record_request(ctx, from, job, batch),
+            StewardMessage::Record(batch) => self.on_record_conclusion_request(ctx, from, job, batch),
             StewardMessage::Recorded(batch, ballot) => {
                 self.on_conclusion_recorded(ctx, from, &job, batch, ballot)
             }

@@ -173,11 +173,7 @@ impl Leases {
 
     /// Returns whether a slot's lease has expired, and whether a request is due. Returns `None` if this node
     /// neither holds nor requests the lease.
-    pub fn lease_expired_and_request_due(
-        &self,
-        ctx: &Context,
-        key: &(WorkloadName, u32),
-    ) -> Option<(bool, bool)> {
+    pub fn check_lease_deadlines(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<(bool, bool)> {
         let now = ctx.now.mono;
         self.held_leases.get(key).map(|lease| (lease.expires_at <= now, lease.next_request_at <= now))
     }

@@ -110,7 +110,7 @@ impl Leases {
         if new.version > replica.version {
             self.replace_all_entries(ctx, key, new);
         }
-        self.on_replica_recopied(ctx, key);
+        self.on_replica_copied_after_loss(ctx, key);
         self.persist_replica_version(ctx, key);
         ctx.send_after_commit(from, self.build_replica_message(key, session, Words::Durable(written)));
     }

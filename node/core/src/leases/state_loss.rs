@@ -25,7 +25,7 @@ pub(crate) struct StateLoss {
     detected_at: Wall,
     /// Slots whose data this node has copied since the loss.
     #[n(1)]
-    recopied_slots: BTreeSet<SlotKey>,
+    slots_copied_since_loss: BTreeSet<SlotKey>,
     /// Workloads that were first submitted after the loss.
     #[n(2)]
     workloads_created_after_loss: Option<BTreeSet<WorkloadName>>,
@@ -65,7 +65,7 @@ impl StateLossTracker {
         self.grants_complete_since = now;
         self.loss = Some(StateLoss {
             detected_at: wall,
-            recopied_slots: BTreeSet::new(),
+            slots_copied_since_loss: BTreeSet::new(),
             workloads_created_after_loss: None,
         });
     }
@@ -84,7 +84,7 @@ impl StateLossTracker {
         let is_newer = |loss: &StateLoss| {
             loss.workloads_created_after_loss.as_ref().is_some_and(|younger| younger.contains(&slot.0))
         };
-        let is_unaffected = |loss: &StateLoss| loss.recopied_slots.contains(slot) || is_newer(loss);
+        let is_unaffected = |loss: &StateLoss| loss.slots_copied_since_loss.contains(slot) || is_newer(loss);
         now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_none_or(is_unaffected)
     }
@@ -99,14 +99,15 @@ impl StateLossTracker {
     /// Returns whether this node's replica of a slot's data may lack writes that this node acknowledged.
     /// `since` is the time at which the data was created.
     pub fn has_lost_writes_since(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
-        let is_lost = |loss: &StateLoss| since <= loss.detected_at && !loss.recopied_slots.contains(slot);
+        let is_lost =
+            |loss: &StateLoss| since <= loss.detected_at && !loss.slots_copied_since_loss.contains(slot);
         now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_some_and(is_lost)
     }
 
     /// Records that a slot's data was copied after a loss. Returns whether the loss record changed.
-    fn mark_slot_recopied(&mut self, slot: &SlotKey) -> bool {
-        self.loss.as_mut().is_some_and(|loss| loss.recopied_slots.insert(slot.clone()))
+    fn mark_slot_copied_since_loss(&mut self, slot: &SlotKey) -> bool {
+        self.loss.as_mut().is_some_and(|loss| loss.slots_copied_since_loss.insert(slot.clone()))
     }
 }
 
@@ -164,8 +165,8 @@ impl Leases {
 
     /// Records that this node's replica of a slot store is complete again after a state loss. The slot's
     /// holder has replaced it with data read from a majority of the voters.
-    pub(super) fn on_replica_recopied(&mut self, ctx: &mut Context, slot: &SlotKey) {
-        if self.state_loss_tracker.mark_slot_recopied(slot) {
+    pub(super) fn on_replica_copied_after_loss(&mut self, ctx: &mut Context, slot: &SlotKey) {
+        if self.state_loss_tracker.mark_slot_copied_since_loss(slot) {
             ctx.is_node_state_entry_dirty = true;
         }
     }
@@ -190,7 +191,7 @@ mod tests {
         assert!(
             !memory.record_workload_creation(&slot.0, Wall(999)) && !memory.is_replica_complete(&slot, later)
         );
-        assert!(memory.mark_slot_recopied(&slot) && !memory.mark_slot_recopied(&slot));
+        assert!(memory.mark_slot_copied_since_loss(&slot) && !memory.mark_slot_copied_since_loss(&slot));
         let younger: SlotKey = ("door".parse().unwrap(), 0);
         assert!(
             memory.record_workload_creation(&younger.0, Wall(1_001))

@@ -8,7 +8,7 @@ use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 
 /// A placeholder slot number that represents a workload's shared stores. It is needed because the state loss
 /// tracker records recopied data per slot.
-const SHARED_STORES_SLOT: u32 = u32::MAX;
+const SHARED_STORES_PSEUDO_SLOT: u32 = u32::MAX;
 
 /// This node's status as a voter of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -46,7 +46,7 @@ impl Leases {
         let (voters, since) = self.shared_store_voters(name)?;
         let votes = self.is_active_voter(me, name, voters)
             && self.state_loss_tracker.has_all_acknowledged_writes(
-                &(name.clone(), SHARED_STORES_SLOT),
+                &(name.clone(), SHARED_STORES_PSEUDO_SLOT),
                 now,
                 self.intact_state_required_since(name, voters, since),
             );
@@ -55,7 +55,7 @@ impl Leases {
 
     pub fn voter_status(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> VoterStatus {
         let Some(voters) = self.voters(name) else { return VoterStatus::default() };
-        let slot = (name.clone(), SHARED_STORES_SLOT);
+        let slot = (name.clone(), SHARED_STORES_PSEUDO_SLOT);
         let since = self
             .shared_store_voters(name)
             .map(|(_, since)| self.intact_state_required_since(name, voters, since));
@@ -76,7 +76,7 @@ impl Leases {
     /// Records that this node has copied a workload's stores. `change` is the voter set for which it copied
     /// them, or `None` if it copied them in advance of joining a set.
     pub fn on_stores_copied(&mut self, ctx: &mut Context, name: &WorkloadName, change: Option<Change>) {
-        self.on_replica_recopied(ctx, &(name.clone(), SHARED_STORES_SLOT));
+        self.on_replica_copied_after_loss(ctx, &(name.clone(), SHARED_STORES_PSEUDO_SLOT));
         if let Some(succession) = self.voter_handovers.get_mut(name) {
             succession.mark_stores_copied(change);
         }

@@ -39,7 +39,7 @@ const PREVIOUS_VOTER_DATA_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_SLOT_REQUESTS_MAX: usize = 4;
 /// Maximum number of seals that a voter keeps, one per past voter change. A seal is a persisted promise to
 /// grant no more leases in the replaced voter set.
-const RETAINED_SEALS_MAX: usize = 8;
+const RETAINED_SUCCESSOR_SETS_MAX: usize = 8;
 /// Placeholder node ID for the holder of a slot that the previous voters granted to different nodes.
 ///
 /// Any of those nodes may hold the slot until its lease expires, so until then the slot is neither renewed
@@ -225,7 +225,7 @@ impl Leases {
             if self.may_have_unrecorded_grants(ctx, &name, grant_duration) {
                 continue;
             }
-            self.seal_grants(ctx, &name, &voters, &next);
+            self.stop_granting_leases(ctx, &name, &voters, &next);
             if next.change.number() <= self.joined_voter_set(&name).number() || !next.voters.contains(&ctx.me)
             {
                 self.voter_handovers.remove(&name);
@@ -256,7 +256,13 @@ impl Leases {
         !self.voter_set_memberships.contains_key(name) && ctx.now.mono < ctx.started_at + grant_duration
     }
 
-    fn seal_grants(&mut self, ctx: &mut Context, name: &WorkloadName, voters: &[NodeId], next: &Successors) {
+    fn stop_granting_leases(
+        &mut self,
+        ctx: &mut Context,
+        name: &WorkloadName,
+        voters: &[NodeId],
+        next: &Successors,
+    ) {
         if !voters.contains(&ctx.me) {
             return;
         }
@@ -264,7 +270,7 @@ impl Leases {
         // A voter never seals for two different successor sets under the same change number.
         if term.last_sealed_voter_change_number() < next.change.number() {
             term.sealed_successor_sets.push(next.clone());
-            if term.sealed_successor_sets.len() > RETAINED_SEALS_MAX {
+            if term.sealed_successor_sets.len() > RETAINED_SUCCESSOR_SETS_MAX {
                 term.sealed_successor_sets.remove(0);
             }
             self.publish_votes(ctx, name, Vec::new());
@@ -273,7 +279,7 @@ impl Leases {
 
     /// Returns the previous voters that have stopped granting leases in order to hand over to `next`, each
     /// with its vote record.
-    pub(super) fn votes_of_sealed_voters(
+    pub(super) fn votes_of_voters_that_stopped_granting(
         &self,
         view: &LeasesView<'_>,
         name: &WorkloadName,
@@ -297,7 +303,7 @@ impl Leases {
         next: &Successors,
         grant_duration: Duration,
     ) {
-        let sealed = self.votes_of_sealed_voters(view, name, voters, next);
+        let sealed = self.votes_of_voters_that_stopped_granting(view, name, voters, next);
         let majority = if plant::on(Plant::FollowsUnsealed) { 0 } else { Quorum(voters).majority_size() };
         let Some(succession) = self.voter_handovers.get(name) else { return };
         // While the previous voters respond, a late voter takes their data too, so that there are three copies.
@@ -409,7 +415,7 @@ impl Leases {
             .voter_handovers
             .get(name)
             .is_some_and(|succession| succession.data_senders_by_slot.contains_key(slot));
-        let sealed = self.votes_of_sealed_voters(view, name, &voters, &next);
+        let sealed = self.votes_of_voters_that_stopped_granting(view, name, &voters, &next);
         // No data can have been written under a ballot that was never granted.
         let was_granted =
             latest_grants(&sealed, voters.len()).get(slot).is_some_and(|vote| copy.version.0 <= vote.ballot);

@@ -12,7 +12,7 @@ use orbweave_model::{NodeId, Wall};
 pub(super) struct ContactAttachment {
     /// The hosts that this node is attached to, in the order in which their links came up. There are at most
     /// [`HOSTS`].
-    attached_ground_hosts: Vec<NodeId>,
+    attached_ground_nodes: Vec<NodeId>,
     is_record_exchange_due: bool,
     /// Number of record exchanges started with hosts during the current contact.
     record_exchange_attempts: usize,
@@ -22,18 +22,18 @@ pub(super) struct ContactAttachment {
 
 impl Links {
     /// Returns the hosts (ground nodes) that this node is attached to in its current contact.
-    pub fn attached_hosts(&self) -> &[NodeId] {
-        &self.contact_attachment.attached_ground_hosts
+    pub fn attached_ground_nodes(&self) -> &[NodeId] {
+        &self.contact_attachment.attached_ground_nodes
     }
 
     /// Attaches this node to a newly linked host, unless it already has [`HOSTS`] hosts. Returns whether this
     /// starts a new contact.
-    pub fn attach_to_host(&mut self, host: NodeId) -> bool {
+    pub fn attach_to_ground_node(&mut self, host: NodeId) -> bool {
         let attachment = &mut self.contact_attachment;
-        let starts_contact = attachment.attached_ground_hosts.is_empty();
-        if attachment.attached_ground_hosts.len() < HOSTS && !attachment.attached_ground_hosts.contains(&host)
+        let starts_contact = attachment.attached_ground_nodes.is_empty();
+        if attachment.attached_ground_nodes.len() < HOSTS && !attachment.attached_ground_nodes.contains(&host)
         {
-            attachment.attached_ground_hosts.push(host);
+            attachment.attached_ground_nodes.push(host);
         }
         if starts_contact {
             attachment.record_exchange_attempts = 0;
@@ -43,9 +43,9 @@ impl Links {
 
     /// Detaches this node from a host whose link is down. If another host is linked but was not attached
     /// because of the [`HOSTS`] limit, attaches that host instead.
-    pub fn detach_from_host(&mut self, host: NodeId) {
+    pub fn detach_from_ground_node(&mut self, host: NodeId) {
         self.remove_peer(host);
-        let hosts = &mut self.contact_attachment.attached_ground_hosts;
+        let hosts = &mut self.contact_attachment.attached_ground_nodes;
         hosts.retain(|other| *other != host);
         if hosts.len() < HOSTS {
             let replacement = self.peers.iter().find(|(id, peer)| peer.is_linked && !hosts.contains(id));
@@ -54,8 +54,8 @@ impl Links {
     }
 
     /// Returns whether this node, which is on scheduled links, is currently attached to at least one host.
-    pub fn is_attached_to_ground_host(&self) -> bool {
-        !self.contact_attachment.attached_ground_hosts.is_empty()
+    pub fn is_attached_to_ground_node(&self) -> bool {
+        !self.contact_attachment.attached_ground_nodes.is_empty()
     }
 
     /// Returns whether this node needs to exchange records with a host.
@@ -69,13 +69,13 @@ impl Links {
 
     /// Returns the ground host for the next record exchange, in round-robin order, and whether that exchange
     /// is the first of this contact. Returns `None` if no exchange is due or no host is attached.
-    pub fn next_record_exchange_host(&mut self) -> Option<(NodeId, bool)> {
+    pub fn next_record_exchange_peer(&mut self) -> Option<(NodeId, bool)> {
         let attachment = &mut self.contact_attachment;
-        if !attachment.is_record_exchange_due || attachment.attached_ground_hosts.is_empty() {
+        if !attachment.is_record_exchange_due || attachment.attached_ground_nodes.is_empty() {
             return None;
         }
-        let host = attachment.attached_ground_hosts
-            [attachment.record_exchange_attempts % attachment.attached_ground_hosts.len()];
+        let host = attachment.attached_ground_nodes
+            [attachment.record_exchange_attempts % attachment.attached_ground_nodes.len()];
         attachment.record_exchange_attempts = attachment.record_exchange_attempts.wrapping_add(1);
         Some((host, attachment.record_exchange_attempts <= 1))
     }

@@ -41,7 +41,7 @@ pub(super) struct Fleet {
     stations: BTreeMap<NodeId, GroundStation>,
     /// Start of the most recently evaluated reallocation period, the fixed interval at which hosts are chosen
     /// again.
-    last_reallocation_period_start: Wall,
+    last_ground_node_selection_period_start: Wall,
     /// When this node last checked whether any node's scheduled pass has started.
     last_pass_check_at: Wall,
 }
@@ -113,7 +113,7 @@ impl ScheduledNode {
 
     /// Returns whether the node `me` is one of the ground hosts that link to the satellite `node` at
     /// `moment`.
-    fn is_hosted_by(
+    fn is_served_by_ground_node(
         &self,
         (me, node): (NodeId, NodeId),
         view: &LinksView<'_>,
@@ -219,14 +219,15 @@ impl Links {
         let now = ctx.wall_time();
         self.dial_starting_passes(ctx, view, now);
         let at = allocation(now).begins;
-        if at == self.satellite_fleet.last_reallocation_period_start {
+        if at == self.satellite_fleet.last_ground_node_selection_period_start {
             return;
         }
         // After a clock change or a process freeze, the elapsed time was not observed and does not count as
         // silence.
-        let is_watched = self.satellite_fleet.last_reallocation_period_start + FLEET_EVALUATION_GAP_MAX >= at
-            && at > self.satellite_fleet.last_reallocation_period_start;
-        self.satellite_fleet.last_reallocation_period_start = at;
+        let is_watched =
+            self.satellite_fleet.last_ground_node_selection_period_start + FLEET_EVALUATION_GAP_MAX >= at
+                && at > self.satellite_fleet.last_ground_node_selection_period_start;
+        self.satellite_fleet.last_ground_node_selection_period_start = at;
         let is_doubtful = !is_watched || !view.is_membership_reliable;
         let me = ctx.me;
         let stations = self.satellite_fleet.live_stations(|node| node == me || view.queries.is_alive(node));
@@ -235,7 +236,8 @@ impl Links {
         let (mut dial, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
         for (&node, other) in &self.satellite_fleet.scheduled_nodes {
             let is_linked = self.is_linked(node);
-            if !is_linked && other.is_hosted_by((me, node), view, &moment, own_station, &stations) {
+            if !is_linked && other.is_served_by_ground_node((me, node), view, &moment, own_station, &stations)
+            {
                 dial.push(node);
             }
             if view.queries.may_have_surrogates(node) {
@@ -276,7 +278,7 @@ impl Links {
         let is_due = |(node, other): &(&NodeId, &ScheduledNode)| {
             other.link_schedule.pass_at(now).is_some_and(|pass| pass.begins > since)
                 && !self.is_linked(**node)
-                && other.is_hosted_by((ctx.me, **node), view, &moment, None, &[])
+                && other.is_served_by_ground_node((ctx.me, **node), view, &moment, None, &[])
         };
         let due: Vec<NodeId> =
             self.satellite_fleet.scheduled_nodes.iter().filter(is_due).map(|(node, _)| *node).collect();
@@ -323,7 +325,7 @@ impl Links {
     /// Excludes the time since the last evaluation of the nodes on scheduled links. That time then does not
     /// count towards any of them becoming overdue or lost.
     pub fn skip_unobserved_fleet_time(&mut self) {
-        self.satellite_fleet.last_reallocation_period_start = Wall(0);
+        self.satellite_fleet.last_ground_node_selection_period_start = Wall(0);
     }
 
     /// Returns whether a node on scheduled links is lost, or `None` for any other node.

@@ -144,19 +144,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nobody_is_overdue_who_was_in_no_reach(now_s in 0..10_000_000_u64) {
+        fn a_node_that_was_never_in_reach_is_not_overdue(now_s in 0..10_000_000_u64) {
             let now = START + Duration::from_secs(now_s);
             prop_assert_eq!(judge(START, now, |_| false), Standing::Well);
         }
 
         #[test]
-        fn nobody_is_overdue_before_it_owes_news(windows in windows(), now_s in 0..1_660_u64) {
+        fn no_node_is_overdue_before_an_update_is_due(windows in windows(), now_s in 0..1_660_u64) {
             let now = START + Duration::from_secs(now_s);
             prop_assert_eq!(judge(START, now, |at| within(&windows, at)), Standing::Well);
         }
 
         #[test]
-        fn the_time_in_reach_decides_and_nothing_else(windows in windows(), now_s in 0..60_000_u64) {
+        fn only_the_time_in_reach_matters(windows in windows(), now_s in 0..60_000_u64) {
             let now = START + Duration::from_secs(now_s);
             let owed = START.0 + NEWS_AFTER.as_millis() as u64;
             let upto = now.0.saturating_sub(TRAVEL.as_millis() as u64);
@@ -172,7 +172,7 @@ mod tests {
         }
 
         #[test]
-        fn time_makes_it_worse_and_news_make_it_good(windows in windows(), a in 0..50_000_u64, b in 0..50_000_u64) {
+        fn status_degrades_with_time_and_recovers_on_an_update(windows in windows(), a in 0..50_000_u64, b in 0..50_000_u64) {
             let at = |s| START + Duration::from_secs(s);
             let reach = |at| within(&windows, at);
             prop_assert!(judge(START, at(a.min(b)), reach) <= judge(START, at(a.max(b)), reach));
@@ -180,7 +180,7 @@ mod tests {
         }
 
         #[test]
-        fn many_looks_see_what_one_look_sees(windows in windows(), looks in prop::collection::vec(1..900_u64, 1..60)) {
+        fn many_small_updates_match_one_large_update(windows in windows(), looks in prop::collection::vec(1..900_u64, 1..60)) {
             let reach = |at| within(&windows, at);
             let mut silence = Silence::new(START, START);
             let mut now = START;

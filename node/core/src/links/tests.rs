@@ -252,15 +252,19 @@ fn a_node_on_scheduled_links_exchanges_with_its_hosts_round_robin() {
     let hosts: Vec<NodeId> = (1..=4).map(|n| NodeId([n; 32])).collect();
     for host in &hosts {
         bench.links.on_link_up(bench.ctx.now.mono, *host, RTT);
-        assert_eq!(bench.links.attach_to_host(*host), *host == hosts[0], "the first host starts the contact");
+        assert_eq!(
+            bench.links.attach_to_ground_node(*host),
+            *host == hosts[0],
+            "the first host starts the contact"
+        );
     }
-    assert_eq!(bench.links.attached_hosts(), &hosts[..HOSTS]);
-    assert_eq!(bench.links.next_record_exchange_host(), None);
+    assert_eq!(bench.links.attached_ground_nodes(), &hosts[..HOSTS]);
+    assert_eq!(bench.links.next_record_exchange_peer(), None);
     bench.links.set_record_exchange_due(true);
-    assert_eq!(bench.links.next_record_exchange_host(), Some((hosts[0], true)));
-    assert_eq!(bench.links.next_record_exchange_host(), Some((hosts[1], false)));
-    bench.links.detach_from_host(hosts[0]);
-    assert_eq!(bench.links.attached_hosts(), &hosts[1..], "the spare host replaces the detached one");
+    assert_eq!(bench.links.next_record_exchange_peer(), Some((hosts[0], true)));
+    assert_eq!(bench.links.next_record_exchange_peer(), Some((hosts[1], false)));
+    bench.links.detach_from_ground_node(hosts[0]);
+    assert_eq!(bench.links.attached_ground_nodes(), &hosts[1..], "the spare host replaces the detached one");
 }
 
 #[test]

@@ -138,7 +138,7 @@ struct StagedMessage {
     publish_command: Option<(CommandId, MessageId)>,
     /// Whether `targets` resulted from expanding the placeholder `Target::OtherSubscribers` into the actual
     /// subscribers.
-    are_targets_resolved_subscribers: bool,
+    has_resolved_subscribers: bool,
 }
 
 /// A scheduled messaging event. A stale timer has no effect.
@@ -184,9 +184,11 @@ impl Messages {
             match timer {
                 Timer::Retry(number, target) => self.end_delivery_backoff(number, &target),
                 Timer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
-                Timer::DeliveryTimeout(id) => {
-                    self.on_delivered(ctx, id, Err("the instance did not respond in time".to_owned()))
-                }
+                Timer::DeliveryTimeout(id) => self.on_delivered(
+                    ctx,
+                    id,
+                    Err("the subscribing replica did not respond to the message in time".to_owned()),
+                ),
             }
         }
         if self.queue.ready_messages_by_target().is_empty() {
@@ -215,7 +217,7 @@ impl Messages {
             message_number: number,
             targets,
             publish_command: command,
-            are_targets_resolved_subscribers: is_resolved,
+            has_resolved_subscribers: is_resolved,
         } in durable
         {
             if is_resolved {
@@ -247,7 +249,7 @@ impl Messages {
             message_number: number,
             targets,
             publish_command: command,
-            are_targets_resolved_subscribers: false,
+            has_resolved_subscribers: false,
         });
     }
 

@@ -167,7 +167,7 @@ impl Messages {
             }
         }
         if let Some(staged) = self.messages_awaiting_write_batch.last_mut() {
-            staged.are_targets_resolved_subscribers = resolved;
+            staged.has_resolved_subscribers = resolved;
         }
         ctx.send_after_commit(
             from,
@@ -198,7 +198,7 @@ impl Messages {
             message_number: number,
             targets,
             publish_command: None,
-            are_targets_resolved_subscribers: false,
+            has_resolved_subscribers: false,
         });
     }
 

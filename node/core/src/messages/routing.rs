@@ -93,7 +93,7 @@ impl RoutingTable {
 impl Messages {
     /// Clears all routes so that they are recomputed, prunes stale state, and checks for new subscribers.
     pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let is_dark = view.is_on_scheduled_links && view.node_queries.attached_hosts().is_empty();
+        let is_dark = view.is_on_scheduled_links && view.node_queries.attached_ground_nodes().is_empty();
         self.routing.refresh_at = ctx.now.mono
             + if is_dark { OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
         self.routing.routes.clear();
@@ -162,7 +162,7 @@ impl Messages {
         match self.route_to_target(ctx, view, target) {
             // A drained node's disk may be removed, so pass its messages to a neighbour.
             Route::Wait(None) if view.is_drained => {
-                forward_or_wait(view.node_queries.nearest_open_ground_nodes())
+                forward_or_wait(view.node_queries.nearest_ground_nodes_accepting_work())
             }
             route => route,
         }
@@ -171,7 +171,7 @@ impl Messages {
     fn route_to_target(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
         let (workload, inbox_node) = match target {
             Target::OtherSubscribers if view.is_on_scheduled_links => {
-                return forward_or_wait(view.node_queries.attached_hosts());
+                return forward_or_wait(view.node_queries.attached_ground_nodes());
             }
             Target::OtherSubscribers => return Route::Wait(None),
             Target::Workload(workload) => (workload, None),
@@ -189,7 +189,7 @@ impl Messages {
             return Route::Discard;
         }
         if view.is_on_scheduled_links {
-            return forward_or_wait(view.node_queries.attached_hosts());
+            return forward_or_wait(view.node_queries.attached_ground_nodes());
         }
         let holders = inbox_node
             .map_or_else(|| view.node_queries.other_nodes_running_workload(workload), |node| vec![node]);

@@ -34,7 +34,7 @@ const UNRESPONSIVE_PEER_BACKOFF: Backoff =
 const PEER_QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of offers sent in one custody message. This many fit into one message even if each lists
 /// the maximum number of subscribers.
-const OFFERS_PER_MESSAGE_MAX: usize = 16;
+const CUSTODY_OFFER_BATCH_SIZE_MAX: usize = 16;
 /// Time to wait after a custody transfer with an unknown outcome before retrying, possibly with another peer.
 /// The delay lets the link to the first peer return.
 const UNCONFIRMED_TRANSFER_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -124,7 +124,7 @@ impl Messages {
             let mut offers = Vec::new();
             while let Some(position) = self.next_sendable_message(ctx, view, to, &targets) {
                 offers.extend(self.transfer_or_offer_custody(ctx, view, to, &targets, position));
-                if offers.len() == OFFERS_PER_MESSAGE_MAX {
+                if offers.len() == CUSTODY_OFFER_BATCH_SIZE_MAX {
                     ctx.send(to, CustodyMessage::Offer(std::mem::take(&mut offers)));
                 }
             }

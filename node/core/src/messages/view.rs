@@ -46,10 +46,10 @@ pub(crate) trait MessagingQueries {
     fn gateways_to_workload(&self, workload: &WorkloadName) -> Vec<NodeId>;
     /// Returns the linked ground nodes that accept new work, nearest first. Nodes in other zones are returned
     /// only if this zone has none.
-    fn nearest_open_ground_nodes(&self) -> Vec<NodeId>;
+    fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId>;
     /// Returns the members that this node is directly connected to (its hosts), if this node is on scheduled
     /// links.
-    fn attached_hosts(&self) -> Vec<NodeId>;
+    fn attached_ground_nodes(&self) -> Vec<NodeId>;
     fn is_linked(&self, node: NodeId) -> bool;
     /// Returns whether another node is on scheduled links.
     fn is_on_scheduled_links(&self, node: NodeId) -> bool;

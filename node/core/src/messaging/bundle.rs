@@ -317,7 +317,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_a_peer_sends_is_read_or_refused(
+        fn arbitrary_peer_input_is_decoded_or_rejected(
             changes in prop::collection::vec((0..400_usize, any::<u8>()), 1..4),
             cut in 0..400_usize,
         ) {

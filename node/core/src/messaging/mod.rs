@@ -130,8 +130,8 @@ pub enum PublishError {
     },
     /// The message body is longer than [`BODY_BYTES_MAX`].
     #[error(
-        "a message of {len} bytes is too long: the limit is {BODY_BYTES_MAX} bytes; pass larger data by \
-         reference"
+        "a message of {len} bytes is too long: the limit is {BODY_BYTES_MAX} bytes; put the data in a store \
+         or container, and send its key"
     )]
     TooLong {
         /// The length of the body in bytes.

@@ -47,7 +47,7 @@ pub enum TopicError {
     )]
     Wildcard(String),
     /// The string is an inbox address.
-    #[error("{0:?} is an address, not a topic")]
+    #[error("{0:?} is an inbox address, not a topic")]
     Address(String),
 }
 

@@ -226,7 +226,7 @@ enum CancelReason {
     MemberRestarted { name: String },
     #[error("{name} joined the migration after copying had started")]
     MemberJoinedLate { name: String },
-    #[error("more than {} nodes run the workload", limit::MEMBERS_MAX)]
+    #[error("more than {} nodes run the workload, which is too many for a migration", limit::MEMBERS_MAX)]
     TooManyMembers,
     /// The driver reported a failure on this node.
     #[error("{0}")]

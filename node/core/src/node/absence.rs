@@ -58,7 +58,7 @@ impl Node {
 
     /// Returns whether the claims of a node on scheduled links are taken into account when scheduling.
     /// Returns `None` for any other node.
-    pub(crate) fn are_scheduled_link_node_claims_effective(&self, node: NodeId) -> Option<bool> {
+    pub(crate) fn scheduled_node_has_effective_claims(&self, node: NodeId) -> Option<bool> {
         // This node's host sent only the claims that are in effect, and this node does not evaluate liveness
         // itself.
         if self.is_on_scheduled_links() {

@@ -100,7 +100,7 @@ impl Node {
 
     /// Prepares a workload's component if this node is a standby for it.
     pub(crate) fn prepare_standby(&mut self, name: &WorkloadName) {
-        if let Some(release) = self.agent.release_to_prepare_as_standby(&self.agent_view(), name) {
+        if let Some(release) = self.agent.pending_standby_release(&self.agent_view(), name) {
             self.with_agent(|agent, ctx, _| agent.prepare_as_standby(ctx, name, release));
         }
     }
@@ -135,7 +135,7 @@ impl Node {
     /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
     /// is between contacts.
     fn can_reach_other_nodes(&self) -> bool {
-        !self.is_on_scheduled_links() || self.links.is_attached_to_ground_host()
+        !self.is_on_scheduled_links() || self.links.is_attached_to_ground_node()
     }
 
     /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
@@ -200,13 +200,13 @@ impl Node {
 
     /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that may stay
     /// (`false`).
-    pub(crate) fn split_slots_by_must_move<'a>(
+    pub(crate) fn split_into_moving_and_staying_slots<'a>(
         &'a self,
         name: &'a WorkloadName,
         holder: NodeId,
         slots: SlotRange,
     ) -> impl Iterator<Item = (SlotRange, bool)> + 'a {
-        let parts = self.agent_view().split_into_yield_groups(name, slots);
+        let parts = self.agent_view().group_slots_that_move_together(name, slots);
         parts.map(move |part| (part, self.should_move_replica(name, part.start, holder)))
     }
 

@@ -25,8 +25,8 @@ const NO_EXCHANGE_SCHEDULED: Mono = Mono(u64::MAX);
 impl Node {
     /// Handles a new link from this node, which is on scheduled links, to the member `host`. Returns whether
     /// this node must send its node record to that member.
-    pub(super) fn on_attached_host_link_up(&mut self, host: NodeId) -> bool {
-        if self.links.attach_to_host(host) {
+    pub(super) fn on_ground_node_link_up(&mut self, host: NodeId) -> bool {
+        if self.links.attach_to_ground_node(host) {
             self.schedule_record_exchange();
             return !self.publish_liveness_if_due();
         }
@@ -34,9 +34,9 @@ impl Node {
     }
 
     /// Handles the loss of the link from this node, which is on scheduled links, to the member `host`.
-    pub(super) fn on_attached_host_link_down(&mut self, host: NodeId) {
-        self.links.detach_from_host(host);
-        if !self.links.is_attached_to_ground_host() {
+    pub(super) fn on_ground_node_link_down(&mut self, host: NodeId) {
+        self.links.detach_from_ground_node(host);
+        if !self.links.is_attached_to_ground_node() {
             self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         }
     }
@@ -45,7 +45,7 @@ impl Node {
     /// connected. Returns whether the update was due.
     pub(crate) fn publish_liveness_if_due(&mut self) -> bool {
         let is_due = self.links.is_liveness_update_due(self.ctx.wall_time());
-        if is_due && self.links.is_attached_to_ground_host() {
+        if is_due && self.links.is_attached_to_ground_node() {
             self.publish_node_record();
         }
         is_due
@@ -54,7 +54,7 @@ impl Node {
     /// Schedules a record exchange: promptly during a contact, and otherwise at the next contact.
     pub(crate) fn schedule_record_exchange(&mut self) {
         self.links.set_record_exchange_due(true);
-        if self.links.is_attached_to_ground_host() {
+        if self.links.is_attached_to_ground_node() {
             self.sync.reconcile_no_later_than(self.ctx.now.mono + RECORD_EXCHANGE_DELAY);
         }
     }
@@ -65,7 +65,7 @@ impl Node {
             return;
         }
         self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
-        let Some((host, is_first)) = self.links.next_record_exchange_host() else { return };
+        let Some((host, is_first)) = self.links.next_record_exchange_peer() else { return };
         self.sync.set_next_reconciliation_at(self.ctx.now.mono + RECORD_EXCHANGE_RETRY_DELAY);
         if self.sync.has_outbound_session() {
             return;

@@ -13,7 +13,7 @@ use std::time::Duration;
 const COMPONENT_COPY_COUNT: usize = 3;
 /// Dummy slot number that is passed to rendezvous hashing to choose the nodes that store a workload's
 /// components. Standby nodes are chosen with the same number, so they usually have the component already.
-const COMPONENT_STORAGE_RANKING_SLOT: u32 = u32::MAX;
+const COMPONENT_STORAGE_PSEUDO_SLOT: u32 = u32::MAX;
 
 impl Node {
     /// Returns the hashes of the blobs that this node must keep because a workload, its previous revision or
@@ -58,7 +58,7 @@ impl Node {
                 && rank::is_placer(
                     me,
                     name.as_str(),
-                    COMPONENT_STORAGE_RANKING_SLOT,
+                    COMPONENT_STORAGE_PSEUDO_SLOT,
                     alive,
                     COMPONENT_COPY_COUNT,
                     is_eligible,

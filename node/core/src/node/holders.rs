@@ -12,8 +12,7 @@ impl Node {
     /// and released repeatedly.
     pub fn counts(&self, node: NodeId) -> bool {
         let alive = || {
-            self.are_scheduled_link_node_claims_effective(node)
-                .unwrap_or_else(|| self.membership.is_alive(node))
+            self.scheduled_node_has_effective_claims(node).unwrap_or_else(|| self.membership.is_alive(node))
         };
         node == self.ctx.me || (self.nodes.contains_key(&node) && alive())
     }

@@ -87,7 +87,7 @@ impl Node {
     /// Resends job tickets (signed job specifications) to a peer that lost its database. Covers the jobs that
     /// both this node and the peer coordinate.
     fn resend_job_tickets(&mut self, from: NodeId) {
-        for ticket in self.jobs.tickets_shared_with(from) {
+        for ticket in self.jobs.tickets_to_resend_to(from) {
             // Rate-limit peers that repeat the request.
             if !self.sync.charge_peer_rate_limit(&self.ctx, from, ticket.len()) {
                 return;

@@ -53,8 +53,7 @@ impl Node {
     /// Requests the leases that are due for renewal, and stops the slots whose lease has expired.
     pub(crate) fn advance_leases(&mut self) {
         for key in self.leases.lease_expiries().map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            let Some((is_expired, is_due)) = self.leases.lease_expired_and_request_due(&self.ctx, &key)
-            else {
+            let Some((is_expired, is_due)) = self.leases.check_lease_deadlines(&self.ctx, &key) else {
                 continue;
             };
             if is_expired {

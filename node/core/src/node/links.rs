@@ -77,7 +77,7 @@ impl Node {
             Event::new(EventKind::LinkUp, format!("a link to {} is up", self.name(peer))).about(peer),
         );
         if self.is_on_scheduled_links() {
-            if self.on_attached_host_link_up(peer) {
+            if self.on_ground_node_link_up(peer) {
                 self.send_node_record(peer);
             }
             return;
@@ -134,7 +134,7 @@ impl Node {
         self.ctx.emit(match encode_datagram(own) {
             Some(bytes) => Output::Datagram { to: peer, bytes },
             // A long table of passes can make the record too large for a datagram.
-            None => super::voters::extension_message_output(
+            None => super::voters::durability_message_output(
                 peer,
                 &DurabilityMessage::Record(own.bytes().to_vec().into()),
             ),
@@ -154,7 +154,7 @@ impl Node {
             self.on_record_exchange_finished(id, false);
         }
         if self.is_on_scheduled_links() {
-            self.on_attached_host_link_down(peer);
+            self.on_ground_node_link_down(peer);
         } else if self.links.is_scheduled(peer) {
             self.links.remove_peer(peer);
         }
@@ -403,7 +403,7 @@ impl Node {
                 if on {
                     "this node lost contact with most other members, and suspects its own connectivity"
                 } else {
-                    "this node regained contact with most other members"
+                    "this node no longer suspects its own connectivity"
                 },
             ),
         };

@@ -142,7 +142,7 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
         gateways.into_iter().map(|(node, _)| node).collect()
     }
 
-    fn nearest_open_ground_nodes(&self) -> Vec<NodeId> {
+    fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId> {
         let takes_work = |node: &NodeId| {
             let is_open = self.catalogue.cordon_state(*node) == Service::Open;
             is_open && self.has_effective_claims(*node) && !self.links.is_scheduled(*node)
@@ -160,8 +160,8 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
         nodes
     }
 
-    fn attached_hosts(&self) -> Vec<NodeId> {
-        self.links.attached_hosts().to_vec()
+    fn attached_ground_nodes(&self) -> Vec<NodeId> {
+        self.links.attached_ground_nodes().to_vec()
     }
 
     fn is_linked(&self, node: NodeId) -> bool {

@@ -176,13 +176,13 @@ impl SlotHolderLookup for Node {
         Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
     }
 
-    fn split_slots_by_must_move(
+    fn split_into_moving_and_staying_slots(
         &self,
         name: &WorkloadName,
         holder: NodeId,
         slots: SlotRange,
     ) -> Vec<(SlotRange, bool)> {
-        Node::split_slots_by_must_move(self, name, holder, slots).collect()
+        Node::split_into_moving_and_staying_slots(self, name, holder, slots).collect()
     }
 
     fn standby_nodes(&self, name: &WorkloadName) -> Vec<NodeId> {

@@ -54,7 +54,7 @@ impl Node {
     /// seconds, the peer is suspect but is not declared down: it keeps its slots, but receives no work. Drain
     /// [`Node::poll_output`] afterwards.
     #[doc(hidden)]
-    pub fn heard_indirectly(&mut self, now: Now, peer: NodeId) {
+    pub fn on_peer_seen_indirectly(&mut self, now: Now, peer: NodeId) {
         self.advance_clock(now);
         let now = self.ctx.now.mono;
         self.membership.record_relayed_liveness_proof(now, peer);
@@ -68,9 +68,9 @@ impl Node {
     }
 
     /// Returns whether a peer without a usable link is known to be alive, because of a recent call of
-    /// [`Node::heard_indirectly`].
+    /// [`Node::on_peer_seen_indirectly`].
     #[doc(hidden)]
-    pub fn is_heard_indirectly(&self, peer: NodeId) -> bool {
+    pub fn is_peer_seen_indirectly(&self, peer: NodeId) -> bool {
         self.membership.is_seen_indirectly(peer) || self.zones.is_peer_seen_indirectly(peer)
     }
 

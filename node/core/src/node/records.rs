@@ -290,7 +290,7 @@ impl Node {
         overrides_stale: bool,
     ) {
         if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), claim.encode()) {
-            self.stage_record_with_stale_override_flag(record, after, overrides_stale);
+            self.stage_record_or_correction(record, after, overrides_stale);
         }
     }
 
@@ -318,16 +318,16 @@ impl Node {
         }) = self.ctx.next_record_draft()
         {
             if let Some(record) = self.sign_record(kind, &key, body) {
-                self.stage_record_with_stale_override_flag(record, after, overrides_stale);
+                self.stage_record_or_correction(record, after, overrides_stale);
             }
         }
     }
 
     pub(super) fn stage_record(&mut self, record: Record, after: Vec<AfterCommit>) {
-        self.stage_record_with_stale_override_flag(record, after, false);
+        self.stage_record_or_correction(record, after, false);
     }
 
-    fn stage_record_with_stale_override_flag(
+    fn stage_record_or_correction(
         &mut self,
         record: Record,
         mut after: Vec<AfterCommit>,
@@ -369,7 +369,7 @@ impl Node {
             linked.into_iter().for_each(|peer| self.send_node_record(peer));
         }
         if self.is_on_scheduled_links() {
-            self.send_claim_to_hosts(record);
+            self.send_claim_to_attached_peers(record);
             return self.schedule_record_exchange();
         }
         if !is_news {
@@ -404,11 +404,11 @@ impl Node {
     /// Sends this node's claim immediately to the directly connected members (its hosts). Used on scheduled
     /// links, where the claim would otherwise wait for the next record exchange. Other nodes keep offering
     /// the slot until the hosts have the claim.
-    fn send_claim_to_hosts(&mut self, record: &Record) {
+    fn send_claim_to_attached_peers(&mut self, record: &Record) {
         if record.id().kind == RecordKind::CLAIM
             && let Some(bytes) = encode_datagram(record)
         {
-            for to in self.links.attached_hosts().to_vec() {
+            for to in self.links.attached_ground_nodes().to_vec() {
                 self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
             }
         }
@@ -444,7 +444,7 @@ impl Node {
         self.own_node_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
         let body = self.own_node_info.encode_with(self.identity.own_incarnation);
         let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
-        let body = self.with_admission_flag(&body);
+        let body = self.append_can_admit_field(&body);
         self.publish_record(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }
 

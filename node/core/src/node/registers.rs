@@ -10,7 +10,7 @@ use crate::letter::Letter;
 use crate::links::Links;
 use crate::node::Node;
 use crate::node::voters::{
-    VoterSelectionInputs, WorkloadVoterView, datagram_or_stream_output, extension_message_output, sources,
+    VoterSelectionInputs, WorkloadVoterView, datagram_or_stream_output, durability_message_output, sources,
 };
 use crate::register::{STORE_BYTES, StoreRequest};
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
@@ -80,9 +80,10 @@ impl Node {
     pub(crate) fn poll_register_output(&mut self) -> Option<Output> {
         match self.registers.poll_messages() {
             Some((to, messages)) => Some(datagram_or_stream_output(to, Letter::Registers(messages).encode())),
-            None => {
-                self.registers.poll_copy_message().map(|(to, message)| extension_message_output(to, &message))
-            }
+            None => self
+                .registers
+                .poll_copy_message()
+                .map(|(to, message)| durability_message_output(to, &message)),
         }
     }
 
@@ -171,14 +172,14 @@ impl StoreLookup for NodeStateForSharedStores<'_> {
         WorkloadVoterView::new(self.voter_selection_inputs, workload).voter_group()?.copy_source_status(
             to,
             base,
-            self.voter_manager.discarded_voter_set_id(workload),
+            self.voter_manager.voter_set_with_discarded_data(workload),
         )
     }
 
     fn may_serve_copy_to_older_release(&self, workload: &WorkloadName, node: NodeId) -> bool {
         let members = WorkloadVoterView::new(self.voter_selection_inputs, workload);
         members.voter_group().is_some_and(|group| {
-            group.may_send_full_copy_to(node, self.voter_manager.discarded_voter_set_id(workload))
+            group.may_send_full_copy_to(node, self.voter_manager.voter_set_with_discarded_data(workload))
         })
     }
 

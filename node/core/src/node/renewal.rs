@@ -28,7 +28,7 @@ struct CanAdmitField {
 impl Node {
     /// Returns the encoded node record `body` with an added flag that specifies whether this node holds a
     /// valid admission key.
-    pub(crate) fn with_admission_flag(&self, body: &[u8]) -> Vec<u8> {
+    pub(crate) fn append_can_admit_field(&self, body: &[u8]) -> Vec<u8> {
         let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit_nodes());
         concat_cbor_maps(body, &wire::encode(&CanAdmitField { can_admit_nodes: admits }))
     }

@@ -57,7 +57,7 @@ impl Node {
             workloads.iter().filter(|r| !self.authority.was_entrusted(&r.id().author, Roles::OPERATE))
         {
             if let Ok(name) = record.id().key.parse::<WorkloadName>() {
-                self.catalogue.restore_orphaned_record(name.clone(), record.clone());
+                self.catalogue.restore_record_of_revoked_author(name.clone(), record.clone());
                 orphaned.push(name);
             }
         }
@@ -79,10 +79,10 @@ impl Node {
             self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         }
         self.catalogue.reset_received_times();
-        self.catalogue.set_initial_sync(self.initial_catch_up_state());
+        self.catalogue.set_initial_sync(self.initial_sync_state());
     }
 
-    fn initial_catch_up_state(&self) -> InitialSync {
+    fn initial_sync_state(&self) -> InitialSync {
         let has_peers = self.nodes.keys().any(|node| *node != self.ctx.me) || self.zones.is_multi_zone();
         let issuer = self.certificates.get(&self.ctx.me).map(|own| own.issuer);
         let is_founder = self.admission_key.as_ref().map(SecretKey::public) == issuer;

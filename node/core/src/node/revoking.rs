@@ -26,7 +26,7 @@ impl Node {
         self.catalogue.retain_records_of_revoked_authors(&self.authority, revoked_at);
         for id in self.records.ban_author(&mut self.ctx, key) {
             // The record of an orphaned workload stays on disk.
-            let known = id.key.parse().ok().filter(|name| self.catalogue.has_orphaned_record(name));
+            let known = id.key.parse().ok().filter(|name| self.catalogue.has_record_of_revoked_author(name));
             let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
             if orphan.is_none_or(|orphan| *orphan.record.id() != id) {
                 self.ctx.drop_record(&id);

@@ -37,13 +37,13 @@ impl Node {
     /// Creates a node from its configuration and persisted state. Its node record and claims are published
     /// once the driver reports them durable.
     pub fn new(config: NodeConfig, restored: Restored, now: Now) -> Result<Self, StartError> {
-        Self::with_entries(config, restored, &mut std::iter::empty(), now)
+        Self::with_persisted_entries(config, restored, &mut std::iter::empty(), now)
     }
 
     /// Like [`Node::new`], but also restores the persisted `entries`, after those in `restored`. The entries
     /// are decoded one at a time, so that the stored data is never in memory twice.
     #[doc(hidden)]
-    pub fn with_entries(
+    pub fn with_persisted_entries(
         config: NodeConfig,
         restored: Restored,
         entries: &mut dyn Iterator<Item = Vec<u8>>,

@@ -15,7 +15,8 @@ use orbweave_trust::{Release, ReleaseError, RollbackGuard};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SubmitError {
     #[error(
-        "the record's timestamp is ahead of this node's clock: set the clock of the machine that signed it"
+        "the record's timestamp is ahead of this node's clock: correct the clock of the machine that signed \
+         it, or of this node"
     )]
     TimestampInFuture,
     #[error("{newer_record_description} already exists: read the current version and try again")]

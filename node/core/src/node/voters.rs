@@ -56,7 +56,7 @@ impl Node {
                 self.links.is_linked(**voter) && !self.nodes_without_roster_support.contains(voter)
             };
             for voter in set.lenders().iter().filter(supports_digests) {
-                send_extension_message(
+                send_durability_message(
                     &mut self.ctx,
                     *voter,
                     &DurabilityMessage::Digest(name.clone(), set.change(), digest.checksum),
@@ -134,14 +134,14 @@ impl Node {
         self.links.retain_pinned_peers(&wanted);
         for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &wanted) {
             if self.links.is_linked(node) {
-                send_extension_message(&mut self.ctx, node, &DurabilityMessage::Ping);
+                send_durability_message(&mut self.ctx, node, &DurabilityMessage::Ping);
             }
         }
         self.with_links(crate::links::Links::dial_unlinked_peers);
     }
 
     /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
-    pub(crate) fn on_extension_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
+    pub(crate) fn on_durability_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
         if !self.supports_rosters() {
             return false;
         }
@@ -156,7 +156,7 @@ impl Node {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            DurabilityMessage::Ping => send_extension_message(&mut self.ctx, from, &DurabilityMessage::Pong),
+            DurabilityMessage::Ping => send_durability_message(&mut self.ctx, from, &DurabilityMessage::Pong),
             DurabilityMessage::Pong => {}
             DurabilityMessage::Digest(name, change, sum) => {
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
@@ -185,7 +185,7 @@ impl Node {
             peers.extend(roster.proposed_voters.iter().flat_map(|invitation| &invitation.voters));
         }
         for peer in peers.into_iter().filter(|peer| self.links.is_linked(*peer)) {
-            send_extension_message(
+            send_durability_message(
                 &mut self.ctx,
                 peer,
                 &DurabilityMessage::Record(record.bytes().to_vec().into()),
@@ -200,7 +200,7 @@ impl Node {
         if let Some(record) = self.records.store().get(&id)
             && self.remote_voters.may_send_roster(self.ctx.now.mono, client, name)
         {
-            send_extension_message(
+            send_durability_message(
                 &mut self.ctx,
                 client,
                 &DurabilityMessage::Record(record.bytes().to_vec().into()),
@@ -231,7 +231,7 @@ impl Node {
                 .is_some_and(|(other, before)| other != incarnation && before >= generation)
             && !self.nodes.contains_key(&author)
         {
-            send_extension_message(
+            send_durability_message(
                 &mut self.ctx,
                 author,
                 &DurabilityMessage::Record(known.bytes().to_vec().into()),
@@ -273,7 +273,7 @@ impl Node {
     }
 }
 
-pub(super) fn extension_message_output(to: NodeId, message: &DurabilityMessage) -> Output {
+pub(super) fn durability_message_output(to: NodeId, message: &DurabilityMessage) -> Output {
     datagram_or_stream_output(to, wire::encode(message))
 }
 
@@ -287,8 +287,8 @@ pub(super) fn datagram_or_stream_output(to: NodeId, payload: Vec<u8>) -> Output 
     }
 }
 
-fn send_extension_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
-    ctx.emit(extension_message_output(to, message));
+fn send_durability_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
+    ctx.emit(durability_message_output(to, message));
 }
 
 fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Roster>> {

@@ -206,10 +206,12 @@ impl Node {
                 let stage =
                     if is_absent { SlotProgress::UNPLACED } else { SlotProgress::from_claim_range(range) };
                 let (epoch, phase, score) = (range.epoch, stage.phase, range.score);
-                self.split_slots_by_must_move(name, holder, range.slots).map(move |(slots, yields)| {
-                    let holding = Holding { holder, epoch, phase, score, yields };
-                    ClaimedSlots { slots, claim: holding, progress: stage, is_holder_absent: is_absent }
-                })
+                self.split_into_moving_and_staying_slots(name, holder, range.slots).map(
+                    move |(slots, yields)| {
+                        let holding = Holding { holder, epoch, phase, score, yields };
+                        ClaimedSlots { slots, claim: holding, progress: stage, is_holder_absent: is_absent }
+                    },
+                )
             })
         });
         claimed.collect()

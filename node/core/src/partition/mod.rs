@@ -47,7 +47,7 @@ struct MajorityTracker {
     /// records of the unreachable members, and then count themselves as the majority.
     is_node_record_expiry_suspended: bool,
     /// Whether this node was suspended and has not yet received a fresh message from a member.
-    was_suspended: bool,
+    is_rejoining_after_suspension: bool,
     /// Workloads whose time limit for running without a reachable majority of the zone had expired at the
     /// last check.
     workloads_cut_off_from_majority: BTreeSet<WorkloadName>,
@@ -71,7 +71,7 @@ impl PartitionDetector {
         (
             majority.majority_reachable_since,
             majority.is_node_record_expiry_suspended,
-            majority.was_suspended,
+            majority.is_rejoining_after_suspension,
         ) = (None, majority.has_checked_majority, true);
     }
 
@@ -181,17 +181,24 @@ impl PartitionDetector {
     /// Returns the time after which a message from any member proves that this node is back in contact with
     /// its zone. Returns `None` unless this node's process was suspended.
     pub fn earliest_rejoin_time(&self) -> Option<Mono> {
-        self.zone_majority_tracker.was_suspended.then_some(self.observing_since + MAJORITY_CATCH_UP_TIME)
+        self.zone_majority_tracker
+            .is_rejoining_after_suspension
+            .then_some(self.observing_since + MAJORITY_CATCH_UP_TIME)
     }
 
     /// Decides whether to keep the expired node records of absent members. `has_rejoined` means that this
     /// node is back in contact after a suspension. In that case, as at startup, the records are not kept,
     /// because the zone may have shrunk in the meantime.
-    pub fn update_record_retention(&mut self, now: Mono, has_rejoined: bool, is_scheduled: bool) {
+    pub fn update_node_record_expiry_suspension(
+        &mut self,
+        now: Mono,
+        has_rejoined: bool,
+        is_scheduled: bool,
+    ) {
         let majority = &mut self.zone_majority_tracker;
         let has_majority =
             majority.majority_reachable_since.is_some_and(|since| since + MAJORITY_CATCH_UP_TIME <= now);
-        majority.was_suspended &= !has_rejoined;
+        majority.is_rejoining_after_suspension &= !has_rejoined;
         majority.is_node_record_expiry_suspended =
             majority.has_checked_majority && !has_majority && !has_rejoined && !is_scheduled;
     }

@@ -126,8 +126,9 @@ impl PlacerView<'_> {
         }
         let batch = desired.placement_batch_size();
         let held = self.holders.held_ranges(name);
-        let held =
-            held.flat_map(|(holder, slots)| self.holders.split_slots_by_must_move(name, holder, slots));
+        let held = held.flat_map(|(holder, slots)| {
+            self.holders.split_into_moving_and_staying_slots(name, holder, slots)
+        });
         let kept = held.filter_map(|(slots, yields)| (!yields).then_some(slots));
         let mut vacant: Vec<(u32, SlotRange)> = self
             .zones

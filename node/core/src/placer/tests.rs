@@ -83,7 +83,7 @@ impl SlotHolderLookup for MockNode {
         Box::new(self.held.iter().copied())
     }
 
-    fn split_slots_by_must_move(
+    fn split_into_moving_and_staying_slots(
         &self,
         _: &WorkloadName,
         _: NodeId,

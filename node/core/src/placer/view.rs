@@ -60,7 +60,7 @@ pub(crate) trait SlotHolderLookup {
     ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a>;
     /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that stay
     /// (`false`).
-    fn split_slots_by_must_move(
+    fn split_into_moving_and_staying_slots(
         &self,
         name: &WorkloadName,
         holder: NodeId,

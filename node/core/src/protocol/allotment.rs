@@ -48,7 +48,7 @@ impl Allotment {
 
     /// Splits the zone's slots into ranges in which all slots have the same state. Each item holds a slot
     /// range, its enclosing claim range, and whether those slots are being handed over to another zone.
-    pub(crate) fn split_ranges(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
+    pub(crate) fn ranges_by_handover_state(&self) -> impl Iterator<Item = (SlotRange, &ClaimRange, bool)> {
         let ranges = self.claim.ranges.iter();
         ranges.flat_map(|range| {
             self.yields.split(range.slots).map(move |(part, is_yielding)| (part, range, is_yielding))

@@ -53,7 +53,7 @@ pub(crate) struct StagedRecord {
     overrides_stale_peer_version: bool,
     /// Two values captured when the record was staged: the digest of the stored version, and the cutoff time
     /// after which a timestamp counted as future-dated.
-    stored_digest_and_future_cutoff: (Option<Hash>, Wall),
+    digest_and_future_cutoff_when_staged: (Option<Hash>, Wall),
 }
 
 /// Describes how a record that was merged into the store relates to its previous version.
@@ -207,7 +207,7 @@ impl Records {
             record,
             post_commit_actions: after,
             overrides_stale_peer_version: is_correction,
-            stored_digest_and_future_cutoff: over,
+            digest_and_future_cutoff_when_staged: over,
         });
     }
 
@@ -243,7 +243,7 @@ impl Records {
         let StagedRecord {
             record,
             overrides_stale_peer_version: contradicts,
-            stored_digest_and_future_cutoff: (over, horizon),
+            digest_and_future_cutoff_when_staged: (over, horizon),
             ..
         } = staged;
         if self.versions_being_written.get(record.id()) == Some(&version_key(record)) {

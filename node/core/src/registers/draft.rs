@@ -96,7 +96,7 @@ impl<'a> RegisterDraft<'a> {
         match work {
             TaskOperations::Local(act) => vec![self.apply_operation(act)],
             TaskOperations::Forwarded(forwarded)
-                if ballot.0 > forwarded.until || self.is_write_mark_outdated(forwarded.mark) =>
+                if ballot.0 > forwarded.until || self.has_same_or_later_write_id(forwarded.mark) =>
             {
                 Vec::new()
             }
@@ -116,7 +116,7 @@ impl<'a> RegisterDraft<'a> {
     /// Returns whether the register has already recorded this write ID (mark), or a later one from the same
     /// writer. If so, the writer is no longer waiting for the task, and applying the task would overwrite the
     /// later ID.
-    fn is_write_mark_outdated(&self, (writer, number): (u64, u64)) -> bool {
+    fn has_same_or_later_write_id(&self, (writer, number): (u64, u64)) -> bool {
         let mut marks = self.content.marks.iter().chain(&self.applied_forwarded_task_ids);
         marks.any(|(other, later)| *other == writer && *later >= number)
     }
@@ -162,7 +162,7 @@ impl<'a> RegisterDraft<'a> {
     }
 
     /// Returns the new contents, including the write marks by which the writers can recognise their writes.
-    pub fn into_content_with_write_marks(mut self, mark: (u64, u64)) -> Content {
+    pub fn into_content_with_write_ids(mut self, mark: (u64, u64)) -> Content {
         self.applied_forwarded_task_ids.push(mark);
         let mut content = self.content;
         content.writes = content.writes.saturating_add(self.applied_forwarded_task_ids.len() as u64);
@@ -200,6 +200,6 @@ mod tests {
         let fine = forwarded(2, vec![set(b"fine")]);
         assert_eq!(draft.apply_task(&fine, Ballot(5, 0)), [Ok(Piece::Done)]);
         assert_eq!(draft.apply_task(&forwarded(3, vec![set(b"late")]), Ballot(10, 0)), []);
-        assert_eq!(draft.into_content_with_write_marks((8, 1)).marks, [(7, 2), (8, 1)]);
+        assert_eq!(draft.into_content_with_write_ids((8, 1)).marks, [(7, 2), (8, 1)]);
     }
 }

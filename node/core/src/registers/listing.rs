@@ -18,7 +18,7 @@ type KeyPage = (Vec<(String, Ballot, bool)>, bool);
 #[derive(Debug)]
 pub(super) struct KeyListing {
     operation_id: CommandId,
-    list_after_address: Place,
+    start_after: Place,
     voters: VoterSet,
     pages_by_voter: BTreeMap<NodeId, KeyPage>,
     retry_at: Mono,
@@ -47,7 +47,7 @@ impl Registers {
             number,
             KeyListing {
                 operation_id: command,
-                list_after_address: place,
+                start_after: place,
                 voters,
                 pages_by_voter: BTreeMap::new(),
                 retry_at,
@@ -67,7 +67,7 @@ impl Registers {
             for node in listing.voters.nodes.iter().filter(|node| !listing.pages_by_voter.contains_key(node))
             {
                 let to = (*node != ctx.me).then_some(*node);
-                self.outbox.send(to, *number, RegisterBody::List(listing.list_after_address.clone()));
+                self.outbox.send(to, *number, RegisterBody::List(listing.start_after.clone()));
             }
         }
     }

@@ -214,7 +214,7 @@ impl Registers {
                 if draft.is_modified {
                     self.write_seq += 1;
                     let mark = (self.writer_id, self.write_seq);
-                    let content = draft.into_content_with_write_marks(mark);
+                    let content = draft.into_content_with_write_ids(mark);
                     round.record_attempt(mark, content.writes, results.clone());
                     round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
                     (content, results)

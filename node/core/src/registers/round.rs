@@ -45,7 +45,7 @@ pub(super) struct AcceptPhase {
 /// A write attempt that may have taken effect.
 #[derive(Debug)]
 struct WriteAttempt {
-    write_mark: (u64, u64),
+    write_id: (u64, u64),
     /// The register's write count including this attempt.
     write_count: u64,
     results: Vec<Vec<Result<Piece>>>,
@@ -195,7 +195,7 @@ impl PaxosRound {
     /// Determines whether an earlier write attempt of this round took effect, by looking for its write mark
     /// in the register's current contents.
     pub fn earlier_attempt_outcome(&self, content: &Content) -> AttemptOutcome {
-        let done = self.write_attempts.iter().find(|attempt| content.marks.contains(&attempt.write_mark));
+        let done = self.write_attempts.iter().find(|attempt| content.marks.contains(&attempt.write_id));
         if let Some(attempt) = done {
             return AttemptOutcome::Applied(attempt.results.clone());
         }
@@ -217,7 +217,7 @@ impl PaxosRound {
 
     /// Records a write attempt, which may take effect from this point on.
     pub fn record_attempt(&mut self, mark: (u64, u64), write_count: u64, results: Vec<Vec<Result<Piece>>>) {
-        self.write_attempts.push(WriteAttempt { write_mark: mark, write_count, results });
+        self.write_attempts.push(WriteAttempt { write_id: mark, write_count, results });
     }
 
     /// Returns whether enough voters have accepted the write: a quorum, or all of them for a cleanup.

@@ -40,10 +40,10 @@ pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Estimated additional bytes of memory that each store entry uses, for ballots, write marks, allocations and
 /// its tree node.
 const ENTRY_MEMORY_OVERHEAD_BYTES: u64 = 256;
-/// Encoded size in bytes of a write mark. The separate `ENCODED_NAMES_BYTES` is the allowance for a
+/// Encoded size in bytes of a write mark. The separate `WORKLOAD_AND_STORE_NAME_BYTES` is the allowance for a
 /// register's workload and store names.
-const ENCODED_WRITE_MARK_BYTES: usize = 20;
-const ENCODED_NAMES_BYTES: u64 = 160;
+const ENCODED_WRITE_ID_BYTES: usize = 20;
+const WORKLOAD_AND_STORE_NAME_BYTES: u64 = 160;
 /// Maximum number of keys in one page of a key listing. The separate `PAGE_BYTES_MAX` limits a page's size in
 /// bytes, which its last item may exceed.
 const PAGE_KEYS_MAX: usize = 1_000;
@@ -471,8 +471,8 @@ fn estimate_memory_bytes(key: &Key, content: &Content) -> u64 {
 
 fn estimate_wire_bytes(key: &Key, content: &Content) -> u64 {
     register_size(key, content)
-        + (ENCODED_WRITE_MARK_BYTES * content.marks.len()) as u64
-        + ENCODED_NAMES_BYTES
+        + (ENCODED_WRITE_ID_BYTES * content.marks.len()) as u64
+        + WORKLOAD_AND_STORE_NAME_BYTES
 }
 
 /// Returns the size of a register in a key-value store, in bytes.

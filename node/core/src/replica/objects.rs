@@ -21,7 +21,7 @@ const NOT_FOUND_ATTEMPTS_BEFORE_OBJECT_LOST: u32 = 6;
 /// Threshold for considering the copying of objects nearly complete. If a pass over the objects takes less
 /// time than this, the final pass will be short too. After `PASSES_UNTIL_NEARLY_COMPLETE_MAX` passes, the
 /// copy counts as nearly complete regardless.
-const NEARLY_COMPLETE_PASS_DURATION_MAX: Duration = Duration::from_millis(500);
+const SHORT_COPY_PASS_DURATION_MAX: Duration = Duration::from_millis(500);
 const PASSES_UNTIL_NEARLY_COMPLETE_MAX: u32 = 4;
 /// Pause between two passes over the objects to copy, as a fixed duration and a duration per object. The
 /// pause grows with the number of objects because listing them blocks the node's thread.
@@ -126,7 +126,7 @@ impl ObjectCopy {
             && let Some(started_at) = self.pass_started_at.take()
         {
             self.completed_pass_count += 1;
-            self.is_nearly_complete |= now.since(started_at) < NEARLY_COMPLETE_PASS_DURATION_MAX
+            self.is_nearly_complete |= now.since(started_at) < SHORT_COPY_PASS_DURATION_MAX
                 || self.completed_pass_count >= PASSES_UNTIL_NEARLY_COMPLETE_MAX;
             self.next_pass_at = now
                 + PAUSE_BETWEEN_PASSES.0

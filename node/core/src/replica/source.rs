@@ -116,7 +116,8 @@ impl CopySource {
         self.last_listed_key =
             self.keys_to_fetch.last_key_value().map(|(key, _)| key.clone()).or(self.last_listed_key.take());
         (self.session_nonce, self.next_page_number) = (page.nonce, page.page_number + 1);
-        (self.voter_status_at_listing_end, self.total_bytes) = (page.final_source_state, page.total_bytes);
+        (self.voter_status_at_listing_end, self.total_bytes) =
+            (page.source_state_if_last_page, page.total_bytes);
         self.on_response(now);
         true
     }
@@ -150,7 +151,7 @@ impl CopySource {
         Some(KeyListingPage {
             page_number: self.next_page_number,
             keys,
-            final_source_state: end,
+            source_state_if_last_page: end,
             ..KeyListingPage::default()
         })
     }

@@ -86,7 +86,7 @@ impl Sync {
         }
         let opening = self.session_params(ctx, view, peer);
         // The local store always has a fingerprint, so an error would be a bug in the library.
-        let session = self.with_local_time(ctx, Session::respond(opening));
+        let session = self.with_clock_reporting(ctx, Session::respond(opening));
         let Ok((session, frame)) = session.begin_whole(view.store, ctx.wall_time()) else { return };
         self.start_session(ctx, peer, session, frame);
     }
@@ -99,13 +99,13 @@ impl Sync {
         view: &SyncView<'_>,
         host: NodeId,
     ) {
-        let session = self.with_local_time(ctx, Session::respond(Opening::default()));
+        let session = self.with_clock_reporting(ctx, Session::respond(Opening::default()));
         let (session, frame) = session.begin_narrow(view.store, ctx.wall_time());
         self.start_session(ctx, host, session, frame);
     }
 
     /// Configures `session` to report this machine's clock to the peer.
-    fn with_local_time(&self, ctx: &Context, session: Session) -> Session {
+    fn with_clock_reporting(&self, ctx: &Context, session: Session) -> Session {
         session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall_time())
     }
 
@@ -241,7 +241,7 @@ impl Sync {
                 return FrameOutcome::Ignored;
             }
             let session = Session::respond(self.session_params(ctx, view, id.peer));
-            let session = self.with_local_time(ctx, session);
+            let session = self.with_clock_reporting(ctx, session);
             self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
         }
         // Parsing costs work too, so received bytes are charged like sent bytes.

@@ -8,7 +8,7 @@
 use super::view::PublishedVoterRecords;
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::roster::{ElectionBallot, VOTER_CHANGES_BEFORE_SPEC_MAX, VoterChangeDecision};
+use crate::durability::roster::{ElectionBallot, OLD_VOTER_CHANGES_KEPT_MAX, VoterChangeDecision};
 use crate::exclusive::{Change, Exclusive};
 use crate::leases::successors_sealed_by_majority;
 use orbweave_model::{NodeId, Signature, WorkloadName, wire};
@@ -84,7 +84,7 @@ impl VoterHistory {
     /// `published` that other nodes may still need.
     pub fn decisions_to_publish(&self, published: &[VoterChangeDecision]) -> Vec<VoterChangeDecision> {
         let is_needed = |decision: &&VoterChangeDecision| {
-            decision.replaced_voter_set.number() + VOTER_CHANGES_BEFORE_SPEC_MAX as u64
+            decision.replaced_voter_set.number() + OLD_VOTER_CHANGES_KEPT_MAX as u64
                 >= self.first_voter_set_number
         };
         let all =

@@ -28,7 +28,7 @@ pub(crate) use remote::RemoteVoterTracker;
 
 use crate::context::Context;
 use crate::durability::roster::{
-    CopyProgress, Roster, RosterStoreUsage, STORE_USAGE_ENTRIES_MAX, VOTER_CHANGES_BEFORE_SPEC_MAX,
+    CopyProgress, OLD_VOTER_CHANGES_KEPT_MAX, Roster, RosterStoreUsage, STORE_USAGE_ENTRIES_MAX,
     VOTER_HISTORY_MAX,
 };
 use crate::durability::{
@@ -174,14 +174,14 @@ impl VoterManager {
     }
 
     /// Returns the ID of the voter set whose data this node has discarded for a workload, if any.
-    pub fn discarded_voter_set_id(&self, name: &WorkloadName) -> Option<Change> {
+    pub fn voter_set_with_discarded_data(&self, name: &WorkloadName) -> Option<Change> {
         self.groups.get(name)?.own_roster.as_ref()?.voter_set_with_discarded_data
     }
 
     /// Returns the plan for the data that this node needs to copy, if any.
     pub fn copy_plan(&self, now: Mono, group: &VoterGroup<'_>) -> Option<CopyPlan> {
         let is_behind = self.groups.get(group.name).is_some_and(|state| state.next_catch_up_at <= now);
-        group.copy_plan(self.discarded_voter_set_id(group.name), is_behind)
+        group.copy_plan(self.voter_set_with_discarded_data(group.name), is_behind)
     }
 
     pub fn on_caught_up(&mut self, ctx: &mut Context, name: &WorkloadName) {
@@ -294,7 +294,7 @@ impl VoterManager {
             && !group.own_status.has_lost_state
             && roster.voter_set_with_discarded_data != Some(roster.joined_voter_set);
         let is_ready = |order: &&VoterChangeRequest| {
-            group.are_ready_for_switch(&order.voters, &state.nodes_with_stalled_copy)
+            group.is_ready_to_switch_voters_to(&order.voters, &state.nodes_with_stalled_copy)
         };
         let target = invitation.as_ref().filter(is_ready).map(|order| &*order.voters);
         roster.election = state.election_proposer.step(ctx, group, roster.election.take(), target);
@@ -441,7 +441,7 @@ impl VoterGroupState {
             ..roster
                 .voter_change_history
                 .len()
-                .saturating_sub(VOTER_HISTORY_MAX + VOTER_CHANGES_BEFORE_SPEC_MAX),
+                .saturating_sub(VOTER_HISTORY_MAX + OLD_VOTER_CHANGES_KEPT_MAX),
         );
         ctx.publish_record(RecordKind::ROSTER, name.as_str(), wire::encode(&roster), Vec::new());
         (self.own_roster, self.roster_published_at) = (Some(roster), now);

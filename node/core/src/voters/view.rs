@@ -151,7 +151,7 @@ impl VoterGroup<'_> {
     /// Returns whether a switch to `voters` would be quick. That requires the new voters to have copied the
     /// data, and the remaining live voters to have fetched any missed writes. Remaining voters that are in
     /// `stalled` are ignored.
-    pub(super) fn are_ready_for_switch(&self, voters: &[NodeId], stalled: &BTreeSet<NodeId>) -> bool {
+    pub(super) fn is_ready_to_switch_voters_to(&self, voters: &[NodeId], stalled: &BTreeSet<NodeId>) -> bool {
         let stays = |node: &NodeId| self.voters.lenders().contains(node);
         let is_ready = |node: &NodeId| {
             // A node on an older release starts copying only after the seal.

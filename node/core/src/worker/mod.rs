@@ -170,7 +170,7 @@ impl Worker {
     ) -> Result<(), String> {
         let (signed_name, ticket, spec) = view.verify_ticket(ctx, bytes).map_err(|e| e.to_string())?;
         if signed_name != *name {
-            return Err("the ticket belongs to another job".to_owned());
+            return Err("the job ticket belongs to another job".to_owned());
         }
         if self.known_jobs.len() >= CACHED_JOBS_MAX {
             let batches = &self.batches;

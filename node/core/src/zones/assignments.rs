@@ -136,7 +136,7 @@ impl Zones {
         let Some(desired) = desired else { return drop(self.assignments.remove(name)) };
         let (rule, followed) = (desired.conflict_policy(), self.own_zone_leader);
         let holdings = self.effective_assignment_records(name).flat_map(|(holder, record)| {
-            record.split_ranges().map(move |(slots, range, yields)| {
+            record.ranges_by_handover_state().map(move |(slots, range, yields)| {
                 let (epoch, phase, score) = (range.epoch, range.phase, range.score);
                 (slots, Some(Holding { holder, epoch, phase, score, yields }))
             })
@@ -147,7 +147,7 @@ impl Zones {
             .into_iter()
             .flatten()
             .filter(|(leader, _)| self.waits_for_lost_zone(now, catalogue, name, **leader));
-        let awaited = awaited.flat_map(|(_, record)| record.split_ranges());
+        let awaited = awaited.flat_map(|(_, record)| record.ranges_by_handover_state());
         let awaited = awaited.filter_map(|(slots, _, yields)| (!yields).then_some((slots, None)));
         let assign = |holdings: &[Option<Holding>]| {
             let keeper = rivals::keeper(rule, holdings.iter().flatten()).filter(|keeper| !keeper.yields);

@@ -32,14 +32,14 @@ const LEADER_HANDOVER_DELAY: Duration = Duration::from_secs(5);
 ///
 /// Becoming a gateway again adds the elapsed milliseconds to the generation, whereas refuting a false failure
 /// report adds only one.
-const GATEWAY_RESTART_GENERATION_GAP: u64 = 100;
+const GENERATION_JUMP_INDICATING_RESTART: u64 = 100;
 /// Time after which a gateway that has never been seen is considered down.
 const UNSEEN_GATEWAY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which a new leader is expected to have contacted the gateways of other zones.
 const GATEWAY_DISCOVERY_TIME: Duration = Duration::from_secs(30);
 /// Minimum time for which a node must be a gateway before it may lead its zone, so that other nodes receive
 /// its summary before its zone assignments.
-const GATEWAY_AGE_TO_LEAD_MIN: Duration = Duration::from_secs(1);
+const MIN_TIME_AS_GATEWAY_BEFORE_LEADING: Duration = Duration::from_secs(1);
 
 /// This node's state while it is a gateway.
 pub(super) struct GatewayState {
@@ -278,7 +278,7 @@ impl Zones {
             // A clone of this node's disk was a gateway more recently. Overtaking its generation one
             // refutation at a time would take minutes, so jump ahead. A malicious member can trigger this
             // too, but can advance the generation only to the current time.
-            if generation > gate.generation.saturating_add(GATEWAY_RESTART_GENERATION_GAP)
+            if generation > gate.generation.saturating_add(GENERATION_JUMP_INDICATING_RESTART)
                 && generation < wall
             {
                 gate.membership.outgrow(ctx.now.mono, wall - 1);
@@ -364,12 +364,12 @@ impl Zones {
             let known_generation = gate.membership.generation_of(*node);
             let apart = gateway.is_leader()
                 && known_generation.is_none_or(|known| {
-                    known <= gateway.summary.generation.saturating_add(GATEWAY_RESTART_GENERATION_GAP)
+                    known <= gateway.summary.generation.saturating_add(GENERATION_JUMP_INDICATING_RESTART)
                 })
                 && gate
                     .leaders_missing_since
                     .get(node)
-                    .is_some_and(|since| *since + self.split_detection_delay() <= now)
+                    .is_some_and(|since| *since + self.remote_failure_detection_time() <= now)
                 && { is_alive_remotely }();
             apart.then_some(*node)
         };
@@ -383,7 +383,7 @@ impl Zones {
     ///
     /// A gateway may be missing in its own zone while other zones still consider it alive. If this lasts
     /// longer than the returned time, the gateway is partitioned from its zone and has not failed.
-    fn split_detection_delay(&self) -> Duration {
+    fn remote_failure_detection_time(&self) -> Duration {
         let Timing { wan, gossip_period, .. } = &self.membership_timing;
         wan.patience + wan.timeout_min.saturating_mul(wan.attempts.into()) + gossip_period.saturating_mul(2)
     }
@@ -394,7 +394,7 @@ impl Zones {
         let missing =
             self.own_zone_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
         missing.is_some_and(|(leader, since)| {
-            gate.membership.is_alive(leader) && now < since + self.split_detection_delay()
+            gate.membership.is_alive(leader) && now < since + self.remote_failure_detection_time()
         })
     }
 
@@ -411,7 +411,8 @@ impl Zones {
         let now = ctx.now.mono;
         let first = self.ranked_gateways.first().copied();
         let gate = self.own_gateway.as_ref()?;
-        let is_introduced = gate.last_summary.is_some() && gate.started_at + GATEWAY_AGE_TO_LEAD_MIN <= now;
+        let is_introduced =
+            gate.last_summary.is_some() && gate.started_at + MIN_TIME_AS_GATEWAY_BEFORE_LEADING <= now;
         if first == Some(ctx.me) {
             if !gate.is_leader && is_introduced && !self.is_previous_leader_status_unknown(now, gate) {
                 return Some(self.start_leading(ctx, view));

@@ -11,8 +11,8 @@
 use super::Zones;
 use super::gateway::GatewayState;
 use super::slots::{
-    ClaimedSlots, HeldSlots, SlotDecision, SlotFact, SlotProgress, VacantSlots, decide_slots, next_epoch,
-    winning_local_claim,
+    ClaimedSlots, HeldSlots, SlotDecision, SlotDecisionInput, SlotProgress, VacantSlots, decide_slots,
+    next_epoch, winning_local_claim,
 };
 use super::view::LocalNodeView;
 use crate::allotment::Allotment;
@@ -114,7 +114,7 @@ impl Zones {
         let is_split_off = gate.other_partition_leaders.contains(&previous);
         let desired = view.catalogue.workloads().get(name);
         let rule = desired.map(DesiredWorkload::conflict_policy).unwrap_or_default();
-        let held = record.split_ranges().map(|(slots, range, given_back)| {
+        let held = record.ranges_by_handover_state().map(|(slots, range, given_back)| {
             let epoch = (range.epoch + u64::from(is_split_off)).min(EPOCH_MAX);
             let taken = HeldSlots {
                 claim_epoch: epoch,
@@ -122,18 +122,18 @@ impl Zones {
                 unplaced_since: None,
                 is_releasing: given_back,
             };
-            (slots, SlotFact::Held(taken))
+            (slots, SlotDecisionInput::Held(taken))
         });
         // Do not wait for absent nodes in a part of the zone that has its own leader.
         let claimed = claimed.into_iter().filter(|claimed| !is_split_off || !claimed.is_holder_absent);
         let taken = pieces(
             desired.map_or(0, DesiredWorkload::slot_count),
-            held.chain(claimed.map(claim_to_slot_fact)),
+            held.chain(claimed.map(claim_to_decision_input)),
             |facts| {
                 // Slots that run in another part of a split zone stay with that part.
                 let is_mine = !is_split_off || winning_local_claim(rule, facts).is_some();
                 facts.iter().find_map(|fact| match fact {
-                    SlotFact::Held(taken) if is_mine => Some(*taken),
+                    SlotDecisionInput::Held(taken) if is_mine => Some(*taken),
                     _ => None,
                 })
             },
@@ -269,17 +269,17 @@ impl Zones {
         let leaders = self.assignment_records.get(name).filter(|_| !desired.is_on_each_node());
         let allotted = leaders.into_iter().flatten().flat_map(|(leader, record)| {
             let elsewhere = self.is_recognized_leader(*leader) && self.own_zone_leader != Some(*leader);
-            let parts = record.split_ranges();
+            let parts = record.ranges_by_handover_state();
             parts.map(move |(slots, range, back)| {
-                (slots, SlotFact::InAssignmentRecord(range.epoch, elsewhere && !back))
+                (slots, SlotDecisionInput::InAssignmentRecord(range.epoch, elsewhere && !back))
             })
         });
         let facts = taken
-            .map(|(slots, taken)| (*slots, SlotFact::Held(*taken)))
-            .chain(vacant.map(|(slots, vacant)| (*slots, SlotFact::Vacant(vacant.vacant_since))))
-            .chain(assignments.map(|(slots, assignment)| (slots, SlotFact::Assigned(assignment))))
+            .map(|(slots, taken)| (*slots, SlotDecisionInput::Held(*taken)))
+            .chain(vacant.map(|(slots, vacant)| (*slots, SlotDecisionInput::Vacant(vacant.vacant_since))))
+            .chain(assignments.map(|(slots, assignment)| (slots, SlotDecisionInput::Assigned(assignment))))
             .chain(allotted)
-            .chain(claimed.into_iter().map(claim_to_slot_fact));
+            .chain(claimed.into_iter().map(claim_to_decision_input));
         let rule = desired.conflict_policy();
         let placement_timeout = if awaits_contact { Duration::MAX } else { PLACEMENT_TIMEOUT };
         // Retry only after every other zone has had a chance to take the slots.
@@ -290,7 +290,7 @@ impl Zones {
         let verdicts = pieces(desired.slot_count(), facts, |facts| {
             let verdict = decide_slots(now, rule, (placement_timeout, retry_after), facts);
             let previous =
-                facts.iter().any(|fact| matches!(fact, SlotFact::Held(taken) if taken.is_releasing));
+                facts.iter().any(|fact| matches!(fact, SlotDecisionInput::Held(taken) if taken.is_releasing));
             let is_given_back = match verdict {
                 SlotDecision::Held(taken, _) => taken.is_releasing,
                 _ => verdict == SlotDecision::Released,
@@ -460,8 +460,8 @@ impl Zones {
     }
 }
 
-fn claim_to_slot_fact(claimed: ClaimedSlots) -> (SlotRange, SlotFact) {
-    (claimed.slots, SlotFact::Claimed(claimed.claim, claimed.progress))
+fn claim_to_decision_input(claimed: ClaimedSlots) -> (SlotRange, SlotDecisionInput) {
+    (claimed.slots, SlotDecisionInput::Claimed(claimed.claim, claimed.progress))
 }
 
 fn count_slots(slots: &[SlotRange]) -> u32 {

@@ -27,7 +27,7 @@ pub(super) struct VacantSlots {
 }
 
 /// One input to a zone leader's decision about a range of a workload's slots.
-pub(super) enum SlotFact {
+pub(super) enum SlotDecisionInput {
     /// This zone holds the slots.
     Held(HeldSlots),
     /// A node of this zone claims the slots, and has made the given progress in running them.
@@ -92,21 +92,21 @@ pub(super) fn decide_slots(
     now: Mono,
     rule: Reconcile,
     (placement_timeout, retry_after): (Duration, Duration),
-    facts: &[SlotFact],
+    facts: &[SlotDecisionInput],
 ) -> SlotDecision {
     let held = winning_local_claim(rule, facts);
     let (mut mine, mut assignment, mut vacant_since) = (None, SlotZoneAssignment::Vacant, None);
     let (mut epoch_seen, mut kept_elsewhere) = (0, false);
     for fact in facts {
         match fact {
-            SlotFact::Held(taken) => mine = Some(*taken),
-            SlotFact::Assigned(to) => assignment = *to,
-            SlotFact::InAssignmentRecord(epoch, elsewhere) => {
+            SlotDecisionInput::Held(taken) => mine = Some(*taken),
+            SlotDecisionInput::Assigned(to) => assignment = *to,
+            SlotDecisionInput::InAssignmentRecord(epoch, elsewhere) => {
                 epoch_seen = epoch_seen.max(*epoch);
                 kept_elsewhere |= *elsewhere;
             }
-            SlotFact::Vacant(since) => vacant_since = Some(*since),
-            SlotFact::Claimed(..) => {}
+            SlotDecisionInput::Vacant(since) => vacant_since = Some(*since),
+            SlotDecisionInput::Claimed(..) => {}
         }
     }
     let elsewhere = matches!(
@@ -158,9 +158,14 @@ pub(super) fn decide_slots(
 
 /// Returns the winning claim among this zone's nodes on the slots that `facts` describe. Returns `None` if
 /// there is no claim or the winning replica is draining.
-pub(super) fn winning_local_claim(rule: Reconcile, facts: &[SlotFact]) -> Option<(Holding, SlotProgress)> {
+pub(super) fn winning_local_claim(
+    rule: Reconcile,
+    facts: &[SlotDecisionInput],
+) -> Option<(Holding, SlotProgress)> {
     let claims = || {
-        facts.iter().filter_map(|f| if let SlotFact::Claimed(h, stage) = f { Some((h, stage)) } else { None })
+        facts.iter().filter_map(|f| {
+            if let SlotDecisionInput::Claimed(h, stage) = f { Some((h, stage)) } else { None }
+        })
     };
     let winner = rivals::keeper(rule, claims().map(|(holding, _)| holding))?.holder;
     let (holding, stage) = claims().find(|(holding, _)| holding.holder == winner)?;

@@ -1,6 +1,6 @@
 //! Unit tests for how a node processes gateway summaries and zone assignments.
 
-use super::slots::{HeldSlots, SlotDecision, SlotFact, decide_slots};
+use super::slots::{HeldSlots, SlotDecision, SlotDecisionInput, decide_slots};
 use super::view::{LocalNodeView, ZonePeers};
 use super::{ClaimedSlots, SlotProgress, SlotZoneAssignment, Zones};
 use crate::allotment::Allotment;
@@ -300,7 +300,7 @@ fn unplaced_slots_are_released_and_keep_running_until_another_zone_runs_them() {
         is_releasing: given_back,
     };
     let start = START_TIME.mono;
-    let decide_at = |seconds, facts: &[SlotFact]| {
+    let decide_at = |seconds, facts: &[SlotDecisionInput]| {
         decide_slots(
             start + Duration::from_secs(seconds),
             Reconcile::default(),
@@ -308,20 +308,20 @@ fn unplaced_slots_are_released_and_keep_running_until_another_zone_runs_them() {
             facts,
         )
     };
-    let unplaced = SlotFact::Held(taken(Some(start), false));
+    let unplaced = SlotDecisionInput::Held(taken(Some(start), false));
     assert_eq!(
         decide_at(14, &[unplaced]),
         SlotDecision::Held(taken(Some(start), false), SlotProgress::UNPLACED)
     );
-    let unplaced = SlotFact::Held(taken(Some(start), false));
+    let unplaced = SlotDecisionInput::Held(taken(Some(start), false));
     assert_eq!(decide_at(15, &[unplaced]), SlotDecision::Released);
     // The node that holds the slot is drained.
     let stage = SlotProgress { phase: Phase::Running, ..SlotProgress::UNPLACED };
     let holding =
         Holding { holder: NodeId([7; 32]), epoch: 1, phase: Phase::Running, score: 0, yields: true };
     let leaves = |seconds| {
-        let taken = SlotFact::Held(taken(Some(start), seconds > 15));
-        decide_at(seconds, &[taken, SlotFact::Claimed(holding, stage)])
+        let taken = SlotDecisionInput::Held(taken(Some(start), seconds > 15));
+        decide_at(seconds, &[taken, SlotDecisionInput::Claimed(holding, stage)])
     };
     assert_eq!(leaves(15), SlotDecision::Held(taken(Some(start), true), stage));
     let later = start + retry_after;

@@ -159,7 +159,7 @@ impl MeshContainer {
             quorum.voters.iter().copied().filter(|node| !holders.contains(node)).collect();
         let checks = unknown.into_iter().map(|node| async move {
             let has_upload = if node == driver.node_id() {
-                driver.files().protect_upload_if_present(place, version.upload)
+                driver.files().protect_from_sweep_if_present(place, version.upload)
             } else {
                 let check = tokio::time::timeout(
                     UPLOAD_CHECK_TIMEOUT,

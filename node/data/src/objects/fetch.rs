@@ -26,7 +26,7 @@ impl StoreDriver {
             ..
         } = fetch;
         let place = Place { workload, container, since };
-        if self.files().protect_upload_if_present(&place, version.upload)
+        if self.files().protect_from_sweep_if_present(&place, version.upload)
             && let Ok(Some(reader)) = self.files().read(place.clone(), version.upload).await
             && reader.hash() == version.hash
         {

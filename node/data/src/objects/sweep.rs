@@ -199,7 +199,13 @@ impl StoreDriver {
         stream::iter(others)
             .try_for_each_concurrent(CONCURRENT_OBJECT_CHECKS_MAX, |upload| sweep.remove_if_unneeded(upload))
             .await?;
-        if missing == 0 { Ok(()) } else { Err(format!("{missing} objects cannot currently be copied")) }
+        if missing == 0 {
+            Ok(())
+        } else {
+            Err(format!(
+                "{missing} objects are missing on this node, and cannot currently be copied from other nodes"
+            ))
+        }
     }
 }
 

@@ -155,8 +155,8 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
         failover_stop_ms: freeze.failover_ms,
         after_thaw_replicas,
         healthy_restarts: journal.count_restarts(files::WORKLOAD_NAME, &faulted),
-        tampered_refused: refusals.all_nodes_rejected_tampered,
-        unsigned_refused: refusals.all_nodes_rejected_unsigned,
+        tampered_refused: refusals.all_nodes_rejected_tampered_component,
+        unsigned_refused: refusals.all_nodes_rejected_unsigned_component,
         targets,
     };
     print_summary(&outcome, &exchanges, timeline);

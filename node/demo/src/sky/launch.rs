@@ -34,7 +34,7 @@ impl Launcher<'_> {
     /// milliseconds since the demo started.
     pub async fn run(&mut self, founder_is_up: impl FnOnce(&Fleet)) -> Result<u64, DemoError> {
         let root = self.fleet.root_dir().to_owned();
-        let links = write_links_file(&root, self.board, None, &[])?;
+        let links = write_link_emulation_file(&root, self.board, None, &[])?;
         for node in &mut self.fleet.nodes {
             node.extra_flags.push(format!("--links={}", links.display()));
         }
@@ -89,7 +89,7 @@ impl Launcher<'_> {
         }
         self.wait_for_pass_schedules().await?;
         let launch = launch.max(self.board.elapsed_ms());
-        write_links_file(root, self.board, Some(launch), &[])?;
+        write_link_emulation_file(root, self.board, Some(launch), &[])?;
         while self.board.elapsed_ms() < launch {
             sleep(POLL_INTERVAL).await;
         }
@@ -156,7 +156,7 @@ pub fn write_contacts_file(
 }
 
 /// Writes the link emulation file, which all nodes reload.
-pub fn write_links_file(
+pub fn write_link_emulation_file(
     root: &Path,
     board: &StatusBoard,
     launch: Option<u64>,

@@ -4,7 +4,7 @@
 use super::alert_sink::ALERT_SERVICE_NAME;
 use super::board::{FaultAction, NodeState, StatusBoard};
 use super::camera::Camera;
-use super::launch::{write_contacts_file, write_links_file};
+use super::launch::{write_contacts_file, write_link_emulation_file};
 use super::members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
 use super::orbits::DEMO_DURATION_MAX;
 use crate::attack;
@@ -162,7 +162,7 @@ impl Story<'_> {
         let cloud = self.select_cloud_node_to_disconnect().await;
         let (name, root) = (MEMBERS[cloud].name, self.fleet.root_dir().to_owned());
         self.board.mark_faulted(cloud);
-        write_links_file(&root, self.board, Some(self.launch), &[name])?;
+        write_link_emulation_file(&root, self.board, Some(self.launch), &[name])?;
         self.board.set_node_state(cloud, NodeState::CutOff);
         self.board.announce_phase(
             "cloud-cut-off",
@@ -170,7 +170,7 @@ impl Story<'_> {
             "The other nodes detect the outage within seconds, and one of them takes over the cloud's work.",
         );
         sleep(NETWORK_OUTAGE_DURATION).await;
-        write_links_file(&root, self.board, Some(self.launch), &[])?;
+        write_link_emulation_file(&root, self.board, Some(self.launch), &[])?;
         self.board.set_node_state(cloud, NodeState::Up);
         self.board.announce_phase(
             "cloud-cut-off",

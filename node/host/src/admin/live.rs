@@ -47,7 +47,7 @@ const INITIAL_EVENTS_MAX: usize = 500;
 /// Interval between snapshots while no events occur.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum pause after a snapshot, as a multiple of the time that the snapshot took.
-const SNAPSHOT_PAUSE_TO_DURATION_RATIO: u32 = 5;
+const SNAPSHOT_PAUSE_MULTIPLIER: u32 = 5;
 
 /// JSON fields that change constantly, and are therefore ignored when comparing snapshots.
 const VOLATILE_FIELDS: [&str; 5] = ["lastHeardMs", "sinceMs", "uptimeMs", "memoryBytes", "counters"];
@@ -113,7 +113,7 @@ async fn poll_snapshots<B: Backend>(
     loop {
         let started = Instant::now();
         snapshots.send_replace(Arc::new(take_snapshot(&backend).await));
-        let pause = started.elapsed() * SNAPSHOT_PAUSE_TO_DURATION_RATIO;
+        let pause = started.elapsed() * SNAPSHOT_PAUSE_MULTIPLIER;
         // An event may indicate any change, so it ends the wait early.
         let wait = async {
             sleep(pause).await;

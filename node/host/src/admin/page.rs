@@ -65,7 +65,7 @@ impl PageServer {
             .merge(assets)
             .merge(codes)
             .layer(middleware::from_fn_with_state(self.tokens, access::authenticate))
-            .layer(middleware::map_response(replace_unauthorised_message));
+            .layer(middleware::map_response(rewrite_401_response));
         // Do not wait for open streams: their readers see them close.
         tokio::select! {
             served = axum::serve(self.listener, routes).into_future() => served,
@@ -76,7 +76,7 @@ impl PageServer {
 
 /// Replaces the body of a 401 response, because the default message refers to token files that only a node
 /// has.
-async fn replace_unauthorised_message(response: Response) -> Response {
+async fn rewrite_401_response(response: Response) -> Response {
     if response.status() != StatusCode::UNAUTHORIZED {
         return response;
     }

@@ -80,7 +80,7 @@ async fn handle_request(
         1 => {
             let (history, live) = handle.logs.subscribe(Some(&workload));
             let notice =
-                |guest_entry: &LogEntry, text| Some(journal::create_host_log_entry(&guest_entry.line, text));
+                |guest_entry: &LogEntry, text| Some(journal::create_node_log_entry(&guest_entry.line, text));
             stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {

@@ -57,7 +57,7 @@ pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
             found.push(if view.path_to(peer).is_none_or(|path| path.kind == PathKind::None) {
                 paths::unresolved_name_finding("peer", &name.to_string(), error.as_deref())
             } else {
-                paths::unresolved_but_linked_finding(&name.to_string())
+                paths::unresolved_name_of_linked_peer_finding(&name.to_string())
             });
         }
     }

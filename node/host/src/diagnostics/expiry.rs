@@ -11,7 +11,7 @@ use std::time::Duration;
 const EXPIRY_NOTICE_PERIOD_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Minimum lifetime that a delegation must have for its expiry to be reported. Shorter delegations are meant
 /// for a single task, and are expected to expire.
-const REPORTED_DELEGATION_LIFETIME_MIN: Duration = Duration::from_secs(3_600);
+const SHORT_LIVED_DELEGATION_THRESHOLD: Duration = Duration::from_secs(3_600);
 /// Time allowed for the automatic renewal of a certificate, after which the renewal counts as overdue.
 const RENEWAL_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
@@ -25,7 +25,7 @@ pub struct ExpiringCredentials {
     pub delegations: Vec<ExpiringDelegation>,
     /// The names of the known holders of a valid admission key, if none of them is alive. `None` if a live
     /// node holds such a key.
-    pub down_admission_key_holders: Option<Vec<String>>,
+    pub down_nodes_with_admission_key: Option<Vec<String>>,
 }
 
 /// A delegation that expires soon: the key, the roles that the key will lose, and the expiry time.
@@ -45,7 +45,7 @@ pub fn collect_expiring_credentials(node: &Node, now: Wall) -> ExpiringCredentia
             .map(|certificate| (certificate.name.clone(), certificate.expires))
             .collect(),
         delegations: expiring_delegations(node, now),
-        down_admission_key_holders: down_admission_key_holders(node),
+        down_nodes_with_admission_key: down_nodes_with_admission_key(node),
     }
 }
 
@@ -59,7 +59,7 @@ fn expiring_delegations(node: &Node, now: Wall) -> Vec<ExpiringDelegation> {
             return None;
         };
         let lifetime = Duration::from_millis(not_after.0.saturating_sub(record.hlc().wall.0));
-        let is_soon = lifetime >= REPORTED_DELEGATION_LIFETIME_MIN
+        let is_soon = lifetime >= SHORT_LIVED_DELEGATION_THRESHOLD
             && now <= not_after
             && not_after <= now + EXPIRY_NOTICE_PERIOD_MAX.min(lifetime / 3);
         let after = not_after + Duration::from_millis(1);
@@ -76,7 +76,7 @@ fn expiring_delegations(node: &Node, now: Wall) -> Vec<ExpiringDelegation> {
     expiring
 }
 
-fn down_admission_key_holders(node: &Node) -> Option<Vec<String>> {
+fn down_nodes_with_admission_key(node: &Node) -> Option<Vec<String>> {
     // A node whose version is too old to report this may hold an admission key.
     let may_admit = |member| node.sees_alive(member) && node.has_admission_key(member) != Some(false);
     if !node.has_caught_up() || node.is_scheduled(node.id()) || node.known().any(may_admit) {

@@ -11,7 +11,7 @@ use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use crate::inbox::ActorHandle;
 use crate::ingress::SharedRouteTable;
-use crate::journal::{EventLog, FaultCell};
+use crate::journal::{EventLog, SharedFailureReason};
 use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
 use crate::queries::{ProviderQueries, outages};
@@ -69,9 +69,9 @@ pub struct Diagnostics {
     pub state_dir: PathBuf,
     pub settings: NodeSettings,
     /// The shared cell that holds the error message while the node's database rejects writes.
-    pub disk_fault: FaultCell,
+    pub disk_fault: SharedFailureReason,
     /// The shared cell that holds the error message while the link emulation file is invalid.
-    pub link_emulation_fault: FaultCell,
+    pub link_emulation_fault: SharedFailureReason,
 }
 
 /// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
@@ -244,7 +244,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     if !facts.has_scheduled_links {
         found.extend(trust::secret_findings(&secrets::list_cached_secret_copies(&handle.secrets)));
     }
-    found.extend(mesh::revocation_stopped_workloads_finding(&facts.workload_stop_reasons));
+    found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
     found.extend(links::stationless(&facts.satellites_without_station));

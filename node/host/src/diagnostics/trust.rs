@@ -20,7 +20,7 @@ pub fn expiry_findings(expiry: &ExpiringCredentials) -> Vec<Finding> {
         );
         found.push(Finding::warning("certificate-renewal", what, advice_to_restore_admission_key(&[])));
     }
-    if let Some(dead) = &expiry.down_admission_key_holders {
+    if let Some(dead) = &expiry.down_nodes_with_admission_key {
         let what =
             "no live node holds a valid admission key: no node can join, and no certificate is renewed";
         found.push(Finding::warning("admission-key", what, advice_to_restore_admission_key(dead)));

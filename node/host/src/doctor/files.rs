@@ -164,7 +164,11 @@ fn verify_membership(dir: &StateDir, now: Wall) -> Result<Finding, String> {
         // The issuer may be a delegate. Delegations are in the store, which is not read here.
         Err(CertificateError::UntrustedIssuer { issuer }) => Finding::ok(
             "certificate",
-            format!("the certificate was issued by {}, as a delegate", issuer.short()),
+            format!(
+                "the certificate was issued by {}, whose delegation cannot be checked while the node is \
+                 stopped",
+                issuer.short()
+            ),
         ),
         verified => identity::certificate(node, &verified, now),
     })
@@ -175,32 +179,39 @@ fn check_database(dir: &StateDir) -> Option<Finding> {
     let path = dir.database();
     let at = path.display();
     let Ok(meta) = fs::metadata(&path) else {
-        let what = format!("the store {at} is missing");
+        let what = format!("the store {at} (the node's database) is missing");
         // A node that has never run has neither a store nor blobs.
         return dir.blobs().exists().then(|| Finding::warning("store", what, FRESH_STORE));
     };
     if meta.len() == 0 {
         return Some(Finding::error(
             "store",
-            format!("the store {at} is empty, which can happen after a power failure"),
+            format!("the store {at} (the node's database) is empty, which can happen after a power failure"),
             FRESH_STORE,
         ));
     }
     Some(match ReadOnlyDatabase::open(&path) {
-        Ok(_) => Finding::ok("store", format!("the store {at} can be opened")),
-        Err(DatabaseError::RepairAborted) => {
-            Finding::ok("store", format!("the store {at} was not closed cleanly; the next start repairs it"))
-        }
+        Ok(_) => Finding::ok("store", format!("the store {at} (the node's database) can be opened")),
+        Err(DatabaseError::RepairAborted) => Finding::ok(
+            "store",
+            format!("the store {at} (the node's database) was not closed cleanly; the next start repairs it"),
+        ),
         // A node is starting concurrently.
         Err(DatabaseError::DatabaseAlreadyOpen) => return None,
         // An operating system error does not mean that the file is damaged.
         Err(DatabaseError::Storage(redb::StorageError::Io(error))) if error.raw_os_error().is_some() => {
             let fix = "keep the file; `dmesg | tail` and `ls -l` show why the system cannot read the file";
-            Finding::error("store", format!("the store {at} cannot be read: {error}"), fix)
+            Finding::error(
+                "store",
+                format!("the store {at} (the node's database) cannot be read: {error}"),
+                fix,
+            )
         }
-        Err(error) => {
-            Finding::error("store", format!("the store {at} cannot be opened: {error}"), FRESH_STORE)
-        }
+        Err(error) => Finding::error(
+            "store",
+            format!("the store {at} (the node's database) cannot be opened: {error}"),
+            FRESH_STORE,
+        ),
     })
 }
 

@@ -42,7 +42,7 @@ pub fn conflict(conflict: &RouteConflict) -> Finding {
 }
 
 /// Reports workloads that were stopped by a key revocation.
-pub(crate) fn revocation_stopped_workloads_finding(reasons: &RevocationStopReasons) -> Option<Finding> {
+pub(crate) fn workloads_stopped_by_revocation_finding(reasons: &RevocationStopReasons) -> Option<Finding> {
     let names: Vec<String> = reasons.keys().map(ToString::to_string).collect();
     let first = names.first()?;
     let what = format!("the revocation of a key stopped {}", format_names(&names));

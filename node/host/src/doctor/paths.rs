@@ -129,7 +129,7 @@ pub fn unresolved_name_finding(flag: &str, name: &str, error: Option<&str>) -> F
 
 /// Reports that a DNS name given with `--peer` did not resolve, although the link to that peer works. The
 /// name is not looked up again while the link is up.
-pub fn unresolved_but_linked_finding(name: &str) -> Finding {
+pub fn unresolved_name_of_linked_peer_finding(name: &str) -> Finding {
     Finding::ok(
         "dns",
         format!("{name}, from --peer, did not resolve; that node is linked at another address"),

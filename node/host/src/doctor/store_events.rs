@@ -5,7 +5,7 @@
 //! return.
 
 use super::format_names;
-use super::stores::{self, format_data_subject};
+use super::stores::{self, describe_group_data};
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::advice::matching_voter_names;
@@ -103,15 +103,15 @@ impl ReportedGroupState {
             if self.target_voters.replace(target.clone()) == Some(target) {
                 return None;
             }
-            format!("{} is moving to {}", format_data_subject(group), format_voters(&change.to))
+            format!("{} is moving to {}", describe_group_data(group), format_voters(&change.to))
         } else {
             // A small store can move between two reports.
             let (was_moving, voters) = (self.target_voters.take().is_some(), voter_ids(&group.voters));
             if voters != self.voters {
                 (self.voters, self.have_voters_changed) = (voters, true);
-                format!("{} has moved to {}", format_data_subject(group), format_voters(&group.voters))
+                format!("{} has moved to {}", describe_group_data(group), format_voters(&group.voters))
             } else if was_moving {
-                format!("{} stays on {}", format_data_subject(group), format_voters(&group.voters))
+                format!("{} stays on {}", describe_group_data(group), format_voters(&group.voters))
             } else {
                 return None;
             }
@@ -134,7 +134,7 @@ impl ReportedGroupState {
             return stores::check_copies(group).map(finding_to_event);
         }
         let kind = if has_moved { EventKind::HandedOver } else { EventKind::MemberUp };
-        Some((kind, format!("{} has all {} copies", format_data_subject(group), group.copies), None))
+        Some((kind, format!("{} has all {} copies", describe_group_data(group), group.copies), None))
     }
 
     fn detect_new_store_problems(&mut self, group: &GroupView) -> Vec<EventParts> {

@@ -20,8 +20,9 @@ const FINDINGS_PER_CODE_MAX: usize = 5;
 /// Returns the findings about all voter groups. Findings with the same code are summarized if there are many.
 pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
     let mut by_code = BTreeMap::<String, Vec<Finding>>::new();
-    for finding in
-        groups.iter().flat_map(|group| group_problems(group).into_iter().chain(voter_change_finding(group)))
+    for finding in groups
+        .iter()
+        .flat_map(|group| voter_group_findings(group).into_iter().chain(voter_change_finding(group)))
     {
         by_code.entry(finding.code.clone()).or_default().push(finding);
     }
@@ -43,7 +44,7 @@ pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
 }
 
 /// Returns the problems of one voter group, the most severe first.
-pub fn group_problems(group: &GroupView) -> Vec<Finding> {
+pub fn voter_group_findings(group: &GroupView) -> Vec<Finding> {
     let full = group.stores.iter().filter(|store| store.is_nearly_full() && !group.deleted);
     let full = full.map(|store| nearly_full_finding(group, store));
     let mut found: Vec<Finding> =
@@ -54,7 +55,7 @@ pub fn group_problems(group: &GroupView) -> Vec<Finding> {
 
 /// Returns a phrase that names a voter group's data, such as "the data of NAME", for use as the subject of a
 /// sentence.
-pub fn format_data_subject(group: &GroupView) -> String {
+pub fn describe_group_data(group: &GroupView) -> String {
     match group.kind {
         _ if group.deleted => format!("the kept data of {}", group.name),
         GroupKind::Stores => format!("the data of {}", group.name),
@@ -65,7 +66,7 @@ pub fn format_data_subject(group: &GroupView) -> String {
 
 /// Reports a missing copy, a lost quorum, or a copy that remains on a drained node.
 pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
-    let (subject, copies, wanted) = (format_data_subject(group), group.copies, group.wanted);
+    let (subject, copies, wanted) = (describe_group_data(group), group.copies, group.wanted);
     let missing = group.voters.iter().filter(|voter| voter.state != VoterState::Ready);
     let missing: Vec<String> =
         missing.map(|voter| format!("{} is {}", voter.name, voter.format_state())).collect();
@@ -141,14 +142,14 @@ fn voter_change_finding(group: &GroupView) -> Option<Finding> {
     let to = format_names(&matching_voter_names(&change.to, |_| true));
     Some(Finding::ok(
         "store-change",
-        format!("{} is moving to {to}: {} % copied", format_data_subject(group), change.progress_percent()),
+        format!("{} is moving to {to}: {} % copied", describe_group_data(group), change.progress_percent()),
     ))
 }
 
 pub(crate) fn lost_objects_finding(group: &GroupView) -> Option<Finding> {
     let what = format!(
         "{} lists {} object(s) whose bytes no voter has",
-        format_data_subject(group),
+        describe_group_data(group),
         group.lost_objects
     );
     let fix = "write the objects again or delete them, or restore them from an export with `orbweave store \

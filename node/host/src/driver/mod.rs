@@ -35,13 +35,13 @@ use crate::ingress::{self, Front};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, node_record_addresses};
 use crate::storage::{DatabaseFile, Writer};
-use crate::stores::StoreDriverNodeAccess;
+use crate::stores::InboxNodeAccess;
 use crate::view::uses;
 use crate::{disk, peers, secrets};
 use futures::future::BoxFuture;
 use orbweave_api::types::NodeSettings;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
-use orbweave_data::{Files, ProviderSwapPeers, StoreDriver};
+use orbweave_data::{Files, ProviderSwapPeerLookup, StoreDriver};
 use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
 use orbweave_ingress::certificate::CertificateError;
 use orbweave_ingress::tls::Tls;
@@ -192,7 +192,7 @@ async fn run_node(
     let genesis = dir.read(&dir.genesis())?;
     let certificate = dir.read(&dir.certificate())?;
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
-    let (storage, restored) = Storage::open_without_entries(&dir.database())?;
+    let (storage, restored) = Storage::open_without_key_value_entries(&dir.database())?;
     let store_file = DatabaseFile::open_at(&dir.database())?;
     let runtime = compiling::create_runtime(&dir, &key, compile)?;
     let mut provider_options = orbweave_providers::Options::default();
@@ -202,8 +202,8 @@ async fn run_node(
     provider_options.files =
         has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
     let (actor, receivers) = ActorHandle::new(key.node_id(), mesh);
-    let store_host = StoreDriverNodeAccess(actor.inbox().clone());
-    provider_options.peers = Some(Arc::new(ProviderSwapPeers(Arc::new(store_host.clone()))));
+    let store_host = InboxNodeAccess(actor.inbox().clone());
+    provider_options.peers = Some(Arc::new(ProviderSwapPeerLookup(Arc::new(store_host.clone()))));
     let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
     provider_options.sealed = Some(Arc::new(keyring.clone()));
     let front = Front {

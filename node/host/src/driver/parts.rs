@@ -10,7 +10,7 @@ use crate::executor::jobs::JobContext;
 use crate::executor::reclaim::BlobMaintenanceContext;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, LocalReplicaRegistry, SharedRouteTable};
-use crate::journal::{EventLog, FaultCell, GuestLogBuffer};
+use crate::journal::{EventLog, GuestLogBuffer, SharedFailureReason};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, NetworkHandle};
 use crate::queries::ProviderQueries;
@@ -63,8 +63,8 @@ pub struct NodeParts {
     pub clock: MeshClock,
     pub events: EventLog,
     pub logs: Arc<GuestLogBuffer>,
-    pub disk_fault: FaultCell,
-    pub link_emulation_fault: FaultCell,
+    pub disk_fault: SharedFailureReason,
+    pub link_emulation_fault: SharedFailureReason,
     pub routes: SharedRouteTable,
     pub local_replicas: LocalReplicaRegistry,
     pub ingress: IngressHandle,
@@ -99,7 +99,7 @@ impl NodeParts {
         } = resources;
         let (clock, routes, events) =
             (MeshClock::default(), SharedRouteTable::default(), EventLog::new(actor.id()));
-        let (disk_fault, links_fault) = (FaultCell::default(), FaultCell::default());
+        let (disk_fault, links_fault) = (SharedFailureReason::default(), SharedFailureReason::default());
         let observer = events.clone();
         let services = LocalReplicaRegistry::new(Traffic::new(resources.load_balancer_seed, move |event| {
             observer.record_traffic_event(event)
@@ -112,7 +112,7 @@ impl NodeParts {
             actor: actor.clone(),
             net: net.clone(),
             events: events.clone(),
-            services: services.clone(),
+            local_replicas: services.clone(),
         };
         let zones = ZoneQueries {
             actor: actor.clone(),

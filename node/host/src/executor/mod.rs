@@ -185,7 +185,7 @@ async fn fetch_component(
     let time_limit = COMPONENT_FETCH_BASE_TIMEOUT + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
     match tokio::time::timeout(time_limit, handle.net.fetch_blob(hash, size, providers)).await {
         Ok(fetched) => fetched.map_err(|e| e.to_string()),
-        Err(_) => Err(format!("the fetch timed out after {} s", time_limit.as_secs())),
+        Err(_) => Err(format!("fetching the component timed out after {} s", time_limit.as_secs())),
     }
 }
 

@@ -73,7 +73,7 @@ impl GuestLogBuffer {
             }
             if let Some((at, first)) = log.entries.front().filter(|_| log.evicted_line_count > 0) {
                 let text = format!("{} earlier lines were discarded", log.evicted_line_count);
-                entries.push((*at, create_host_log_entry(&first.line, text)));
+                entries.push((*at, create_node_log_entry(&first.line, text)));
             }
             entries.extend(log.entries.iter().cloned());
         }
@@ -108,7 +108,7 @@ impl RetainedLogs {
 }
 
 /// Creates a log line that the host emits with the given text. Its other fields are copied from `guest_line`.
-pub fn create_host_log_entry(guest_line: &LogLine, text: String) -> LogEntry {
+pub fn create_node_log_entry(guest_line: &LogLine, text: String) -> LogEntry {
     LogLine { stream: LogStream::Host, text, ..guest_line.clone() }.into()
 }
 

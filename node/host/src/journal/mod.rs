@@ -5,7 +5,7 @@ mod history;
 mod logs;
 
 pub use events::EventLog;
-pub use logs::{GuestLogBuffer, create_host_log_entry};
+pub use logs::{GuestLogBuffer, create_node_log_entry};
 
 use arc_swap::ArcSwapOption;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use std::sync::Arc;
 /// A shared cell that holds the reason for an ongoing failure. One subsystem sets the reason, and another
 /// reports it. Clones share the cell.
 #[derive(Clone, Default)]
-pub struct FaultCell(Arc<ArcSwapOption<String>>);
+pub struct SharedFailureReason(Arc<ArcSwapOption<String>>);
 
-impl FaultCell {
+impl SharedFailureReason {
     /// Returns the reason for the failure, or `None` if nothing is failing.
     pub fn get(&self) -> Option<Arc<String>> {
         self.0.load_full()

@@ -2,7 +2,7 @@
 
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
-use crate::journal::FaultCell;
+use crate::journal::SharedFailureReason;
 use orbweave_core::Node;
 use orbweave_input::manifest::{ManifestError, links};
 use orbweave_links::{Member, Plan};
@@ -52,7 +52,12 @@ impl LinksFile {
 
     /// Reloads the link emulation file whenever it changes, until the node stops. Ignores an unreadable file,
     /// and also an empty file, because many programs truncate a file before they write it.
-    pub(crate) async fn watch_for_changes(mut self, actor: ActorHandle, net: Net, fault: FaultCell) {
+    pub(crate) async fn watch_for_changes(
+        mut self,
+        actor: ActorHandle,
+        net: Net,
+        fault: SharedFailureReason,
+    ) {
         let Some(links) = net.emulated().cloned() else { return };
         loop {
             tokio::select! {

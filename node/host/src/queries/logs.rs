@@ -124,7 +124,7 @@ pub async fn query_remote_entries(
     let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
     let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
     let mut queried = BTreeSet::new();
-    query_remaining_involved_nodes(handle, &request, &mut queried, &items).await;
+    query_remaining_workload_nodes(handle, &request, &mut queried, &items).await;
     let mut awaited = queried.clone();
     let mut lines = Vec::new();
     let deadline = Instant::now() + 2 * QUERY_STEP_TIMEOUT;
@@ -190,11 +190,11 @@ async fn watch_and_query_new_holders(
             () = items.closed() => return,
             () = handle.actor.stopped() => return,
         }
-        query_remaining_involved_nodes(&handle, &request, &mut queried, &items).await;
+        query_remaining_workload_nodes(&handle, &request, &mut queried, &items).await;
     }
 }
 
-async fn query_remaining_involved_nodes(
+async fn query_remaining_workload_nodes(
     handle: &LogQueries,
     request: &Request,
     queried: &mut BTreeSet<NodeId>,

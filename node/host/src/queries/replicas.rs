@@ -39,7 +39,7 @@ pub struct ReplicaQueries {
     pub actor: ActorHandle,
     pub net: Net,
     pub events: EventLog,
-    pub services: LocalReplicaRegistry,
+    pub local_replicas: LocalReplicaRegistry,
 }
 
 /// A node's report on the replicas that it holds.
@@ -151,8 +151,10 @@ pub async fn send_replica_report(
         failure: (instance.phase == Phase::Failed).then_some(instance.note),
     };
     let replicas = own.into_iter().map(replica).collect();
-    let mut report =
-        NodeReplicaReport { replicas, exported_functions: handle.services.exported_functions(workload) };
+    let mut report = NodeReplicaReport {
+        replicas,
+        exported_functions: handle.local_replicas.exported_functions(workload),
+    };
     let head = loop {
         match frame::head_bytes(&report, RESPONSE_BYTES_MAX) {
             Some(head) => break head,

@@ -7,7 +7,7 @@ use super::{retry_delay, sync_keyring};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use orbweave_api::secret::{SecretCopies, SecretCopyLossRisk};
+use orbweave_api::secret::{SecretAtRisk, SecretCopies};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
 use orbweave_core::secrets::copies::{
@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const CONTROL_MESSAGE_BYTES_MAX: usize = 64 * 1024;
-const COPY_CENSUS_RESPONSE_BYTES_MAX: usize = 8 << 20;
+const INVENTORY_RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Timeout for querying a single node for the secrets that it stores. A query that covers a zone gets twice
 /// this time, and one that covers the mesh three times.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,14 +32,14 @@ const SECRET_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_COPIES_MAX: usize = 8;
 /// Interval at which a node that stores secrets checks for membership changes.
 const MEMBERSHIP_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const CENSUS_INPUT_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
+const RECOUNT_DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// Interval between censuses (counts of the copies of each secret) while nothing changes. In a large zone, a
-/// census queries only some nodes; the others use `UNQUERIED_NODE_CENSUS_INTERVAL` instead.
-const CENSUS_INTERVAL: Duration = Duration::from_secs(60);
-const UNQUERIED_NODE_CENSUS_INTERVAL: Duration = Duration::from_secs(600);
+/// census queries only some nodes; the others use `SLOW_RECOUNT_INTERVAL` instead.
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
+const SLOW_RECOUNT_INTERVAL: Duration = Duration::from_secs(600);
 /// Time for which a census (a count of the copies of each secret) stays cached if it found that copies are
 /// missing.
-const INCOMPLETE_CENSUS_TTL: Duration = Duration::from_secs(2);
+const RECOUNT_INTERVAL_WHILE_COPIES_MISSING: Duration = Duration::from_secs(2);
 
 /// The state on which a census (a count of the copies of each secret) depends. Any change to this state
 /// triggers a new census.
@@ -106,10 +106,9 @@ pub(super) async fn maintain_copies(handle: &SecretsHandle) -> Option<()> {
     let (mut last, mut due, mut attempt) = (None, Instant::now(), 0);
     loop {
         handle.keyring.wait_until_any_value_persisted().await;
-        sleep(CENSUS_INPUT_DEBOUNCE_DELAY).await;
+        sleep(RECOUNT_DEBOUNCE_DELAY).await;
         let now = census_inputs(handle).await?;
-        let period =
-            if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
+        let period = if now.queried_nodes.is_empty() { SLOW_RECOUNT_INTERVAL } else { RECOUNT_INTERVAL };
         if last.as_ref() != Some(&now) {
             (last, due, attempt) = (Some(now), Instant::now(), 0);
             continue;
@@ -237,7 +236,7 @@ async fn query_secret_inventories(
     let control = SecretControlMessage { census_scope: Some(extent), copy_to_store: None };
     let response = timeout(
         QUERY_TIMEOUT * (extent as u32 + 1),
-        send_control_message(handle, peer, &control, COPY_CENSUS_RESPONSE_BYTES_MAX),
+        send_control_message(handle, peer, &control, INVENTORY_RESPONSE_BYTES_MAX),
     );
     match response.await.ok().flatten() {
         Some(bytes) if bytes.is_empty() => {
@@ -245,8 +244,9 @@ async fn query_secret_inventories(
             let assumed = move |node: &Node| node.secrets().assumed_inventory(peer, node.name(peer), zone);
             handle.actor.query_node(assumed).await.into_iter().collect()
         }
-        Some(bytes) => wire::decode_open("a census of secrets", &bytes, COPY_CENSUS_RESPONSE_BYTES_MAX)
-            .unwrap_or_default(),
+        Some(bytes) => {
+            wire::decode_open("a census of secrets", &bytes, INVENTORY_RESPONSE_BYTES_MAX).unwrap_or_default()
+        }
         None => Vec::new(),
     }
 }
@@ -346,10 +346,12 @@ async fn cached_or_new_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>>
     let is_current = |cached: &&CachedSecretCopyCensus| {
         let is_complete =
             |value: &Hash| cached.census.holders(*value).count() >= cached.census.target_copy_count(*value);
-        let period =
-            if now.queried_nodes.is_empty() { UNQUERIED_NODE_CENSUS_INTERVAL } else { CENSUS_INTERVAL };
-        let ttl =
-            if now.secret_value_hashes.iter().all(is_complete) { period } else { INCOMPLETE_CENSUS_TTL };
+        let period = if now.queried_nodes.is_empty() { SLOW_RECOUNT_INTERVAL } else { RECOUNT_INTERVAL };
+        let ttl = if now.secret_value_hashes.iter().all(is_complete) {
+            period
+        } else {
+            RECOUNT_INTERVAL_WHILE_COPIES_MISSING
+        };
         cached.inputs == now && cached.taken_at.elapsed() < ttl
     };
     let cached =
@@ -387,7 +389,7 @@ pub fn list_cached_secret_copies(handle: &SecretsHandle) -> Vec<SecretCopies> {
         });
     }
     let cached = handle.keyring.cached_census();
-    let recent = cached.as_ref().filter(|cached| cached.taken_at.elapsed() < CENSUS_INTERVAL);
+    let recent = cached.as_ref().filter(|cached| cached.taken_at.elapsed() < RECOUNT_INTERVAL);
     recent.map(|cached| cached.copies.clone()).unwrap_or_default()
 }
 
@@ -420,13 +422,13 @@ async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<CopyCensus>>
 
 /// Returns the secrets that would lose a copy if the node `stopping` stopped, because no replacement copy
 /// exists yet.
-pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretCopyLossRisk> {
+pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretAtRisk> {
     let Some(census) = take_secret_copy_census(handle).await else { return Vec::new() };
     let risks = move |node: &Node| {
         let risks = node.secrets().stored_secrets().filter_map(|stored| {
             let shortfall =
                 census.shortfall_if_stopped(stored.secret.hash?, stored.secret.origin, stopping)?;
-            Some(SecretCopyLossRisk {
+            Some(SecretAtRisk {
                 name: stored.name.to_owned(),
                 other_copies: shortfall.other_copy_count as u32,
                 waiting_helps: shortfall.is_another_copy_expected,

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 /// Maximum time to wait for the secret with which a store logs in to its external provider.
-const LOGIN_SECRET_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
+const PROVIDER_CREDENTIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum length of a line of a secret for that line to be redacted from logs. Shorter lines would match too
 /// much ordinary text.
 const REDACTED_LINE_BYTES_MIN: usize = 6;
@@ -180,7 +180,10 @@ impl Keyring {
             match read() {
                 Some(value) => keyring.add(SecretValue { is_persisted: AtomicBool::new(true), ..value }),
                 None => {
-                    tracing::warn!("ignoring {}, which is not a secret of this node", entry.path().display())
+                    tracing::warn!(
+                        "ignoring the file {}, which this node cannot read or decrypt as a secret",
+                        entry.path().display()
+                    )
                 }
             }
         }
@@ -244,7 +247,10 @@ impl Keyring {
         });
         for value in unsaved {
             if let Err(why) = self.save(&value).await {
-                tracing::warn!("the secret {} is only in memory: {why}", value.name);
+                tracing::warn!(
+                    "cannot save the secret {} to disk, so it is only in memory: {why}",
+                    value.name
+                );
                 obsolete.retain(|(name, _)| *name != value.name);
             }
         }
@@ -419,7 +425,7 @@ impl Secrets for Keyring {
 
     fn wait(&self, name: &str) -> Later<Arc<str>> {
         let (keyring, name) = (self.clone(), name.to_owned());
-        Box::pin(async move { keyring.wait_for_secret(&name, LOGIN_SECRET_WAIT_TIMEOUT).await })
+        Box::pin(async move { keyring.wait_for_secret(&name, PROVIDER_CREDENTIAL_WAIT_TIMEOUT).await })
     }
 }
 

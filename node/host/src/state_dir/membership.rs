@@ -44,7 +44,7 @@ fn stored_certificate(dir: &StateDir, mesh: MeshId, key: &SecretKey) -> Option<V
     if !dir.database().exists() {
         return None;
     }
-    let (_, restored) = Storage::open_without_entries(&dir.database()).ok()?;
+    let (_, restored) = Storage::open_without_key_value_entries(&dir.database()).ok()?;
     let record = restored.records.iter().find_map(|bytes| {
         let own = Record::open_if(bytes, mesh, &Strict, |id, _| {
             id.kind == RecordKind::NODE && id.author == key.public()

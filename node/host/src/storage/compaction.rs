@@ -6,8 +6,8 @@
 
 use super::pending::PendingWrites;
 use super::{
-    ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError, database_builder,
-    log, parent_dir,
+    KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError,
+    database_builder, log, parent_dir,
 };
 use crate::disk;
 use redb::{
@@ -27,11 +27,11 @@ use std::time::{Duration, Instant};
 const TOLERATED_UNUSED_FILE_BYTES: u64 = 16 << 20;
 /// Write volume above which the database counts as busy, measured between two compaction checks. A busy
 /// database is compacted only when more than half of it is free, because it will reuse the free space.
-const BUSY_WRITE_VOLUME_THRESHOLD_BYTES: u64 = 4 << 20;
+const BUSY_DATABASE_THRESHOLD_BYTES: u64 = 4 << 20;
 /// Minimum pause between two compaction checks. After a slow check, the pause is
-/// `CHECK_PAUSE_TO_DURATION_RATIO` times the duration of that check.
+/// `COMPACTION_CHECK_PAUSE_MULTIPLIER` times the duration of that check.
 const COMPACTION_CHECK_PAUSE_MIN: Duration = Duration::from_secs(2);
-const CHECK_PAUSE_TO_DURATION_RATIO: u32 = 20;
+const COMPACTION_CHECK_PAUSE_MULTIPLIER: u32 = 20;
 /// Delay before compaction is retried after a failure, or after the disk had no space for the copy.
 const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Size of each transaction that writes the compacted copy. Transactions are small so that the node's own
@@ -142,7 +142,7 @@ impl Compactor {
             copy_path: compacted_copy_path(&self.path),
             file_mode: metadata.mode(),
             file_bytes,
-            is_database_busy: written > BUSY_WRITE_VOLUME_THRESHOLD_BYTES,
+            is_database_busy: written > BUSY_DATABASE_THRESHOLD_BYTES,
             backlog: Arc::clone(&backlog),
         };
         let thread = std::thread::Builder::new().name("orbweave-compact".into()).spawn(|| job.run())?;
@@ -155,12 +155,14 @@ impl Compactor {
             return Ok(None);
         };
         self.next_check_at = Instant::now()
-            + (running.started_at.elapsed() * CHECK_PAUSE_TO_DURATION_RATIO).max(COMPACTION_CHECK_PAUSE_MIN);
+            + (running.started_at.elapsed() * COMPACTION_CHECK_PAUSE_MULTIPLIER)
+                .max(COMPACTION_CHECK_PAUSE_MIN);
         let outcome =
             running.thread.join().map_err(|_| io::Error::other("the compaction thread panicked"))??;
         match &outcome {
-            Outcome::Copied(copy) => copy
-                .commit(lock_backlog(&running.backlog).as_ref().ok_or_else(copy_abandoned_error)?.writes())?,
+            Outcome::Copied(copy) => copy.commit(
+                lock_backlog(&running.backlog).as_ref().ok_or_else(compaction_too_slow_error)?.writes(),
+            )?,
             Outcome::Postponed => self.bytes_written_since_check = self.bytes_written_since_check.or(Some(0)),
             Outcome::AlreadyCompact | Outcome::CompactInPlace => {}
         }
@@ -192,7 +194,7 @@ impl Drop for Compactor {
     }
 }
 
-fn copy_abandoned_error() -> io::Error {
+fn compaction_too_slow_error() -> io::Error {
     io::Error::other("new writes arrive faster than the database can be copied")
 }
 
@@ -230,7 +232,7 @@ impl CompactionJob {
         drop(self.snapshot);
         loop {
             let writes =
-                std::mem::take(lock_backlog(&self.backlog).as_mut().ok_or_else(copy_abandoned_error)?);
+                std::mem::take(lock_backlog(&self.backlog).as_mut().ok_or_else(compaction_too_slow_error)?);
             copy.commit(writes.writes())?;
             if writes.size_bytes() <= FINAL_REPLAY_THRESHOLD_BYTES {
                 return Ok(Outcome::Copied(copy));
@@ -252,7 +254,7 @@ impl CompactionJob {
         }
         for entry in log::iter_entries(&self.snapshot)? {
             let (key, value) = entry?;
-            chunk.insert(ENTRIES_TABLE, &key[..], &value)?;
+            chunk.insert(KEY_VALUE_ENTRIES_TABLE, &key[..], &value)?;
         }
         chunk.commit()
     }
@@ -276,7 +278,7 @@ impl ChunkedCopyWriter<'_> {
         let transaction = match &self.transaction {
             Some(transaction) => transaction,
             None => {
-                lock_backlog(&self.job.backlog).as_ref().ok_or_else(copy_abandoned_error)?;
+                lock_backlog(&self.job.backlog).as_ref().ok_or_else(compaction_too_slow_error)?;
                 // If the disk fills up, the node's own writes take priority.
                 disk::check_free_space(parent_dir(&self.job.copy_path), COPY_TRANSACTION_BYTES)
                     .map_err(io::Error::other)?;
@@ -297,7 +299,8 @@ impl ChunkedCopyWriter<'_> {
 /// Estimates the size in bytes of a compacted copy of the snapshot.
 fn estimate_live_bytes(snapshot: &ReadTransaction) -> Result<u64, StorageError> {
     let pages = |stats: &TableStats| stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes();
-    let (entries, log) = (snapshot.open_table(ENTRIES_TABLE)?, snapshot.open_table(log::LOG_TABLE)?);
+    let (entries, log) =
+        (snapshot.open_table(KEY_VALUE_ENTRIES_TABLE)?, snapshot.open_table(log::LOG_TABLE)?);
     // The log is short, but it may replace or delete most of the entries.
     let mut superseded = 0;
     for key in log::latest_changes(&log)?.keys() {

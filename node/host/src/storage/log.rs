@@ -2,7 +2,7 @@
 //! so each direct write would copy a B-tree page and its parents. Instead, a transaction appends one log row,
 //! and many rows are later merged into the tree together.
 
-use super::{ENTRIES_TABLE, StorageError};
+use super::{KEY_VALUE_ENTRIES_TABLE, StorageError};
 use redb::{ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ pub fn merge(
     log: Table<u64, Vec<Change<'static>>>,
     changes: Vec<Change<'_>>,
 ) -> Result<(), StorageError> {
-    let (logged, mut entries) = (latest_changes(&log)?, transaction.open_table(ENTRIES_TABLE)?);
+    let (logged, mut entries) = (latest_changes(&log)?, transaction.open_table(KEY_VALUE_ENTRIES_TABLE)?);
     for (key, value) in logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes) {
         match value {
             Some(value) => entries.insert(key, value)?,
@@ -59,7 +59,7 @@ pub fn iter_entries(
     snapshot: &ReadTransaction,
 ) -> Result<impl Iterator<Item = Result<Entry, StorageError>> + use<>, StorageError> {
     let mut logged = latest_changes(&snapshot.open_table(LOG_TABLE)?)?.into_iter().peekable();
-    let mut stored = snapshot.open_table(ENTRIES_TABLE)?.range_owned::<&[u8]>(..)?.peekable();
+    let mut stored = snapshot.open_table(KEY_VALUE_ENTRIES_TABLE)?.range_owned::<&[u8]>(..)?.peekable();
     Ok(std::iter::from_fn(move || {
         loop {
             let order = match (stored.peek(), logged.peek()) {

@@ -21,7 +21,7 @@ const RECORDS_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("recor
 const OWN_STATE_TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
 /// Table of the node's persistent key-value entries, such as the data of workloads. Signed records are in a
 /// separate table.
-const ENTRIES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
+const KEY_VALUE_ENTRIES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("entries");
 /// Table of accepted releases, for rollback protection.
 const RELEASES_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("releases");
 const OWN_STATE_KEY: &str = "node";
@@ -32,7 +32,7 @@ const DATABASE_CACHE_BYTES: usize = 8 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The file cannot be opened as a node database.
-    #[error("the store {} cannot be opened: {why}", path.display())]
+    #[error("the store {} (the node's database) cannot be opened: {why}", path.display())]
     Open {
         /// The path of the file.
         path: PathBuf,
@@ -72,12 +72,12 @@ pub struct Storage {
 impl Storage {
     /// Opens or creates the node's database, recovers from any previous crash, and reads all its contents.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
-        Self::open_without_entries(path)?.0.read_all()
+        Self::open_without_key_value_entries(path)?.0.read_all()
     }
 
     /// Like [`Storage::open`], but leaves out the entries, which hold the data of workloads and can be large.
     #[doc(hidden)]
-    pub fn open_without_entries(path: &Path) -> Result<(Self, Restored), StorageError> {
+    pub fn open_without_key_value_entries(path: &Path) -> Result<(Self, Restored), StorageError> {
         let failed = |why: String| StorageError::Open { path: path.to_owned(), why };
         disk::room_to_start(parent_dir(path)).map_err(failed)?;
         if !path.exists() {
@@ -85,11 +85,11 @@ impl Storage {
         }
         let storage =
             Self::create_missing_tables(database_builder().open(path).map_err(|e| failed(e.to_string()))?)?;
-        let restored = storage.read_without_entries()?;
+        let restored = storage.read_without_key_value_entries()?;
         Ok((storage, restored))
     }
 
-    /// Creates the node from the result of [`Storage::open_without_entries`]. The stored key-value entries
+    /// Creates the node from the result of [`Storage::open_without_key_value_entries`]. The stored key-value entries
     /// are streamed from the database into the node.
     pub(crate) fn start_node(
         &self,
@@ -101,7 +101,7 @@ impl Storage {
         let mut failure = None;
         let entries =
             log::iter_entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
-        let node = Node::with_entries(config, restored, &mut entries.map(|(_, value)| value), now);
+        let node = Node::with_persisted_entries(config, restored, &mut entries.map(|(_, value)| value), now);
         failure.map_or(Ok(node), Err)
     }
 
@@ -130,14 +130,14 @@ impl Storage {
             create.open_table(RECORDS_TABLE)?;
             create.open_table(OWN_STATE_TABLE)?;
             create.open_table(RELEASES_TABLE)?;
-            create.open_table(ENTRIES_TABLE)?;
+            create.open_table(KEY_VALUE_ENTRIES_TABLE)?;
             create.open_table(log::LOG_TABLE)?;
         }
         create.commit()?;
         Ok(Self { database })
     }
 
-    fn read_without_entries(&self) -> Result<Restored, StorageError> {
+    fn read_without_key_value_entries(&self) -> Result<Restored, StorageError> {
         let read = self.database.begin_read()?;
         let mut restored = Restored::default();
         for entry in read.open_table(RECORDS_TABLE)?.iter()? {
@@ -152,7 +152,7 @@ impl Storage {
     }
 
     fn read_all(self) -> Result<(Self, Restored), StorageError> {
-        let mut restored = self.read_without_entries()?;
+        let mut restored = self.read_without_key_value_entries()?;
         for entry in log::iter_entries(&self.database.begin_read()?)? {
             restored.entries.push(entry?.1);
         }
@@ -189,7 +189,7 @@ impl Storage {
             let mut records = transaction.open_table(RECORDS_TABLE)?;
             let mut own = transaction.open_table(OWN_STATE_TABLE)?;
             let mut releases = transaction.open_table(RELEASES_TABLE)?;
-            let mut entries = transaction.open_table(ENTRIES_TABLE)?;
+            let mut entries = transaction.open_table(KEY_VALUE_ENTRIES_TABLE)?;
             for write in others {
                 match write {
                     Write::PutRecord { key, value } => {

@@ -114,7 +114,7 @@ impl Drop for Writer {
 enum CommitError {
     #[error(transparent)]
     Disk(#[from] StorageError),
-    #[error("the store's file was deleted or replaced")]
+    #[error("the node's database file was deleted or replaced")]
     FileReplaced,
 }
 

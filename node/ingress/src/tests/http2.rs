@@ -2,7 +2,7 @@
 
 use super::fake_mesh::{Behavior, DEADLINE, FakeNode, RESPONDS, new_mesh};
 use super::{start_listener, wait_until};
-use crate::http2::{CANCELLED_MINUS_COMPLETED_MAX, CONCURRENT_STREAMS_MAX, StreamExecutor};
+use crate::http2::{CONCURRENT_STREAMS_MAX, EXCESS_CANCELLATIONS_MAX, StreamExecutor};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -71,7 +71,7 @@ async fn an_unread_response_is_aborted_without_affecting_other_streams() {
 async fn a_client_that_repeatedly_cancels_requests_is_disconnected() {
     let (ingress, mut sender) = client(Behavior::Responds(DEADLINE), DEADLINE, WINDOW).await;
     let free = ingress.traffic.client_request_permits.available_permits();
-    for started in 1..=CANCELLED_MINUS_COMPLETED_MAX as usize + 1 {
+    for started in 1..=EXCESS_CANCELLATIONS_MAX as usize + 1 {
         sender.ready().await.unwrap();
         let request_task = tokio::spawn(sender.send_request(post("")));
         wait_until(|| ingress.mesh.handled_by.lock().unwrap().len() == started).await;

@@ -102,7 +102,7 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
 /// `uses`. Fails if the selector would have too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
-        Failure::new(format!("`uses` needs one more condition in `requires`: {error}"))
+        Failure::new(format!("cannot add the node condition that `uses` needs to `requires`: {error}"))
             .fix("remove a condition, or combine several into one label")
     })
 }

@@ -43,7 +43,7 @@ fn deserialize_time_speedup<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u3
 
 fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
     let places = match tree.remove_key("hosts") {
-        Some(hosts) => parse_hosts(hosts)?,
+        Some(hosts) => parse_node_locations(hosts)?,
         None => Vec::new(),
     };
     let file: LinksFile = de::deserialize_node(&tree)?;
@@ -101,18 +101,18 @@ fn attach_error_position(checked: Checked, node: &YamlNode) -> Result<(), Manife
 }
 
 /// Parses `hosts`, which gives the orbit or site of each named node.
-fn parse_hosts(hosts: YamlNode) -> Result<Vec<(String, Body)>, ManifestError> {
+fn parse_node_locations(hosts: YamlNode) -> Result<Vec<(String, Body)>, ManifestError> {
     let YamlValue::List(items) = hosts.value else {
         return Err(ManifestError::new("must be a list").with_field_prefix("hosts", hosts.position));
     };
     let place = |(i, mut node): (usize, YamlNode)| {
         let place = node.position;
-        parse_host(&mut node).map_err(|error| error.with_list_item_prefix("hosts", i, place))
+        parse_node_location(&mut node).map_err(|error| error.with_list_item_prefix("hosts", i, place))
     };
     items.into_iter().enumerate().map(place).collect()
 }
 
-fn parse_host(host: &mut YamlNode) -> Result<(String, Body), ManifestError> {
+fn parse_node_location(host: &mut YamlNode) -> Result<(String, Body), ManifestError> {
     let name = host.remove_key("name").and_then(|name| name.text().map(str::to_owned));
     let name = name.ok_or_else(|| {
         ManifestError::new("the field `name` is missing").help("set `name` to a node's name or id")

@@ -87,7 +87,7 @@ where
 
 /// Parses a decimal number and multiplies it by `unit` without rounding. Returns `None` if the text is
 /// invalid, or if the result is fractional or does not fit in a `u64`.
-fn parse_decimal_times_unit(text: &str, unit: u64) -> Option<u64> {
+fn parse_scaled_decimal(text: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
     if whole.is_empty() || !digits(whole) || !digits(fraction) || fraction.len() > 9 || text.ends_with('.') {
@@ -114,8 +114,8 @@ impl Thousandths {
     /// many replicas. `make_error` builds the error for invalid text.
     pub fn any(text: &str, make_error: fn(String) -> QuantityError) -> Result<Self, QuantityError> {
         let milli = match text.strip_suffix('m') {
-            Some(milli) => parse_decimal_times_unit(milli, 1),
-            None => parse_decimal_times_unit(text, 1_000),
+            Some(milli) => parse_scaled_decimal(milli, 1),
+            None => parse_scaled_decimal(text, 1_000),
         };
         milli.map(Self).ok_or_else(|| make_error(truncate_for_error(text)))
     }
@@ -234,7 +234,7 @@ impl Memory {
     pub fn any(text: &str) -> Result<Self, QuantityError> {
         MEMORY_UNITS
             .iter()
-            .find_map(|(unit, factor)| parse_decimal_times_unit(text.strip_suffix(unit)?, *factor))
+            .find_map(|(unit, factor)| parse_scaled_decimal(text.strip_suffix(unit)?, *factor))
             .map(Self)
             .ok_or_else(|| QuantityError::Memory(truncate_for_error(text)))
     }
@@ -327,7 +327,7 @@ impl FromStr for Span {
             let unit_end = tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len());
             let (unit, after) = tail.split_at(unit_end);
             let (_, factor) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(invalid)?;
-            let millis = parse_decimal_times_unit(amount, *factor).ok_or_else(invalid)?;
+            let millis = parse_scaled_decimal(amount, *factor).ok_or_else(invalid)?;
             total = total.checked_add(millis).ok_or_else(invalid)?;
             rest = after;
         }

@@ -88,7 +88,7 @@ fn find_offending_tab(text: &str, at: Place, kind: &ErrorKind) -> Option<Place> 
 
 /// Finds a likely cause, other than a tab, for the parser error at `at`.
 fn find_syntax_error_cause(text: &str, at: Place) -> Option<(Place, String)> {
-    let has_confusables = parses_further_without_confusables(text);
+    let has_confusables = is_error_caused_by_confusables(text);
     let first = at.line.saturating_sub(ERROR_CAUSE_SEARCH_LINES).max(1);
     let near: Vec<&str> =
         text.lines().skip(first - 1).take(at.line - first + 1 + ERROR_CAUSE_SEARCH_LINES).collect();
@@ -106,7 +106,7 @@ fn find_syntax_error_cause(text: &str, at: Place) -> Option<(Place, String)> {
 /// Returns whether the parser gets further in `text` once look-alike quotes, spaces and similar characters
 /// are replaced with ASCII. If not, those characters are probably inside a string, where they may be
 /// intended.
-fn parses_further_without_confusables(text: &str) -> bool {
+fn is_error_caused_by_confusables(text: &str) -> bool {
     let error_line = |text: &str| {
         let mut parser = new_yaml_parser(text);
         loop {

@@ -46,7 +46,7 @@ impl NodeProviders {
                 .boxed(),
             (_, name) => {
                 let (used, network) =
-                    (grants.uses.containers.get(name)?, (&workload.state_across_grants.egress, &self.0.tls));
+                    (grants.uses.containers.get(name)?, (&workload.retained_state.egress, &self.0.tls));
                 let bucket = self.0.container_backends.open_bucket(
                     name,
                     used,
@@ -62,7 +62,7 @@ impl NodeProviders {
 
 impl WorkloadProviders {
     fn outages(&self) -> Vec<Outage> {
-        let (grants, egress) = (self.granted_resources.load(), &self.state_across_grants.egress);
+        let (grants, egress) = (self.granted_resources.load(), &self.retained_state.egress);
         let stores = grants.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
         let containers = grants.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {

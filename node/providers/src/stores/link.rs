@@ -29,7 +29,7 @@ const PARALLEL_CONNECT_DELAY: Duration = Duration::from_millis(1_500);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Shortest request timeout that counts as an outage of the store when it expires. Guests can choose shorter
 /// timeouts, which do not indicate a server problem.
-const TIMEOUT_COUNTED_AS_OUTAGE_MIN: Duration = Duration::from_secs(1);
+const OUTAGE_TIMEOUT_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(super) const TIMED_OUT_MESSAGE: &str = "the server did not respond in time";
 const UNKNOWN_WRITE_OUTCOME_SUFFIX: &str = "; it may have been written";
@@ -67,7 +67,7 @@ impl StoreFault {
 
     /// Converts the failure of a preliminary read into a failure of the write that depends on it. The write
     /// was never sent, so it is safe to retry.
-    pub fn into_failure_before_write(self) -> Self {
+    pub fn into_unsent_write_fault(self) -> Self {
         match self {
             Self::Interrupted(reason) => Self::Unavailable(reason),
             Self::TimedOut { .. } => Self::TimedOut { was_sent: false },
@@ -92,12 +92,12 @@ pub(super) struct ReconnectingStoreClient<D: Dial> {
     /// The store's name in the manifest.
     store_name: String,
     health: Arc<ProviderHealth>,
-    state: Mutex<LinkState<D::Connection>>,
+    state: Mutex<StoreClientState<D::Connection>>,
     /// A lock held by the one request that is connecting.
     dial_lock: tokio::sync::Mutex<()>,
 }
 
-struct LinkState<C> {
+struct StoreClientState<C> {
     /// The connection, and when it was last used.
     open_connection: Option<(Arc<C>, Instant)>,
     /// The time and error of the last failed connection attempt.
@@ -114,7 +114,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
             dialer,
             store_name: name.to_owned(),
             health: ProviderHealth::get_or_create(&egress.provider_health, format!("keyvalue.{name}"), url),
-            state: Mutex::new(LinkState {
+            state: Mutex::new(StoreClientState {
                 open_connection: None,
                 last_connect_failure: None,
                 failing_since: None,
@@ -165,8 +165,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
             let pause = if is_retry { RETRY_DELAY } else { Duration::ZERO };
             if !may_retry || now + pause >= deadline || (is_retry && now >= since + REQUEST_RETRY_WINDOW) {
                 let reason = fault.reason();
-                if !matches!(fault, StoreFault::TimedOut { .. })
-                    || now - started >= TIMEOUT_COUNTED_AS_OUTAGE_MIN
+                if !matches!(fault, StoreFault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_THRESHOLD
                 {
                     let is_refused_write = access == AccessKind::Write && was_sent && !is_indeterminate;
                     self.health.record_failure(reason, is_refused_write.then_some(access));
@@ -261,7 +260,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
         state.last_connect_failure.clone().filter(|(at, _)| at.elapsed() < backoff).map(|(_, fault)| fault)
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, LinkState<D::Connection>> {
+    fn lock_state(&self) -> MutexGuard<'_, StoreClientState<D::Connection>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

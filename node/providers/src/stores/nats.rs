@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 /// A key-value store backed by a NATS JetStream bucket.
 pub(crate) struct NatsStore {
-    link: Arc<ReconnectingStoreClient<Dialer>>,
+    client: Arc<ReconnectingStoreClient<Dialer>>,
     key_listings: Arc<Mutex<KeyListingState>>,
     runtime: Handle,
 }
@@ -39,7 +39,7 @@ impl NatsStore {
     ) -> Self {
         let dialer = Dialer { servers: Arc::new(StoreServers::new(servers, secret, (egress, tls))), bucket };
         Self {
-            link: ReconnectingStoreClient::new(dialer, names, egress),
+            client: ReconnectingStoreClient::new(dialer, names, egress),
             key_listings: Arc::default(),
             runtime: Handle::current(),
         }
@@ -52,7 +52,7 @@ impl NatsStore {
     ) -> Later<T> {
         with_runtime_context(
             &self.runtime,
-            operation(Bucket { link: Arc::clone(&self.link), deadline: Instant::now() + time_limit }),
+            operation(Bucket { client: Arc::clone(&self.client), deadline: Instant::now() + time_limit }),
         )
     }
 }

@@ -46,10 +46,10 @@ pub(crate) struct RedisStore {
 }
 
 struct RedisStoreInner {
-    link: Arc<ReconnectingStoreClient<Dialer>>,
+    client: Arc<ReconnectingStoreClient<Dialer>>,
     /// Separate connection for `WATCH` transactions. `WATCH` applies to a whole connection, so only one
     /// transaction runs at a time.
-    watch_transaction_link: tokio::sync::Mutex<Arc<ReconnectingStoreClient<Dialer>>>,
+    transaction_client: tokio::sync::Mutex<Arc<ReconnectingStoreClient<Dialer>>>,
     /// Whether the server has rejected `EVAL`.
     scripts_disabled: AtomicBool,
 }
@@ -65,8 +65,8 @@ impl RedisStore {
         let RedisAddress { servers, primary_name: primary, database } = address;
         let dialer = Dialer::new(StoreServers::new(servers, secret, (egress, tls)), primary, database);
         let shared = RedisStoreInner {
-            link: ReconnectingStoreClient::new(dialer.clone(), names, egress),
-            watch_transaction_link: ReconnectingStoreClient::new(dialer, names, egress).into(),
+            client: ReconnectingStoreClient::new(dialer.clone(), names, egress),
+            transaction_client: ReconnectingStoreClient::new(dialer, names, egress).into(),
             scripts_disabled: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), runtime: Handle::current() }
@@ -93,7 +93,9 @@ impl RedisStoreInner {
         request_options: (AccessKind, Instant),
         command: &Cmd,
     ) -> Result<T, String> {
-        self.link.request(request_options, |connection| async move { connection.query(command).await }).await
+        self.client
+            .request(request_options, |connection| async move { connection.query(command).await })
+            .await
     }
 
     async fn get(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
@@ -110,7 +112,7 @@ impl RedisStoreInner {
             }
             Box::pin(connection.query(cmd("MGET").arg(keys))).await.map(Some)
         };
-        match self.link.request(request_options, single_request).await? {
+        match self.client.request(request_options, single_request).await? {
             Some(values) => Ok(values),
             None => Box::pin(self.get_keys_individually(keys, request_options)).await,
         }
@@ -129,7 +131,7 @@ impl RedisStoreInner {
         while let Some((value,)) = responses.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(self.link.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
+                return Err(self.client.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
             }
             values.push(value);
         }
@@ -151,7 +153,7 @@ impl RedisStoreInner {
                 (Connection::Cluster(_), _) => Ok(false),
             }
         };
-        if self.link.request(request_options, single_request).await? {
+        if self.client.request(request_options, single_request).await? {
             return Ok(());
         }
         let set = |index: usize| self.query::<()>(request_options, &commands[index]);
@@ -187,13 +189,13 @@ impl RedisStoreInner {
                     result => result.map(Some),
                 }
             };
-            match self.link.request(request_options, run).await? {
+            match self.client.request(request_options, run).await? {
                 Some(is_swapped) => return Ok(is_swapped),
                 None => self.scripts_disabled.store(true, Relaxed),
             }
         }
-        let waited = timeout_at(deadline, self.watch_transaction_link.lock()).await;
-        let link = waited.map_err(|_| self.link.format_error(super::link::TIMED_OUT_MESSAGE))?;
+        let waited = timeout_at(deadline, self.transaction_client.lock()).await;
+        let link = waited.map_err(|_| self.client.format_error(super::link::TIMED_OUT_MESSAGE))?;
         let swap = |connection: Arc<Connection>| async move {
             match &*connection {
                 Connection::SingleServer(node, _) => {
@@ -268,7 +270,7 @@ impl Store for RedisStore {
                 }
             };
             let (next, keys): (u64, Vec<Vec<u8>>) =
-                shared.link.request((AccessKind::Read, deadline), page).await?;
+                shared.client.request((AccessKind::Read, deadline), page).await?;
             // Skip keys that are not UTF-8. Other programs may create them, but components cannot address
             // them.
             let keys = keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect();

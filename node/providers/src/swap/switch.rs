@@ -185,7 +185,11 @@ impl StoreProviderSwitch {
         let mut state = self.lock_state();
         let Some(tracker) = state.write_tracker_for_migration(migration) else { return Ok(Vec::new()) };
         if tracker.has_too_many_dirty_keys {
-            return Err("guests write keys faster than the migration can copy them".to_owned());
+            return Err(
+                "the workload writes keys faster than the migration can copy them: try again when it is \
+                 less busy"
+                    .to_owned(),
+            );
         }
         tracker.is_copying_dirty_keys = !tracker.dirty_keys.is_empty();
         Ok(std::mem::take(&mut tracker.dirty_keys).into_iter().collect())

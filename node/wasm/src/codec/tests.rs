@@ -128,7 +128,7 @@ fn declared_length_does_not_allocate_more_than_the_input_can_fill() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_values_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_are_decoded_or_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let types = cached_types();
         for ty in types {
             if let Ok(values) = decode(&bytes, std::slice::from_ref(ty)) {

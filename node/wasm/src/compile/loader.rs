@@ -63,7 +63,7 @@ impl CodeLoader {
                     drop(permit);
                     match other.wait().await {
                         LockWaitOutcome::Released(note) => {
-                            match decode_shared_compile_error(&note, component, &self.config) {
+                            match decode_error_from_lock_holder(&note, component, &self.config) {
                                 Some(error) => return Err(error),
                                 None => continue,
                             }
@@ -83,7 +83,7 @@ impl CodeLoader {
             }
             let compiled =
                 compile_lock.run_with_heartbeat(self.compile_and_cache(cache, request, open)).await;
-            if let Some(note) = compiled.as_ref().err().and_then(encode_shared_compile_error) {
+            if let Some(note) = compiled.as_ref().err().and_then(encode_error_for_lock_waiters) {
                 compile_lock.release_with_failure(&note);
             }
             return compiled.map(|compiled| (compiled, false));
@@ -126,7 +126,7 @@ async fn load_cached<T: Send + 'static>(
 
 /// Encodes a compile error as text for other processes that are waiting for the same component. Returns
 /// `None` if the error might not apply to those processes.
-fn encode_shared_compile_error(error: &LoadError) -> Option<String> {
+fn encode_error_for_lock_waiters(error: &LoadError) -> Option<String> {
     match error {
         LoadError::Invalid { why, .. } => Some(format!("invalid {why}")),
         LoadError::TooSlow { limit, .. } => Some(format!("time {}", limit.as_millis())),
@@ -138,7 +138,11 @@ fn encode_shared_compile_error(error: &LoadError) -> Option<String> {
 
 /// Decodes another process's compile failure. Returns `None` if this runtime has higher compiler limits and
 /// might succeed.
-fn decode_shared_compile_error(failure: &str, component: Hash, config: &RuntimeConfig) -> Option<LoadError> {
+fn decode_error_from_lock_holder(
+    failure: &str,
+    component: Hash,
+    config: &RuntimeConfig,
+) -> Option<LoadError> {
     let (kind, value) = failure.split_once(' ').unwrap_or((failure, ""));
     match kind {
         "invalid" => Some(LoadError::Invalid { component, why: value.to_owned() }),
@@ -186,8 +190,8 @@ mod tests {
             LoadError::TooMuchMemory { component, limit_bytes: 200 },
         ] {
             assert_eq!(
-                decode_shared_compile_error(
-                    &encode_shared_compile_error(&error).unwrap(),
+                decode_error_from_lock_holder(
+                    &encode_error_for_lock_waiters(&error).unwrap(),
                     component,
                     &config
                 ),
@@ -195,7 +199,7 @@ mod tests {
             );
         }
         for less in ["time 9999", "memory 99", "time", "", "what"] {
-            assert_eq!(decode_shared_compile_error(less, component, &config), None, "{less}");
+            assert_eq!(decode_error_from_lock_holder(less, component, &config), None, "{less}");
         }
     }
 }

@@ -204,7 +204,7 @@ impl UnmetImport {
             match import.kind {
                 ImportKind::InterfaceWithoutHandles => Lacking::Link,
                 ImportKind::InterfaceWithHandles => Lacking::Host,
-                ImportKind::OutsideInterface => Lacking::Interface,
+                ImportKind::NonInterface => Lacking::Interface,
             }
         };
         Some(Self { name: import.name.clone(), lacks })

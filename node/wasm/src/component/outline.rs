@@ -53,7 +53,7 @@ pub(crate) enum ImportKind {
     /// An interface with resources, streams or futures.
     InterfaceWithHandles,
     /// An item outside any interface: a function, a module or a component.
-    OutsideInterface,
+    NonInterface,
 }
 
 /// An error from reading the imports of a component.
@@ -176,12 +176,12 @@ impl ComponentSummary {
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
                             types.push(UNKNOWN_TYPE_PROPERTIES);
-                            (bounds == TypeBounds::SubResource).then_some(ImportKind::OutsideInterface)
+                            (bounds == TypeBounds::SubResource).then_some(ImportKind::NonInterface)
                         }
                         ComponentTypeRef::Instance(ty) => {
                             types.get(ty as usize).unwrap_or(&UNKNOWN_TYPE_PROPERTIES).import_kind()
                         }
-                        _ => Some(ImportKind::OutsideInterface),
+                        _ => Some(ImportKind::NonInterface),
                     };
                     let Some(kind) = kind else { continue };
                     if self.imports.len() == limit::IMPORTS_MAX {

@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 /// Number of a service's calls that start directly on the guest thread pool after one of its calls exceeds
 /// its first time slice. A CPU-heavy service therefore starts only about one call in this many on the
 /// caller's thread.
-const CALLS_ON_POOL_AFTER_SLICE_OVERRUN: u32 = 64;
+const CALLS_TO_OFFLOAD_AFTER_LONG_CALL: u32 = 64;
 
 /// Decides whether a service's next call starts on the caller's thread or on the guest thread pool, based on
 /// its recent calls.
 #[derive(Default)]
 pub(crate) struct CallThreadPolicy {
-    remaining_calls_to_start_on_pool: AtomicU32,
+    remaining_calls_to_offload: AtomicU32,
 }
 
 impl CallThreadPolicy {
@@ -24,9 +24,9 @@ impl CallThreadPolicy {
     /// on the pool.
     pub(crate) fn should_start_on_caller_thread(&self) -> bool {
         // Two concurrent calls may be counted as one, which is harmless.
-        let remaining = self.remaining_calls_to_start_on_pool.load(Relaxed);
+        let remaining = self.remaining_calls_to_offload.load(Relaxed);
         if remaining > 0 {
-            self.remaining_calls_to_start_on_pool.store(remaining - 1, Relaxed);
+            self.remaining_calls_to_offload.store(remaining - 1, Relaxed);
         }
         remaining == 0
     }
@@ -34,7 +34,7 @@ impl CallThreadPolicy {
     /// Records that a call used up its first CPU time slice, so that the service's next calls start on the
     /// thread pool.
     pub(crate) fn record_slice_overrun(&self) {
-        self.remaining_calls_to_start_on_pool.store(CALLS_ON_POOL_AFTER_SLICE_OVERRUN, Relaxed);
+        self.remaining_calls_to_offload.store(CALLS_TO_OFFLOAD_AFTER_LONG_CALL, Relaxed);
     }
 }
 
@@ -47,7 +47,7 @@ mod tests {
         let policy = CallThreadPolicy::default();
         assert!(policy.should_start_on_caller_thread() && policy.should_start_on_caller_thread());
         policy.record_slice_overrun();
-        assert!((0..CALLS_ON_POOL_AFTER_SLICE_OVERRUN).all(|_| !policy.should_start_on_caller_thread()));
+        assert!((0..CALLS_TO_OFFLOAD_AFTER_LONG_CALL).all(|_| !policy.should_start_on_caller_thread()));
         assert!(policy.should_start_on_caller_thread());
     }
 }

@@ -55,7 +55,7 @@ impl InstanceState {
                 Some(Arc::new(SlotStoreAdapter::new(data, &service.compare_and_swap_lock)) as Arc<dyn Store>)
             }
             None => {
-                let (opened, providers) = self.backends_and_providers();
+                let (opened, providers) = self.opened_storage_and_providers();
                 opened.get_or_open_store(providers, name)
             }
         };

@@ -27,10 +27,10 @@ pub(crate) struct PendingResponse(Arc<PendingResponseState>);
 struct PendingResponseState {
     response_deadline: Instant,
     is_head_request: bool,
-    early_body_buffering: Mutex<EarlyBodyBuffering>,
+    prebuffering: Mutex<BodyPrebufferState>,
 }
 
-struct EarlyBodyBuffering {
+struct BodyPrebufferState {
     is_awaiting_response: bool,
     /// Body of the most recently created response.
     body: Option<Arc<Mutex<BufferedBody>>>,
@@ -52,12 +52,12 @@ struct BufferedBody {
      response-outparam.set first, then write the body",
     limit::EARLY_BODY_BYTES_MAX >> 20
 )]
-struct EarlyResponseBodyTooLarge;
+struct PrebufferedBodyTooLarge;
 
 impl PendingResponse {
     /// Creates the state for a response that is due at `deadline`. A response to a HEAD request has no body.
     pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
-        let reader = EarlyBodyBuffering {
+        let reader = BodyPrebufferState {
             is_awaiting_response: true,
             body: None,
             remaining_buffer_bytes: limit::EARLY_BODY_BYTES_MAX,
@@ -66,19 +66,19 @@ impl PendingResponse {
         Self(Arc::new(PendingResponseState {
             response_deadline: deadline,
             is_head_request: head_request,
-            early_body_buffering: Mutex::new(reader),
+            prebuffering: Mutex::new(reader),
         }))
     }
 
     /// Returns the deadline for the response, or `None` once the response is set.
     pub(crate) fn response_deadline(&self) -> Option<Instant> {
-        lock(&self.0.early_body_buffering).is_awaiting_response.then_some(self.0.response_deadline)
+        lock(&self.0.prebuffering).is_awaiting_response.then_some(self.0.response_deadline)
     }
 
     /// Records that the guest has called `response-outparam.set`, and stops buffering the body. The receiver
     /// of the response reads the rest of the body.
     pub(crate) fn mark_response_set(&self) {
-        let mut reader = lock(&self.0.early_body_buffering);
+        let mut reader = lock(&self.0.prebuffering);
         (reader.is_awaiting_response, reader.body) = (false, None);
     }
 
@@ -101,9 +101,9 @@ impl PendingResponse {
     fn buffer_available_body(
         &self,
         cx: &mut Context<'_>,
-    ) -> std::result::Result<(), EarlyResponseBodyTooLarge> {
-        let mut reader = lock(&self.0.early_body_buffering);
-        let EarlyBodyBuffering { body: Some(body), remaining_buffer_bytes: remaining_bytes, .. } =
+    ) -> std::result::Result<(), PrebufferedBodyTooLarge> {
+        let mut reader = lock(&self.0.prebuffering);
+        let BodyPrebufferState { body: Some(body), remaining_buffer_bytes: remaining_bytes, .. } =
             &mut *reader
         else {
             return Ok(());
@@ -117,7 +117,7 @@ impl PendingResponse {
     }
 
     pub(crate) fn start_buffering(&self, response: &mut HostOutgoingResponse) {
-        let mut reader = lock(&self.0.early_body_buffering);
+        let mut reader = lock(&self.0.prebuffering);
         if let Some(rest) = response.body.take_if(|_| reader.is_awaiting_response) {
             let early = Arc::new(Mutex::new(BufferedBody {
                 buffer: BytesMut::new(),
@@ -141,14 +141,14 @@ impl BufferedBody {
         &mut self,
         cx: &mut Context<'_>,
         remaining_bytes: &mut usize,
-    ) -> std::result::Result<(), EarlyResponseBodyTooLarge> {
+    ) -> std::result::Result<(), PrebufferedBodyTooLarge> {
         while self.error.is_none()
             && let Poll::Ready(Some(frame)) = Pin::new(&mut self.unread_body).poll_frame(cx)
         {
             match frame.map(Frame::into_data) {
                 Ok(Ok(data)) => {
                     *remaining_bytes =
-                        remaining_bytes.checked_sub(data.len()).ok_or(EarlyResponseBodyTooLarge)?;
+                        remaining_bytes.checked_sub(data.len()).ok_or(PrebufferedBodyTooLarge)?;
                     self.buffer.extend_from_slice(&data);
                 }
                 // Trailers are not forwarded.

@@ -125,7 +125,7 @@ impl InstanceState {
         &mut self.host_state().socket_permits
     }
 
-    pub(crate) fn backends_and_providers(&mut self) -> (&mut OpenedStoresAndContainers, &Providers) {
+    pub(crate) fn opened_storage_and_providers(&mut self) -> (&mut OpenedStoresAndContainers, &Providers) {
         (
             &mut HostState::get_or_init(&mut self.host_state).opened_stores_and_containers,
             &self.service.providers,

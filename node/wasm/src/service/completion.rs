@@ -15,7 +15,7 @@ pub(crate) struct TerminationState {
     service: Arc<ServiceState>,
     failure: OnceLock<CallError>,
     /// The guest's ends of its streams, kept open if the instance terminated abnormally.
-    streams_kept_open: Mutex<Option<ResourceTable>>,
+    retained_guest_streams: Mutex<Option<ResourceTable>>,
     /// The read end of a complete response body, kept alive while the guest continues to run.
     completed_body_reader: Mutex<Option<HyperOutgoingBody>>,
 }
@@ -25,7 +25,7 @@ impl TerminationState {
         Self {
             service: Arc::clone(service),
             failure: OnceLock::new(),
-            streams_kept_open: Mutex::default(),
+            retained_guest_streams: Mutex::default(),
             completed_body_reader: Mutex::default(),
         }
     }
@@ -81,7 +81,7 @@ impl Drop for HttpInstance {
     fn drop(&mut self) {
         if !self.has_succeeded {
             let streams = std::mem::take(self.store.data_mut().resource_table());
-            *self.termination.streams_kept_open.lock().unwrap_or_else(PoisonError::into_inner) =
+            *self.termination.retained_guest_streams.lock().unwrap_or_else(PoisonError::into_inner) =
                 Some(streams);
         }
     }

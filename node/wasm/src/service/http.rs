@@ -96,7 +96,7 @@ impl Service {
         let exchange = HttpExchange {
             request,
             response_sender: respond,
-            response_handover: handover,
+            pending_response: handover,
             termination: Arc::clone(&ending),
         };
         let guest = Box::pin(handle_request_in_fresh_instance(
@@ -155,7 +155,7 @@ async fn run_until_deadline(
 struct HttpExchange {
     request: Request<RequestBody>,
     response_sender: oneshot::Sender<ResponseResult>,
-    response_handover: PendingResponse,
+    pending_response: PendingResponse,
     termination: Arc<TerminationState>,
 }
 
@@ -167,7 +167,7 @@ async fn handle_request_in_fresh_instance(
     deadline: Instant,
 ) {
     let _permit = permit;
-    let HttpExchange { request, response_sender: respond, response_handover: handover, termination: ending } =
+    let HttpExchange { request, response_sender: respond, pending_response: handover, termination: ending } =
         exchange;
     let mut instance = HttpInstance::new(state::new_store(&shared, deadline), ending);
     let store = &mut instance.store;

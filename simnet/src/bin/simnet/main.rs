@@ -68,7 +68,7 @@ struct RunArguments {
     #[arg(long, value_parser = read::parse_seed_range, conflicts_with_all = ["seed", "trace"])]
     seeds: Option<std::ops::Range<u64>>,
     /// Number of concurrent runs with --seeds; defaults to the number of processors
-    #[arg(long, requires = "seeds", value_parser = read::parse_job_count)]
+    #[arg(long, requires = "seeds", value_parser = read::parse_concurrent_run_count)]
     jobs: Option<usize>,
     #[command(flatten)]
     output: OutputArguments,
@@ -110,7 +110,7 @@ struct SwarmArguments {
     #[arg(long, value_parser = read::parse_seed_range)]
     seeds: std::ops::Range<u64>,
     /// Number of concurrent runs; defaults to the number of processors
-    #[arg(long, value_parser = read::parse_job_count)]
+    #[arg(long, value_parser = read::parse_concurrent_run_count)]
     jobs: Option<usize>,
     /// End with one line of JSON
     #[arg(long)]
@@ -119,7 +119,7 @@ struct SwarmArguments {
     #[arg(long)]
     shrink: bool,
     #[command(flatten)]
-    drawn: GenerationArguments,
+    drawn: ScenarioGeneratorArguments,
 }
 
 #[derive(Args)]
@@ -128,11 +128,11 @@ struct SeedArguments {
     #[arg(long)]
     seed: u64,
     #[command(flatten)]
-    drawn: GenerationArguments,
+    drawn: ScenarioGeneratorArguments,
 }
 
 #[derive(Args)]
-struct GenerationArguments {
+struct ScenarioGeneratorArguments {
     /// Number of nodes in each run
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     nodes: u32,
@@ -151,7 +151,7 @@ struct GenerationArguments {
     stores: bool,
 }
 
-impl GenerationArguments {
+impl ScenarioGeneratorArguments {
     fn generator(&self) -> Result<ScenarioGenerator, String> {
         let mut faults =
             self.options.as_deref().map_or(Ok(FaultOptions::default()), read::read_fault_options)?;

@@ -18,7 +18,7 @@ pub struct DefectSearchArguments {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     starts: u32,
     /// Number of concurrent searches; defaults to the number of processors
-    #[arg(long, value_parser = read::parse_job_count)]
+    #[arg(long, value_parser = read::parse_concurrent_run_count)]
     jobs: Option<usize>,
     /// End with one line of JSON
     #[arg(long)]

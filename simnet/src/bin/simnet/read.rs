@@ -19,7 +19,7 @@ pub fn parse_seed_range(text: &str) -> Result<Range<u64>, String> {
 }
 
 /// Parses the number of concurrent runs.
-pub fn parse_job_count(text: &str) -> Result<usize, String> {
+pub fn parse_concurrent_run_count(text: &str) -> Result<usize, String> {
     let jobs = text.parse::<usize>().map_err(|e| e.to_string())?;
     if (1..=CONCURRENT_RUNS_MAX).contains(&jobs) {
         Ok(jobs)

@@ -15,7 +15,7 @@ use std::time::Duration;
 const SHRUNK_SEEDS_MAX: usize = 3;
 /// Minimum fault coverage of a swarm run with default options: each kind of fault must occur in at least one
 /// in this many seeds. Coverage is not checked for fewer than `COVERAGE_SEEDS_MIN` seeds.
-const SEEDS_PER_FAULT_OCCURRENCE_MAX: u64 = 20;
+const REQUIRED_COVERAGE_ONE_IN_N_SEEDS: u64 = 20;
 const COVERAGE_SEEDS_MIN: u64 = 100;
 
 /// Parameters of `simnet swarm`, which runs many seeds with randomly generated faults.
@@ -67,7 +67,7 @@ struct SwarmResults {
     bytes_per_node_per_second: Vec<u64>,
     /// Total seconds for which the check for surplus replicas was active (first element) and inactive (second
     /// element). Only runs that simulate network paths contribute.
-    surplus_check_on_off_seconds: [u64; 2],
+    replica_check_active_and_inactive_seconds: [u64; 2],
 }
 
 /// Runs the seeds and returns whether all checks passed in every run.
@@ -103,7 +103,7 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
     };
     for item in &rare {
         eprintln!(
-            "{item} occurs in fewer than one in {SEEDS_PER_FAULT_OCCURRENCE_MAX} seeds: the generated scenarios do not \
+            "{item} occurs in fewer than one in {REQUIRED_COVERAGE_ONE_IN_N_SEEDS} seeds: the generated scenarios do not \
              cover it"
         );
     }
@@ -167,7 +167,7 @@ impl SwarmResults {
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
         self.slowest_recovery = self.slowest_recovery.take().max(slowest);
         for (sum, name) in self
-            .surplus_check_on_off_seconds
+            .replica_check_active_and_inactive_seconds
             .iter_mut()
             .zip(["paths:seconds-judged", "paths:seconds-settling"])
         {
@@ -181,7 +181,7 @@ impl SwarmResults {
         let rare = self
             .seed_count_by_coverage_item
             .iter()
-            .filter(|(_, seeds)| **seeds * SEEDS_PER_FAULT_OCCURRENCE_MAX < count);
+            .filter(|(_, seeds)| **seeds * REQUIRED_COVERAGE_ONE_IN_N_SEEDS < count);
         rare.map(|(item, _)| item.clone()).collect()
     }
 
@@ -203,7 +203,7 @@ impl SwarmResults {
             println!("the slowest recovery: {slot} in seed {seed}, {ms} ms starting at {at_ms} ms");
         }
         print_quantiles("traffic per node per second", &mut self.bytes_per_node_per_second, "bytes");
-        let [checked, settling] = self.surplus_check_on_off_seconds;
+        let [checked, settling] = self.replica_check_active_and_inactive_seconds;
         if checked + settling > 0 {
             println!("the link graph was connected and settled for {checked} of {} s", checked + settling);
         }

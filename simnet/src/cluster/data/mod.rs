@@ -10,7 +10,7 @@ mod upload;
 use super::Cluster;
 use super::event::{HostEvent, StorageClientStep, StoreResult};
 use crate::history::{self, Call, RegisterOperation};
-use crate::schedule::DataPlan;
+use crate::schedule::StorageTestPlan;
 use orbweave_core::Input;
 use orbweave_core::durability::StoreError;
 use orbweave_core::io::CommandId;
@@ -96,7 +96,7 @@ pub(crate) struct WrittenData {
 /// The state of the simulated storage clients on all hosts.
 #[derive(Debug)]
 pub(crate) struct StorageClients {
-    pub plan: DataPlan,
+    pub plan: StorageTestPlan,
     pub written_by_workload: BTreeMap<WorkloadName, WrittenData>,
     pub exclusive_workloads: BTreeSet<WorkloadName>,
     /// Counters of storage operations and operator actions, by their name in the run's report.
@@ -226,7 +226,7 @@ impl StorageClients {
 
 impl Cluster {
     /// Enables the simulated storage clients on every host that starts after this call.
-    pub(crate) fn enable_storage_clients(&mut self, plan: &DataPlan) {
+    pub(crate) fn enable_storage_clients(&mut self, plan: &StorageTestPlan) {
         self.storage_clients = Some(Box::new(StorageClients {
             plan: plan.clone(),
             written_by_workload: BTreeMap::new(),

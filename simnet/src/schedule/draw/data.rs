@@ -3,8 +3,8 @@
 use super::{ScheduleGenerator, choose_fault_kinds, rng_stream};
 use crate::dice::Dice;
 use crate::schedule::{
-    Action, DataAction, DataEvent, DataKind, DataPlan, FaultOptions, Hosts, Kind, Medium, Net, Scenario,
-    Schedule, Timed,
+    Action, DataAction, DataKind, FaultOptions, Hosts, Kind, Medium, Net, Scenario, Schedule,
+    StorageTestPlan, Timed, TimedOperatorAction,
 };
 use orbweave_core::durability::TARGET_COPY_COUNT;
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct OperatorPlanGenerator {
     workloads: Vec<(&'static str, DataKind)>,
     /// The scheduled events that start hosts and delete workloads.
     events: Vec<Timed>,
-    operator_actions: Vec<DataEvent>,
+    operator_actions: Vec<TimedOperatorAction>,
     end_ms: u64,
 }
 
@@ -53,10 +53,10 @@ impl Scenario {
         if dice.chance(500_000) {
             (links.between, links.between_ms) = (Medium::Wan, dice.between(5, 60));
         }
-        let data = DataPlan {
+        let data = StorageTestPlan {
             replace_after_ms: dice.between(5_000, 60_000),
             events: actions,
-            ..DataPlan::default()
+            ..StorageTestPlan::default()
         };
         let schedule = Schedule {
             name: format!("seed-{seed}"),
@@ -191,7 +191,7 @@ impl OperatorPlanGenerator {
     fn add_deploy_action(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
         let replicas = self.rng.between(1, 3) as u32;
         let action = DataAction::Deploy { workload: workload.into(), kind, replicas, at };
-        self.operator_actions.push(DataEvent { at_ms: at_ms.min(self.end_ms), action });
+        self.operator_actions.push(TimedOperatorAction { at_ms: at_ms.min(self.end_ms), action });
     }
 
     fn add_random_action(&mut self, at_ms: u64) {
@@ -221,7 +221,7 @@ impl OperatorPlanGenerator {
                 });
                 if voters.len() >= TARGET_COPY_COUNT {
                     let action = DataAction::Order { workload: workload.into(), voters, at };
-                    self.operator_actions.push(DataEvent { at_ms, action });
+                    self.operator_actions.push(TimedOperatorAction { at_ms, action });
                 }
                 return;
             }
@@ -234,7 +234,7 @@ impl OperatorPlanGenerator {
                 return self.add_deploy_action(again, (workload, kind), at);
             }
         };
-        self.operator_actions.push(DataEvent { at_ms, action: removal });
+        self.operator_actions.push(TimedOperatorAction { at_ms, action: removal });
         self.host_start_and_removal_times_ms[*victim].1 = at_ms;
         let joins = (at_ms + self.rng.below(2 * REPLACEMENT_JOIN_OFFSET_MAX_MS))
             .saturating_sub(REPLACEMENT_JOIN_OFFSET_MAX_MS);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Limit on the share of nodes that are out of service: at most one in this many nodes is cordoned or
 /// drained.
-const NODES_PER_CORDONED_NODE_MIN: usize = 5;
+const CORDONED_AT_MOST_ONE_IN: usize = 5;
 /// Maximum number of nodes whose key is revoked.
 const REVOKED_NODES_MAX: u32 = 2;
 
@@ -66,7 +66,7 @@ impl ScheduleGenerator<'_> {
                     let service = [ServiceLine::Drained, ServiceLine::Drained, ServiceLine::Cordoned];
                     let service = if out_of_service.remove(&which) {
                         Some(ServiceLine::Open)
-                    } else if out_of_service.len() * NODES_PER_CORDONED_NODE_MIN < self.initial_host_count {
+                    } else if out_of_service.len() * CORDONED_AT_MOST_ONE_IN < self.initial_host_count {
                         out_of_service.insert(which.clone());
                         dice.pick(&service).copied()
                     } else {

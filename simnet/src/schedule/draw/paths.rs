@@ -2,12 +2,12 @@
 
 use super::rng_stream;
 use crate::dice::Dice;
-use crate::schedule::{FaultOptions, Medium, PathAction, PathEvent, PathsPlan, Scenario, Schedule};
+use crate::schedule::{ConnectivityPlan, FaultOptions, Medium, PathAction, PathEvent, Scenario, Schedule};
 use std::time::Duration;
 
 /// Maximum number of host groups in a chain topology, in which each group reaches only its neighbours. At
 /// this length, the two ends are five relays apart.
-const CHAIN_GROUPS_MAX: u64 = 7;
+const CHAIN_TOPOLOGY_LENGTH_MAX: u64 = 7;
 /// Mean time between two relay crashes or address changes.
 const MEAN_PATH_FAULT_INTERVAL: Duration = Duration::from_secs(50);
 
@@ -21,7 +21,7 @@ impl Scenario {
         if dice.chance(500_000) {
             (schedule.links.between, schedule.links.between_ms) = (Medium::Wan, dice.between(5, 60));
         }
-        let mut plan = PathsPlan::default();
+        let mut plan = ConnectivityPlan::default();
         let mut zones: Vec<&str> = schedule.hosts.iter().map(|host| host.zone.as_str()).collect();
         zones.sort_unstable();
         zones.dedup();
@@ -65,7 +65,7 @@ fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
 }
 
 /// Adds random connectivity restrictions within one zone.
-fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut PathsPlan) {
+fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut ConnectivityPlan) {
     let count = names.len() as u64;
     if count < 3 {
         return;
@@ -89,7 +89,7 @@ fn restrict_connectivity(dice: &mut Dice, names: &[String], plan: &mut PathsPlan
         }
         // A chain of groups: each reaches only the groups next to it.
         3 => {
-            let length = dice.between(3, CHAIN_GROUPS_MAX.min(count)) as usize;
+            let length = dice.between(3, CHAIN_TOPOLOGY_LENGTH_MAX.min(count)) as usize;
             let group = |k: usize| names.iter().skip(k).step_by(length).cloned();
             for k in 0..length - 2 {
                 plan.apart.push((group(k).collect(), (k + 2..length).flat_map(group).collect()));

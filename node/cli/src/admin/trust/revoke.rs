@@ -1,7 +1,7 @@
 //! `revoke`: lists the records that depend on a key, replaces them, and publishes the revocation.
 
 use super::submit_trust_statement;
-use super::successors::{Action, ReplacementRecordSigners};
+use super::successors::{Action, RecordReplacer};
 use crate::args::RevokeArgs;
 use crate::args::trust::RevokeFlags;
 use crate::client::naming::find_node;
@@ -84,7 +84,7 @@ pub async fn revoke(
     };
     let plan = |dependent| AffectedRecord::new(dependent, Action::for_dependent(dependent, flags.resign));
     let mut affected: Vec<AffectedRecord> = report.dependents.iter().map(plan).collect();
-    let mut signers = ReplacementRecordSigners::new(client, dir, &flags, &report, (key, &roots))?;
+    let mut signers = RecordReplacer::new(client, dir, &flags, &report, (key, &roots))?;
     if !flags.dry_run {
         check_root_keys(client, dir, &roots, key).await?;
         let mut restarting = Vec::new();
@@ -198,7 +198,7 @@ async fn wait_until_workloads_restarted(client: &Client, workloads: &[(WorkloadN
 async fn replace_remaining_records(
     client: &Client,
     key: PublicKey,
-    signers: &mut ReplacementRecordSigners<'_>,
+    signers: &mut RecordReplacer<'_>,
     affected: &mut Vec<AffectedRecord>,
 ) -> Result<(), Failure> {
     let remaining = fetch_key_report(client, key).await?.unwrap_or_default().dependents;

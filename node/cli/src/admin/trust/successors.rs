@@ -4,7 +4,7 @@
 use super::submit_trust_statement;
 use crate::args::trust::RevokeFlags;
 use crate::client::workloads::{
-    fetch_options, fetch_spec, fetch_workload_details, submit_workload_with_options,
+    fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -53,7 +53,7 @@ impl Action {
 }
 
 /// The keys that sign replacements for the records that a revocation removes.
-pub struct ReplacementRecordSigners<'a> {
+pub struct RecordReplacer<'a> {
     client: &'a Client,
     revoked_key: PublicKey,
     root_keys: &'a [&'a SecretKey],
@@ -66,10 +66,10 @@ pub struct ReplacementRecordSigners<'a> {
     valid_publishers: Vec<PublicKey>,
     /// The timestamp that is used as the sequence number of every new release. All releases get the same
     /// number, because several workloads may share a release's name.
-    release_sequence_time: Wall,
+    new_release_timestamp: Wall,
 }
 
-impl<'a> ReplacementRecordSigners<'a> {
+impl<'a> RecordReplacer<'a> {
     /// Loads the signing keys. Fails if `--resign` or another flag needs a key that is missing or will not
     /// stay valid.
     pub fn new(
@@ -106,7 +106,7 @@ impl<'a> ReplacementRecordSigners<'a> {
             publisher_key: required(publisher, flags.resign && has_releases)?,
             admission_key: admission.filter(|key| report.admitters.contains(&key.public())),
             valid_publishers: report.publishers.clone(),
-            release_sequence_time: Wall(output::now_ms()),
+            new_release_timestamp: Wall(output::now_ms()),
         })
     }
 
@@ -120,7 +120,10 @@ impl<'a> ReplacementRecordSigners<'a> {
                 let roots: Vec<_> =
                     self.root_keys.iter().copied().filter(|root| root.public() != self.revoked_key).collect();
                 if roots.is_empty() {
-                    return Err(Failure::new(format!("no key may {role} after the revocation")));
+                    return Err(Failure::new(format!(
+                        "no key may {role} after the revocation, and no other root key was given to grant \
+                         that role"
+                    )));
                 }
                 let key = SecretKey::from_bytes(random_bytes().map_err(Failure::new)?);
                 let not_after = Wall(output::now_ms()) + TEMPORARY_KEY_VALIDITY;
@@ -164,7 +167,7 @@ impl<'a> ReplacementRecordSigners<'a> {
                 let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;
                 let (spec, options) = (
                     self.build_replacement_spec(&name, dependent, action).await?,
-                    fetch_options(client, &name).await?,
+                    fetch_workload_options(client, &name).await?,
                 );
                 submit_workload_with_options(
                     client,
@@ -197,7 +200,8 @@ impl<'a> ReplacementRecordSigners<'a> {
             current.ok_or_else(|| Failure::new(format!("the node no longer has a record of {name}")))?;
         if current.generation > PLAUSIBLE_GENERATION_MAX && dependent.as_author {
             return Err(Failure::new(format!(
-                "the workload's generation {} is implausibly high",
+                "the workload's generation {} is implausibly high, and may have been forged with the key \
+                 being revoked",
                 current.generation
             )));
         }
@@ -218,7 +222,10 @@ impl<'a> ReplacementRecordSigners<'a> {
         }
         let mut spec = match current.original_before_revocation() {
             None if dependent.is_stopped => {
-                return Err(Failure::new("the workload's release was not kept: deploy the workload again"));
+                return Err(Failure::new(
+                    "the workload was stopped by a revocation, and its original release was not kept: \
+                     deploy the workload again",
+                ));
             }
             before => WorkloadSpec { generation, ..before.unwrap_or(current) },
         };
@@ -243,7 +250,7 @@ impl<'a> ReplacementRecordSigners<'a> {
             return Ok(bytes.to_vec());
         }
         let (sequence, expires) =
-            (self.release_sequence_time.0, self.release_sequence_time + signing::DEPLOY_RELEASE_VALIDITY);
+            (self.new_release_timestamp.0, self.new_release_timestamp + signing::DEPLOY_RELEASE_VALIDITY);
         Ok(ReleaseStatement { publisher: publisher.public(), sequence, expires, ..statement }.sign(publisher))
     }
 }

@@ -3,7 +3,7 @@
 use super::remote::{StoreClient, UNAVAILABLE_STORE_RETRY_TIMEOUT, is_unavailable};
 use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::ExportArgs;
-use crate::client::workloads::fetch_options;
+use crate::client::workloads::fetch_workload_options;
 use crate::output;
 use futures::{StreamExt, stream};
 use indicatif::ProgressBar;
@@ -29,7 +29,7 @@ const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
     if args.name.store.is_none() {
-        for shared in fetch_options(client, &args.name.owner_workload)
+        for shared in fetch_workload_options(client, &args.name.owner_workload)
             .await?
             .uses
             .unwrap_or_default()

@@ -63,7 +63,8 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
 fn verify_backup(path: &Path) -> Result<Summary, Failure> {
     let is_stdin = is_stdio_path(path);
     if is_stdin && io::stdin().is_terminal() {
-        return Err(Failure::new("standard input is a terminal").fix("name a file, or redirect the input"));
+        return Err(Failure::new("cannot read a backup from standard input, because it is a terminal")
+            .fix("name a file, or redirect the input"));
     }
     let spool = |input: &mut dyn io::Read| {
         let mut file = tempfile::tempfile()?;

@@ -5,7 +5,7 @@ use crate::args::{VotersArgs, VotersFlags};
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::workload_not_found_error;
 use crate::client::nodes::find_node_in_any_zone;
-use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
+use crate::client::workloads::{fetch_spec, fetch_workload_options, submit_workload_with_options};
 use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -72,7 +72,9 @@ pub(super) async fn run(
                 ))
                 .fix(format!("add a node to the mesh, uncordon a node, or start {name} again")));
             }
-            output::note(&format!("{shown} keeps its voters: all are in service, or there is no spare node"));
+            output::note(&format!(
+                "{shown} keeps its voters: none needs replacing, or no spare node can replace one"
+            ));
         } else if is_requested && voters.sets.before.is_empty() {
             output::note(&format!("{shown} has these voters already"));
         }
@@ -154,7 +156,7 @@ async fn request_voter_change(
     let Some(known) = fetch_spec(client, name).await? else {
         return Err(workload_not_found_error(client, name).await);
     };
-    let mut options = fetch_options(client, name).await?;
+    let mut options = fetch_workload_options(client, name).await?;
     let exclusive = known.exclusive.as_ref().map(|exclusive| exclusive.followed_by(target.to_vec()));
     if let (None, Some(stores)) = (&exclusive, &mut options.stores) {
         output::warn(

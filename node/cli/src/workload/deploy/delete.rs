@@ -4,7 +4,7 @@
 use super::shared;
 use crate::args::DeleteArgs;
 use crate::client::naming::{fetch_application_workloads, workload_not_found_error};
-use crate::client::workloads::{fetch_options, fetch_spec, submit_workload_with_options};
+use crate::client::workloads::{fetch_spec, fetch_workload_options, submit_workload_with_options};
 use crate::workload::{manifests, provider};
 use crate::{output, signing};
 use orbweave_api::Client;
@@ -42,7 +42,7 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
                 let targets = if is_deployed {
                     vec![name.clone()]
                 } else {
-                    resolve_undeployed_name(client, name.clone(), args.data).await?
+                    resolve_application_or_kept_data(client, name.clone(), args.data).await?
                 };
                 workloads.extend(restrict_to_namespace(client, &name, targets, namespace).await?);
             }
@@ -56,7 +56,11 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     let mut used = BTreeSet::new();
     for name in &workloads {
         used.extend(
-            fetch_options(client, name).await?.uses.iter().flat_map(|uses| uses.shared_store_names()),
+            fetch_workload_options(client, name)
+                .await?
+                .uses
+                .iter()
+                .flat_map(|uses| uses.shared_store_names()),
         );
         delete_workload(client, &operator, name, args.data).await?;
         output::print(&format!("Deleted {name}\n"))?;
@@ -86,13 +90,14 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
 
 /// Resolves a name that belongs to no deployed workload into the workloads to delete. The result is either a
 /// deleted workload whose data remains, or the workloads of the application with that name.
-async fn resolve_undeployed_name(
+async fn resolve_application_or_kept_data(
     client: &Client,
     name: WorkloadName,
     with_data: bool,
 ) -> Result<Vec<WorkloadName>, Failure> {
     if with_data
-        && (fetch_options(client, &name).await?.uses.is_some() || has_stored_data(client, &name).await?)
+        && (fetch_workload_options(client, &name).await?.uses.is_some()
+            || has_stored_data(client, &name).await?)
     {
         return Ok(vec![name]);
     }
@@ -103,7 +108,7 @@ async fn resolve_undeployed_name(
         for workload in all.into_iter().filter(|workload| workload.deleted) {
             let is_named =
                 workload.application.as_ref() == Some(&name) || (workload.name == name && !has_parts);
-            if is_named && fetch_options(client, &workload.name).await?.drops_stores != Some(true) {
+            if is_named && fetch_workload_options(client, &workload.name).await?.drops_stores != Some(true) {
                 targets.push(workload.name);
             }
         }
@@ -167,7 +172,7 @@ async fn check_store_deletable(
 
 /// Returns whether the mesh stores data of a workload, even a deleted one.
 async fn has_stored_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
-    let options = fetch_options(client, name).await?;
+    let options = fetch_workload_options(client, name).await?;
     Ok(options.stores.is_some() && options.drops_stores != Some(true))
 }
 
@@ -195,7 +200,7 @@ pub async fn delete_workload(
         ..WorkloadSpec::deletion(current.generation + 1)
     };
     let mut options = WorkloadOptions::default();
-    let before = fetch_options(client, name).await?;
+    let before = fetch_workload_options(client, name).await?;
     if let Some(uses) = before.uses.filter(|_| !with_data) {
         provider::ensure_no_copy_in_progress(name, &uses)?;
         options.uses = Some(uses.into_storage_kept_after_deletion()).filter(|uses| !uses.is_empty());

@@ -2,7 +2,7 @@
 //! updates before the workloads that use the store.
 
 use super::PreparedWorkload;
-use crate::client::workloads::{fetch_options, fetch_spec};
+use crate::client::workloads::{fetch_spec, fetch_workload_options};
 use crate::output;
 use crate::store::voters;
 use crate::workload::changes::Change;
@@ -80,7 +80,7 @@ pub async fn fetch_store_users(
     let mut users = Vec::new();
     for workload in all.iter().filter(|workload| !workload.deleted && !ignored.contains(&&workload.name)) {
         if workload.namespace == *name.namespace()
-            && fetch_options(client, &workload.name)
+            && fetch_workload_options(client, &workload.name)
                 .await?
                 .uses
                 .is_some_and(|uses| uses.shared_store_names().contains(name))
@@ -132,7 +132,7 @@ pub async fn prepare_shared_stores(
             ))
             .fix("choose another name for the store"));
         }
-        let recorded = fetch_options(client, name.owner_workload()).await?;
+        let recorded = fetch_workload_options(client, name.owner_workload()).await?;
         let current =
             if recorded.drops_stores == Some(true) { WorkloadOptions::default() } else { recorded.clone() };
         let specified: Vec<&SharedStoreUse> = all().filter(|used| used.name == *name).collect();
@@ -196,8 +196,10 @@ fn merge_store_settings(
         if exists && !is_sole_user && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
             let ttl =
                 store.lifetime_ms.map_or("no ttl".to_owned(), |ms| format!("a ttl of {}", words::age(ms)));
-            return Err(Failure::new(format!("{name} has {ttl}, and is also used by {others}"))
-                .fix("remove `ttl` from this manifest, or choose another name for the store"));
+            return Err(Failure::new(format!(
+                "cannot change the `ttl` of a shared store: {name} has {ttl}, and is also used by {others}"
+            ))
+            .fix("remove `ttl` from this manifest, or choose another name for the store"));
         }
         if lifetime_ms.is_some() || (is_sole_user && bytes_max.is_some()) {
             store.lifetime_ms = lifetime_ms;

@@ -40,9 +40,10 @@ impl Target {
         };
         let login = |is_server: bool, named: Option<String>| match secret {
             Some(secret) if !is_plain_name(&secret) => Err(Failure::new(NO_SECRET_NAME).about("--secret")),
-            Some(_) if !is_server => {
-                Err(Failure::new("only a server provider has credentials").fix("omit --secret"))
-            }
+            Some(_) if !is_server => Err(Failure::new(
+                "--secret applies only to providers that need credentials: Redis, NATS and S3",
+            )
+            .fix("omit --secret")),
             secret => Ok(secret.or(named)),
         };
         match kind {

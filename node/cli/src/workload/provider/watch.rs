@@ -16,7 +16,7 @@ const MIGRATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MIGRATION_STALL_TIMEOUT: Duration = Duration::from_secs(45);
 /// Maximum time to wait for the remaining nodes' reports after one node has reported a migration's outcome.
 /// The reports state how long each node paused the store.
-const PAUSE_DURATION_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+const REMAINING_REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time to wait for the nodes to report the results of a bucket test. It exceeds each node's own
 /// timeout for the test.
 const BUCKET_TEST_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -95,7 +95,10 @@ pub async fn wait_until_bucket_tested(client: &Client, name: &WorkloadName) -> R
         }
         let Some(late) = nodes.iter().find(|node| node.state < State::Checked) else { return Ok(()) };
         if started.elapsed() > BUCKET_TEST_REPORT_TIMEOUT {
-            output::note(&format!("{} has not tested the bucket: it may run an earlier release", late.node));
+            output::note(&format!(
+                "node {} has not tested the bucket: it may be running an earlier version of Orbweave",
+                late.node
+            ));
             return Ok(());
         }
         bar.set_message(format!("{} is testing the bucket", late.node));
@@ -117,8 +120,7 @@ pub async fn wait_for_migration_outcome(
             (last, changed) = ((first.state, first.keys), Instant::now());
         }
         let all_agree = nodes.iter().all(|node| node.state == first.state);
-        if first.state >= State::Cancelled && (all_agree || changed.elapsed() > PAUSE_DURATION_REPORT_TIMEOUT)
-        {
+        if first.state >= State::Cancelled && (all_agree || changed.elapsed() > REMAINING_REPORTS_TIMEOUT) {
             let paused_ms = nodes.iter().map(|node| node.paused_ms).max().unwrap_or_default();
             return Ok(MigrationView { paused_ms, ..first });
         }

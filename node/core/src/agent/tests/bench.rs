@@ -325,7 +325,7 @@ impl Bench {
             };
             self.agent.apply_slot_action(&mut self.ctx, &self.catalogue, &key, action);
         }
-        if let Some(release) = self.agent.release_to_prepare_as_standby(&self.view(), name) {
+        if let Some(release) = self.agent.pending_standby_release(&self.view(), name) {
             self.agent.prepare_as_standby(&mut self.ctx, name, release);
         }
     }

@@ -9,11 +9,11 @@ fn a_standby_prepares_the_component_once_the_workload_runs() {
     assert_eq!(bench.view().standbys(&shop()).len(), 2);
     assert_eq!(bench.fetched, 0);
     bench.mock.all_running = true;
-    let release = bench.agent.release_to_prepare_as_standby(&bench.view(), &shop()).unwrap();
+    let release = bench.agent.pending_standby_release(&bench.view(), &shop()).unwrap();
     bench.agent.prepare_as_standby(&mut bench.ctx, &shop(), release);
     bench.run_until_idle();
     assert_eq!(bench.fetched, 1);
-    assert!(bench.agent.release_to_prepare_as_standby(&bench.view(), &shop()).is_none());
+    assert!(bench.agent.pending_standby_release(&bench.view(), &shop()).is_none());
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn prefetch_for_other_nodes_is_retried_until_it_succeeds() {
     assert_eq!((prefetch(&mut bench), bench.fetched), (vec![true], 2));
     // As a standby, the node compiles the component without fetching it again.
     bench.mock.all_running = true;
-    let release = bench.agent.release_to_prepare_as_standby(&bench.view(), &shop()).unwrap();
+    let release = bench.agent.pending_standby_release(&bench.view(), &shop()).unwrap();
     bench.agent.prepare_as_standby(&mut bench.ctx, &shop(), release);
     let mut outputs = std::iter::from_fn(|| bench.ctx.poll_output());
     assert!(outputs.any(|output| matches!(output, Output::Prepare { .. })));

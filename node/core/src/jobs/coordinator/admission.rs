@@ -28,7 +28,8 @@ enum JobAdmissionError {
     FinishedAndEvicted { name: WorkloadName },
     #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
     TooManyUnfinishedJobs { node: NodeId },
-    #[error("node {} has reached its limit of stored job names", .node.short())]
+    #[error("node {} cannot accept another job: it has reached its limit of remembered finished jobs; try again \
+         when some have expired", .node.short())]
     TooManyTombstones { node: NodeId },
     #[error(transparent)]
     Ticket(#[from] TicketError),
@@ -110,7 +111,7 @@ impl Jobs {
         let release = view.check_admission(ctx, &ticket, &spec)?;
         self.ensure_job_capacity(ctx, view)?;
         let component = release.statement().blake3;
-        let recovery = self.recovery_for_received_job(view, &ticket);
+        let recovery = self.recovery_state_for_received_job(view, &ticket);
         let mut coordinator = JobCoordinator::new(ticket, spec, Some(release), ctx.now.mono);
         // A job that this node coordinated before it lost its store has already had a leader.
         (coordinator.may_use_first_ballot, coordinator.recovery) = (recovery.is_none(), recovery);

@@ -36,13 +36,13 @@ pub(crate) enum CoordinatorRecovery {
     Querying {
         last_request_at: Option<Mono>,
         /// The coordinators that responded, and whether the state of each is complete.
-        is_complete_by_responder: BTreeMap<NodeId, bool>,
+        has_complete_state_by_coordinator: BTreeMap<NodeId, bool>,
     },
 }
 
 impl CoordinatorRecovery {
     fn querying() -> Self {
-        Self::Querying { last_request_at: None, is_complete_by_responder: BTreeMap::new() }
+        Self::Querying { last_request_at: None, has_complete_state_by_coordinator: BTreeMap::new() }
     }
 }
 
@@ -75,7 +75,7 @@ impl JobCoordinator {
 impl Jobs {
     /// Returns the initial recovery state of a newly received job. Returns `None` unless the job's ticket
     /// predates a loss of this node's database.
-    pub(super) fn recovery_for_received_job(
+    pub(super) fn recovery_state_for_received_job(
         &self,
         view: &JobsView<'_>,
         ticket: &Record,
@@ -86,13 +86,13 @@ impl Jobs {
     }
 
     /// Returns the initial recovery state of a job that was restored from disk.
-    pub(super) fn recovery_for_restored_job(
+    pub(super) fn recovery_state_for_restored_job(
         &self,
         ctx: &Context,
         view: &JobsView<'_>,
         ticket: &Record,
     ) -> CoordinatorRecovery {
-        self.recovery_for_received_job(view, ticket)
+        self.recovery_state_for_received_job(view, ticket)
             .unwrap_or(CoordinatorRecovery::DetectingStateLoss(ctx.now.mono + STATE_LOSS_DETECTION_TIME))
     }
 
@@ -114,7 +114,7 @@ impl Jobs {
 
     /// Returns the tickets of the jobs that this node coordinates together with `peer`, which has lost its
     /// database.
-    pub fn tickets_shared_with(&mut self, peer: NodeId) -> Vec<ByteVec> {
+    pub fn tickets_to_resend_to(&mut self, peer: NodeId) -> Vec<ByteVec> {
         let shared = self
             .coordinated_jobs
             .values_mut()
@@ -142,7 +142,7 @@ impl Jobs {
                 }
                 Some(CoordinatorRecovery::Querying {
                     last_request_at: last_request,
-                    is_complete_by_responder: responses,
+                    has_complete_state_by_coordinator: responses,
                 }) if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) => {
                     *last_request = Some(now);
                     let silent = others.into_iter().filter(|other| !responses.contains_key(other));
@@ -198,7 +198,7 @@ impl Jobs {
         }
         let Some(CoordinatorRecovery::Querying {
             last_request_at: last_request,
-            is_complete_by_responder: mut responses,
+            has_complete_state_by_coordinator: mut responses,
         }) = coordinator.recovery.take()
         else {
             return;
@@ -221,7 +221,7 @@ impl Jobs {
         } else {
             coordinator.recovery = Some(CoordinatorRecovery::Querying {
                 last_request_at: last_request,
-                is_complete_by_responder: responses,
+                has_complete_state_by_coordinator: responses,
             });
         }
     }

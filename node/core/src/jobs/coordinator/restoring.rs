@@ -27,7 +27,7 @@ impl Jobs {
                     wall,
                     &*ctx.signature_verifier,
                 );
-                let recovery = self.recovery_for_restored_job(ctx, view, &ticket);
+                let recovery = self.recovery_state_for_restored_job(ctx, view, &ticket);
                 let mut coordinator = JobCoordinator::new(ticket, spec, release.ok(), now);
                 coordinator.recovery = Some(recovery);
                 (

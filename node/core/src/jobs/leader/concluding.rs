@@ -157,7 +157,7 @@ impl Jobs {
                     (window.batches_in_flight_max + 1).min(WORKER_WINDOW_INITIAL_AND_MAX.1);
                 window.paused_until = Mono(0);
             }
-            (leadership.all_workers_refused_round_count, leadership.wait_reason) = (0, None);
+            (leadership.refused_dispatch_round_count, leadership.wait_reason) = (0, None);
             self.propose_conclusion(ctx, name, batch, Conclusion::Ran(receipt));
         } else if is_assigned_worker && leadership.requeue_batch(batch, true) {
             self.abandon_batch(ctx, name, batch, "cannot fetch the batch's output");

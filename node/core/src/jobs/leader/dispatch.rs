@@ -1,7 +1,7 @@
 //! Dispatches the batches of a job: to the leader's own node first, then to the less busy of two random
 //! nodes. A worker's window grows with each batch that it finishes, until it reports that it is busy.
 
-use super::{ALL_WORKERS_REFUSED_ROUNDS_MAX, DispatchedBatch};
+use super::{DispatchedBatch, REFUSED_DISPATCH_ROUNDS_MAX};
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::message::JobMessage;
@@ -119,10 +119,8 @@ impl Jobs {
         {
             return;
         }
-        leadership.all_workers_refused_round_count += 1;
-        if leadership.all_workers_refused_round_count >= ALL_WORKERS_REFUSED_ROUNDS_MAX
-            && spec.source.is_none()
-        {
+        leadership.refused_dispatch_round_count += 1;
+        if leadership.refused_dispatch_round_count >= REFUSED_DISPATCH_ROUNDS_MAX && spec.source.is_none() {
             let why = leadership.wait_reason.clone().unwrap_or_default();
             for batch in leadership.batches_ready_to_dispatch.clone() {
                 self.abandon_batch(ctx, name, batch, &why);

@@ -169,7 +169,7 @@ impl Bench {
         }
         if self.members[i]
             .leases
-            .lease_expired_and_request_due(&self.members[i].ctx, &slot)
+            .check_lease_deadlines(&self.members[i].ctx, &slot)
             .is_some_and(|(_, is_due)| is_due)
         {
             self.with_node(i, |leases, ctx, view| leases.request_lease(ctx, view, &slot));

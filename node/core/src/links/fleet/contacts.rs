@@ -28,7 +28,7 @@ impl Links {
         let ends = from + CONTACT_LOOKAHEAD;
         let mut at = allocation(from).begins;
         while at < ends && (contacts.len() < PREDICTED_CONTACTS_MAX || !open.is_empty()) {
-            let hosts = other.hosts_at(node, at, alive, &stations);
+            let hosts = other.serving_ground_nodes_at(node, at, alive, &stations);
             contacts.extend(open.extract_if(.., |host, _| !hosts.contains(host)).map(|open| (open, at)));
             if contacts.len() < PREDICTED_CONTACTS_MAX {
                 for host in hosts {
@@ -47,7 +47,7 @@ impl Links {
 
 impl ScheduledNode {
     /// Returns the hosts that link to `node` at time `at`.
-    fn hosts_at(
+    fn serving_ground_nodes_at(
         &self,
         node: NodeId,
         at: Wall,

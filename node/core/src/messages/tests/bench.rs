@@ -102,7 +102,7 @@ impl MessagingQueries for NodePerspective<'_> {
         Vec::new()
     }
 
-    fn nearest_open_ground_nodes(&self) -> Vec<NodeId> {
+    fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId> {
         let is_eligible = |other: &usize| {
             let is_available = self.0.are_linked(self.1, *other) && !self.0.drained.contains(other);
             is_available && !self.0.satellites.contains(other)
@@ -110,7 +110,7 @@ impl MessagingQueries for NodePerspective<'_> {
         (0..self.0.ids.len()).filter(is_eligible).map(|node| self.0.ids[node]).collect()
     }
 
-    fn attached_hosts(&self) -> Vec<NodeId> {
+    fn attached_ground_nodes(&self) -> Vec<NodeId> {
         let linked = |other: &usize| self.0.are_linked(self.1, *other) && !self.0.satellites.contains(other);
         (0..self.0.ids.len()).filter(linked).map(|node| self.0.ids[node]).collect()
     }

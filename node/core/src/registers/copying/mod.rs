@@ -40,7 +40,7 @@ const COPIED_REPLICA_BYTES_MAX: u64 = STORE_BYTES_MAX * 2 * STORES_MAX as u64;
 const COPY_SOURCES_MAX: usize = u16::BITS as usize;
 /// Maximum random offset added to the ballot of a copied register to make the ballot unique. The offset is
 /// added only if fewer than a majority of the source nodes reported that ballot.
-const UNCONFIRMED_BALLOT_OFFSET_MAX: u64 = 1 << 24;
+const BALLOT_UNIQUENESS_OFFSET_MAX: u64 = 1 << 24;
 
 #[derive(Debug)]
 pub(super) struct IncomingStoreCopy {
@@ -173,7 +173,7 @@ impl IncomingStoreCopy {
 
     /// Returns the bitmask of fully copied sources that together hold every acknowledged write, or `None` if
     /// too few sources have been copied.
-    fn final_source_mask(&self) -> Option<u16> {
+    fn source_mask_if_copy_complete(&self) -> Option<u16> {
         let CopyPlan {
             source_voter_set: (base, voters),
             goal,

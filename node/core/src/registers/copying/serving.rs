@@ -115,7 +115,7 @@ impl CopySession {
         let mut page = KeyListingPage {
             page_number: self.current_page.0.page_number,
             nonce: self.current_page.0.nonce,
-            final_source_state: is_last.then_some(source_state),
+            source_state_if_last_page: is_last.then_some(source_state),
             highest_ballot: replica.highest_possible_promise(),
             total_bytes: replica.total_bytes(),
             ..KeyListingPage::default()

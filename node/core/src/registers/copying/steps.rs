@@ -2,7 +2,7 @@
 //! the copy.
 
 use super::{
-    COPY_SOURCES_MAX, IncomingStoreCopy, UNCONFIRMED_BALLOT_OFFSET_MAX, UNPERSISTED_COPIED_BYTES_MAX,
+    BALLOT_UNIQUENESS_OFFSET_MAX, COPY_SOURCES_MAX, IncomingStoreCopy, UNPERSISTED_COPIED_BYTES_MAX,
 };
 use crate::common::Quorum;
 use crate::context::Context;
@@ -298,7 +298,7 @@ impl Registers {
             return false;
         };
         if copying.completed_source_mask.is_none() {
-            copying.completed_source_mask = copying.final_source_mask();
+            copying.completed_source_mask = copying.source_mask_if_copy_complete();
             if copying.completed_source_mask.is_some() {
                 copying.object_copy.schedule_final_pass();
             }
@@ -361,7 +361,7 @@ impl Registers {
         for (key, (ballot, content)) in unconfirmed {
             let ballot = Ballot(
                 ballot.0,
-                ballot.1.saturating_add(ctx.rng.random_range(1..=UNCONFIRMED_BALLOT_OFFSET_MAX)),
+                ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_UNIQUENESS_OFFSET_MAX)),
             );
             ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
             self.served_copy_sessions.mark_key_written(workload, &key);

@@ -42,7 +42,7 @@ const REPORTED_COMPONENTS_MAX: usize = 1_024;
 /// Maximum length of each list of names (jobs, secrets and workloads) in a [`DrainReport`].
 const REPORTED_NAMES_MAX: usize = 64;
 /// Maximum number of other nodes that are queried to confirm that they have received the drain record.
-const DRAIN_CONFIRMATION_NODES_MAX: usize = 32;
+const QUERIED_PEERS_MAX: usize = 32;
 
 /// Handles to the subsystems that provide the information needed to assess a drain.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ pub fn read_routes() -> Router<DrainQueries> {
     Router::new()
         .route("/v1/nodes/everywhere", get(list_nodes_of_all_zones))
         .route("/v1/nodes/{id}/cordon", get(get_cordon))
-        .route("/v1/nodes/{id}/needed-by", get(list_dependent_workloads))
+        .route("/v1/nodes/{id}/needed-by", get(list_workloads_needing_node))
         .route("/v1/nodes/{id}/drain", get(get_drain_status))
 }
 
@@ -78,10 +78,10 @@ pub struct DrainReport {
     stranded_message_count: u64,
     /// Unfinished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(4)]
-    dependent_unfinished_jobs: Vec<WorkloadName>,
+    unfinished_jobs_needing_node: Vec<WorkloadName>,
     /// Finished jobs that need the drained node, because their other coordinators do not form a majority.
     #[n(5)]
-    dependent_finished_jobs: Vec<WorkloadName>,
+    finished_jobs_needing_node: Vec<WorkloadName>,
     /// The drained node's secrets that have too few copies on other nodes. Each entry is the secret's name,
     /// the number of other copies, and whether waiting will produce more copies.
     #[n(6)]
@@ -96,7 +96,7 @@ pub struct DrainReport {
     /// The workloads whose data still needs the drained node, according to the drained node itself. It is
     /// included because the querying node's view may be out of date.
     #[n(9)]
-    dependent_workloads: Option<Vec<WorkloadName>>,
+    workloads_needing_node: Option<Vec<WorkloadName>>,
 }
 
 /// Builds this node's report on the drain of `drained`.
@@ -105,7 +105,7 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
         .actor
         .query_node(move |node| {
             let generation = node.cordon(drained).map_or(0, |(cordon, _)| cordon.generation);
-            let alive = Some(node.alive().into_iter().take(DRAIN_CONFIRMATION_NODES_MAX).collect());
+            let alive = Some(node.alive().into_iter().take(QUERIED_PEERS_MAX).collect());
             let mut report =
                 DrainReport { cordon_generation: generation, live_members: alive, ..DrainReport::default() };
             if drained != node.id() {
@@ -116,7 +116,7 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
             let risks = node.risks_of_stopping(drained).into_iter();
             let blocking =
                 risks.filter(|risk| risk.kind != NodeStopRiskKind::CopyBeingMoved || risk.obstacle.is_none());
-            report.dependent_workloads =
+            report.workloads_needing_node =
                 Some(blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect());
             for queue in node.message_queues() {
                 report.queued_message_count += queue.messages as u64;
@@ -128,9 +128,9 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
         .await?;
     for (name, is_finished) in jobs.iter().filter_map(|job| job_needing_this_node(handle, job, &alive)) {
         let list = if is_finished {
-            &mut report.dependent_finished_jobs
+            &mut report.finished_jobs_needing_node
         } else {
-            &mut report.dependent_unfinished_jobs
+            &mut report.unfinished_jobs_needing_node
         };
         if list.len() < REPORTED_NAMES_MAX {
             list.push(name);
@@ -224,7 +224,7 @@ async fn get_cordon(
 
 /// Returns the workloads whose data depends on a node. A node that has been replaced as a voter is still
 /// needed until the new voters have the data.
-async fn list_dependent_workloads(
+async fn list_workloads_needing_node(
     State(handle): State<DrainQueries>,
     Path(id): Path<String>,
 ) -> Result<Json<Vec<WorkloadName>>, ApiError> {
@@ -270,7 +270,7 @@ async fn get_drain_status(
     let stores = facts
         .schedulable_nodes
         .iter()
-        .take(DRAIN_CONFIRMATION_NODES_MAX)
+        .take(QUERIED_PEERS_MAX)
         .map(|(node, _)| fetch_drain_reply(&handle, *node, id));
     let (replies, stores) = tokio::join!(replies, join_all(stores));
     let sees_more = |reply: &Reply| match reply {
@@ -280,14 +280,14 @@ async fn get_drain_status(
     facts.has_members_known_only_to_peers =
         replies.iter().chain(&stores).chain([&facts.drained_node_reply]).any(sees_more);
     // If a node could not be queried, it may have any component.
-    if facts.schedulable_nodes.len() <= DRAIN_CONFIRMATION_NODES_MAX {
+    if facts.schedulable_nodes.len() <= QUERIED_PEERS_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
             Reply::Report(report) => Some(report.components),
             Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => None,
         });
         facts.components_on_other_nodes = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
     }
-    facts.confirmation_replies = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
+    facts.other_node_replies = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
     Ok(Json(facts.assess_drain()))
 }
 
@@ -309,7 +309,7 @@ fn collect_local_drain_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts
         witnesses
             .extend(node.alive().into_iter().find(|other| is_other(other) && !node.is_scheduled(*other)));
     }
-    let witnesses = witnesses.into_iter().filter(is_other).take(DRAIN_CONFIRMATION_NODES_MAX);
+    let witnesses = witnesses.into_iter().filter(is_other).take(QUERIED_PEERS_MAX);
     let facts = DrainFacts {
         drained_node: id,
         drained_node_name: node.name(id),
@@ -323,7 +323,7 @@ fn collect_local_drain_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts
         schedulable_nodes: Vec::new(),
         has_members_known_only_to_peers: false,
         drained_node_reply: own,
-        confirmation_replies: Vec::new(),
+        other_node_replies: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
 }

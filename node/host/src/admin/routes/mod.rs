@@ -18,7 +18,7 @@ use orbweave_api::backend::{RevocationStopReasons, Routes};
 use orbweave_api::uses::OutageView;
 use orbweave_data::StoreDriver;
 use orbweave_model::WorkloadName;
-use store_data::StoreAccess;
+use store_data::StoreRoutesState;
 
 /// Builds the admin API routes that are not part of the `Backend` trait.
 pub fn of(
@@ -29,12 +29,12 @@ pub fn of(
 ) -> Routes {
     let actor = &drain.actor;
     let reading = voters::read_routes()
-        .route("/v1/stopped", get(list_stop_reasons))
+        .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())
         .merge(drain::read_routes().with_state(drain.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
-    let access = StoreAccess { actor: actor.clone(), store_driver: stores.clone() };
+    let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
     Routes { read_only: reading, full_access: store_data::write_routes().with_state(access) }
 }
 
@@ -50,6 +50,8 @@ async fn list_provider_outages(
     Ok(Json([own, others].concat()))
 }
 
-async fn list_stop_reasons(State(actor): State<ActorHandle>) -> Json<RevocationStopReasons> {
+async fn list_workloads_stopped_by_revocation(
+    State(actor): State<ActorHandle>,
+) -> Json<RevocationStopReasons> {
     Json(actor.query_node(view::revocation_stop_reasons).await.unwrap_or_default())
 }

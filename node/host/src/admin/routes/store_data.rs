@@ -34,12 +34,12 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The state of the store data routes: handles for looking up stores in the core and for opening them.
 #[derive(Clone)]
-pub struct StoreAccess {
+pub struct StoreRoutesState {
     pub actor: ActorHandle,
     pub store_driver: StoreDriver,
 }
 
-pub fn write_routes() -> Router<StoreAccess> {
+pub fn write_routes() -> Router<StoreRoutesState> {
     let limit = DefaultBodyLimit::max(BATCH_BYTES_MAX);
     Router::new()
         .route("/v1/store-data/{workload}", get(list_stores))
@@ -124,10 +124,10 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
 /// An extractor for the workload that a request's path names, together with that workload's stores.
 struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>);
 
-impl FromRequestParts<StoreAccess> for WorkloadWithStores {
+impl FromRequestParts<StoreRoutesState> for WorkloadWithStores {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, handle: &StoreRoutesState) -> Result<Self, ApiError> {
         let path = Path::<WorkloadName>::from_request_parts(parts, handle).await;
         let Path(workload) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
         let owner = handle
@@ -158,10 +158,10 @@ struct TargetStore {
     after_key: Option<String>,
 }
 
-impl FromRequestParts<StoreAccess> for TargetStore {
+impl FromRequestParts<StoreRoutesState> for TargetStore {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, handle: &StoreAccess) -> Result<Self, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, handle: &StoreRoutesState) -> Result<Self, ApiError> {
         let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
         let Query(StoreDataQuery { store, container, key, after }) = query;
         if key.iter().chain(&after).any(|key| key.len() > KEY_BYTES_MAX) {

@@ -81,6 +81,7 @@ fn document() -> Value {
         let in_responses = schemas.entry(&name).or_insert_with(|| schema.clone());
         assert_eq!(*in_responses, schema, "{name} differs between requests and responses");
     }
+    schemas.values_mut().for_each(replace_rust_notation);
     let bearer = |file: &str| {
         let description = format!("The contents of `{file}` in the state directory.");
         json!({ "type": "http", "scheme": "bearer", "description": description })
@@ -101,6 +102,20 @@ fn document() -> Value {
             "securitySchemes": { "readToken": bearer("read.token"), "adminToken": bearer("admin.token") },
         },
     })
+}
+
+/// Rewrites the descriptions in a schema, which are Rust doc comments, in the terms of JSON.
+fn replace_rust_notation(schema: &mut Value) {
+    match schema {
+        Value::Array(items) => items.iter_mut().for_each(replace_rust_notation),
+        Value::Object(members) => {
+            if let Some(Value::String(text)) = members.get_mut("description") {
+                *text = text.replace("`None`", "`null`").replace("[`", "`").replace("`]", "`");
+            }
+            members.values_mut().for_each(replace_rust_notation);
+        }
+        _ => {}
+    }
 }
 
 impl Operation {

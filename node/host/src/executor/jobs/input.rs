@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::io::StreamReader;
 
 /// Size of each read when a batch's combined output file is scanned to find where each task's output starts.
-const BATCH_OUTPUT_SCAN_READ_BYTES: u64 = 64 << 10;
+const SCAN_CHUNK_BYTES: u64 = 64 << 10;
 
 /// The standard input of a task, as a sequence of chunks.
 #[derive(Debug, Clone, Default)]
@@ -94,8 +94,7 @@ pub async fn task_inputs_from_batch_output(
             continue;
         }
         if window.is_empty() && at < pack.size {
-            window =
-                read_blob_range(net, pack.hash, at..pack.size.min(at + BATCH_OUTPUT_SCAN_READ_BYTES)).await?;
+            window = read_blob_range(net, pack.hash, at..pack.size.min(at + SCAN_CHUNK_BYTES)).await?;
         }
         let (length, part) = reader.feed(&window).map_err(|e| e.to_string())?;
         let (is_end, needs_more) = (matches!(part, Some(Part::End(_))), part.is_none());

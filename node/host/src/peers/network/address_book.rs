@@ -97,7 +97,7 @@ impl AddressBook {
             let member = members.remove(node);
             if member != peer.member_record {
                 peer.set_member(member);
-                updates.extend(peer.probe_address_update_if_changed(*node));
+                updates.extend(peer.refresh_addresses_to_probe(*node));
             }
             peer.member_record.is_some() || !peer.configured_addresses.is_empty()
         });
@@ -156,7 +156,7 @@ impl AddressBook {
             return Vec::new();
         };
         lookup.addresses.clone_from(&addresses);
-        peer.probe_address_update_if_changed(node)
+        peer.refresh_addresses_to_probe(node)
             .into_iter()
             .chain([AddressUpdate::ReportResolvedAddresses(node, addresses)])
             .collect()
@@ -187,7 +187,7 @@ impl PeerAddressState {
 
     /// Returns an update if the addresses to probe have changed. Addresses resolved from DNS come first,
     /// because they are newer than the node record of a peer that has moved.
-    fn probe_address_update_if_changed(&mut self, node: NodeId) -> Option<AddressUpdate> {
+    fn refresh_addresses_to_probe(&mut self, node: NodeId) -> Option<AddressUpdate> {
         let mut addresses = Vec::new();
         if self.member_record.as_ref().is_some_and(|member| member.may_probe) {
             let resolved = self.lookup_by_name.values().flat_map(|lookup| lookup.addresses.iter().copied());

@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 const TCP_LISTEN_BACKLOG: i32 = i32::MAX;
 /// Maximum time to wait for the node's first DNS lookups and port mappings when creating a join ticket. The
 /// ticket includes the resulting addresses.
-const TICKET_ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
+const OWN_ADDRESS_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after startup during which `doctor` tolerates an unfinished first DNS lookup. After that, it reports
 /// the lookup without waiting for the result, because a lookup can take 12 s to fail.
 pub(crate) const FIRST_LOOKUP_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -143,7 +143,7 @@ impl Network {
     /// pending. Otherwise returns immediately.
     pub(crate) async fn wait_for_first_lookup_grace_period(&self) {
         let is_pending = self.unresolved_peers().iter().any(|(_, _, error)| error.is_none());
-        if is_pending || !self.own_addresses().are_first_lookups_and_mapping_complete() {
+        if is_pending || !self.own_addresses().is_initial_discovery_complete() {
             tokio::time::sleep_until((self.started_at + FIRST_LOOKUP_GRACE_PERIOD).into()).await;
         }
     }
@@ -181,8 +181,8 @@ pub(crate) fn spawn_address_tasks(handle: &NetworkHandle, listen: SocketAddr) ->
 pub(crate) async fn ticket_addresses(handle: &NetworkHandle) -> Vec<SocketAddr> {
     let mut own = handle.state.own_addresses.subscribe();
     let _ = tokio::time::timeout(
-        TICKET_ADDRESS_TIMEOUT,
-        own.wait_for(OwnAddresses::are_first_lookups_and_mapping_complete),
+        OWN_ADDRESS_DISCOVERY_TIMEOUT,
+        own.wait_for(OwnAddresses::is_initial_discovery_complete),
     )
     .await
     .map(drop);

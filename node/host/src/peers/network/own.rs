@@ -71,7 +71,7 @@ impl OwnAddresses {
     }
 
     /// Returns whether every DNS lookup and the port mapping have succeeded or failed at least once.
-    pub(super) fn are_first_lookups_and_mapping_complete(&self) -> bool {
+    pub(super) fn is_initial_discovery_complete(&self) -> bool {
         self.port_mapping != Some(PortMappingState::Pending)
             && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
     }

@@ -219,7 +219,10 @@ impl RegistryClient {
         let reason = read_error_message(response).await;
         if let Some(host) = host {
             return Failure::new(format!("{registry} redirects to {host}, which refuses {action}: {reason}"))
-                .fix("check the registry's storage; your login is never sent to another host");
+                .fix(
+                    "check the server to which the registry redirects; it must accept the request without \
+                     your login, which is sent only to the registry",
+                );
         }
         let failure = Failure::new(format!("{registry} refuses {action}: {reason}"));
         let wait = delay.map_or("wait".to_owned(), |delay| format!("wait {} s", delay.as_secs()));

@@ -155,7 +155,7 @@ const TLE_LINE2_COLUMNS: &TleFieldColumns =
     &[(2, 7), (8, 16), (17, 25), (26, 33), (34, 42), (43, 51), (52, 69)];
 /// The column ranges of the second TLE line when the revolution number is short, so that a space separates it
 /// from the mean motion.
-const TLE_LINE2_COLUMNS_SHORT_REVOLUTION_NUMBER: &TleFieldColumns =
+const TLE_LINE2_COLUMNS_WITH_SHORT_REVOLUTION_NUMBER: &TleFieldColumns =
     &[(2, 7), (8, 16), (17, 25), (26, 33), (34, 42), (43, 51), (52, 63), (63, 69)];
 /// Combined width of the last three fields of the second TLE line (mean motion, revolution number and
 /// checksum), which form one word when no space separates them.
@@ -178,7 +178,7 @@ fn realign_tle(text: &str) -> Option<TwoLineElementSet> {
     };
     let (firsts, seconds) = (
         line("1", TLE_LINE1_COLUMNS),
-        [line("2", TLE_LINE2_COLUMNS), line("2", TLE_LINE2_COLUMNS_SHORT_REVOLUTION_NUMBER)].concat(),
+        [line("2", TLE_LINE2_COLUMNS), line("2", TLE_LINE2_COLUMNS_WITH_SHORT_REVOLUTION_NUMBER)].concat(),
     );
     let mut pairs = firsts.iter().flat_map(|first| seconds.iter().map(move |second| (first, second)));
     let (line1, line2) = pairs.find(|(first, second)| {

@@ -119,7 +119,7 @@ fn validate_plan(plan: LinkPlan, tree: &YamlNode, fields: &[&str]) -> Result<(),
 struct ContactsFile {
     #[serde(default, alias = "omm", deserialize_with = "elements::deserialize_tle")]
     tle: Option<TwoLineElementSet>,
-    walker: Option<WalkerFields>,
+    walker: Option<WalkerConstellationFields>,
     site: Option<GroundSiteFields>,
     passes: Option<Vec<ValidatedPass>>,
 }
@@ -127,7 +127,7 @@ struct ContactsFile {
 /// A satellite's position in a Walker constellation, as written in the `walker` field of a contacts file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct WalkerFields {
+struct WalkerConstellationFields {
     #[serde(default)]
     star: bool,
     #[serde(alias = "inclination-deg", deserialize_with = "field::deserialize_from_str")]
@@ -152,8 +152,8 @@ fn deserialize_bounded_number<'de, D: Deserializer<'de>>(d: D) -> Result<u32, D:
     field::number(d, 0, NUMERIC_FIELD_VALUE_MAX)
 }
 
-impl From<WalkerFields> for WalkerSlot {
-    fn from(walker: WalkerFields) -> Self {
+impl From<WalkerConstellationFields> for WalkerSlot {
+    fn from(walker: WalkerConstellationFields) -> Self {
         Self {
             star: walker.star,
             // `LinkPlan::chart` rejects an invalid inclination.

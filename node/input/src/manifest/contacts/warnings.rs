@@ -11,7 +11,7 @@ const ORBIT_DATA_WARNING_AGE_DAYS: u64 = 30;
 /// along its orbit.
 const ORBIT_DATA_UNUSABLE_AGE_DAYS: u64 = 180;
 /// Age of orbital elements above which no passes are computed.
-const PASS_PREDICTION_ORBIT_AGE_DAYS_MAX: u64 = 3_650;
+const AGE_DAYS_MAX_FOR_PASS_PREDICTION: u64 = 3_650;
 
 /// Returns warnings about a node's contact plan at the time `now`, such as outdated orbital elements. They
 /// are shown when the node starts.
@@ -24,7 +24,7 @@ pub fn remarks(plan: &LinkPlan, now: Wall) -> Vec<String> {
         let days = now.0.abs_diff(epoch.0) / DAY_MS;
         if days > ORBIT_DATA_WARNING_AGE_DAYS {
             let age = format_days(days);
-            let effect = if days > PASS_PREDICTION_ORBIT_AGE_DAYS_MAX {
+            let effect = if days > AGE_DAYS_MAX_FOR_PASS_PREDICTION {
                 "no pass can be computed from them"
             } else if days > ORBIT_DATA_UNUSABLE_AGE_DAYS {
                 "they are useless, because the real passes occur at very different times"

@@ -29,14 +29,14 @@ const CONCURRENT_WRITE_CODE: u64 = 10_164;
 
 /// The first server version that is safe for conditional writes on replicated buckets. Earlier ones can
 /// accept two writes with the same revision.
-const SAFE_CONDITIONAL_WRITE_SERVER_VERSION_MIN: [u64; 3] = [2, 9, 21];
+const FIRST_VERSION_WITH_SAFE_CONDITIONAL_WRITES: [u64; 3] = [2, 9, 21];
 const OPERATION_HEADER: &str = "KV-Operation";
 /// Maximum number of concurrent reads per operation.
 const CONCURRENT_READS_MAX: usize = 32;
 
 /// A handle for one operation on a bucket, with the operation's deadline.
 pub(super) struct Bucket {
-    pub link: Arc<ReconnectingStoreClient<Dialer>>,
+    pub client: Arc<ReconnectingStoreClient<Dialer>>,
     pub deadline: Instant,
 }
 
@@ -53,7 +53,7 @@ impl Bucket {
         while let Some(KeyEntry { value, .. }) = entries.try_next().await? {
             bytes += value.as_ref().map_or(0, Vec::len);
             if bytes > limit::ANSWER_BYTES_MAX {
-                return Err(self.link.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
+                return Err(self.client.format_error(&SizeLimitError::ResponseTooLarge.to_string()));
             }
             values.push(value);
         }
@@ -76,8 +76,8 @@ impl Bucket {
             let KeyEntry { value, revision } = self.read_entry(key).await?;
             let number = value.map_or(Some(0), |value| std::str::from_utf8(&value).ok()?.parse::<i64>().ok());
             let number = number
-                .ok_or_else(|| self.link.format_error(&format!("the value of {key:?} is not a number")))?;
-            let too_large = || self.link.format_error(&format!("incrementing {key:?} would overflow"));
+                .ok_or_else(|| self.client.format_error(&format!("the value of {key:?} is not a number")))?;
+            let too_large = || self.client.format_error(&format!("incrementing {key:?} would overflow"));
             let sum = number.checked_add(delta).ok_or_else(too_large)?;
             if self.write_key(key, Some(sum.to_string().into()), Some(revision)).await? {
                 return Ok(sum);
@@ -126,7 +126,7 @@ impl Bucket {
             let value = (!is_deletion(&bytes("hdrs")?)).then_some(bytes("data")?);
             Ok(KeyEntry { value, revision: message["seq"].as_u64().ok_or_else(malformed_response_fault)? })
         };
-        self.link.request((AccessKind::Read, self.deadline), read).await
+        self.client.request((AccessKind::Read, self.deadline), read).await
     }
 
     /// Requests information about the bucket's JetStream stream (`STREAM.INFO`) from the server.
@@ -136,7 +136,7 @@ impl Bucket {
                 .await?
                 .map_err(|_| malformed_response_fault())
         };
-        self.link.request((AccessKind::Read, self.deadline), read).await
+        self.client.request((AccessKind::Read, self.deadline), read).await
     }
 
     /// Writes a key, or deletes it if `value` is `None`. If `revision` is given, returns `false` without
@@ -166,7 +166,7 @@ impl Bucket {
                 conflicts,
             )
         };
-        let response = self.link.request((AccessKind::Write, self.deadline), write).await?;
+        let response = self.client.request((AccessKind::Write, self.deadline), write).await?;
         if response == Err(CONCURRENT_WRITE_CODE) {
             // Reads return the old revision until the other write is committed.
             sleep(Duration::from_millis(2)).await;
@@ -181,14 +181,14 @@ impl Bucket {
             .split(['.', '-', '+'])
             .take(3)
             .map(|number| number.parse().unwrap_or(0));
-        if numbers.ge(SAFE_CONDITIONAL_WRITE_SERVER_VERSION_MIN) {
+        if numbers.ge(FIRST_VERSION_WITH_SAFE_CONDITIONAL_WRITES) {
             return Ok(());
         }
         if connection.is_bucket_replicated.get().is_none() {
             let info = self
                 .call_stream_api(connection, "INFO", &json!({}), &[])
                 .await
-                .map_err(StoreFault::into_failure_before_write)?;
+                .map_err(StoreFault::into_unsent_write_fault)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
             let _ = connection.is_bucket_replicated.set(replicas.ok_or_else(malformed_response_fault)? > 1);
         }
@@ -210,7 +210,7 @@ impl Bucket {
         query: &Value,
         expected: &[u64],
     ) -> Result<Result<Value, u64>, StoreFault> {
-        let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.link.dialer.bucket);
+        let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.client.dialer.bucket);
         self.parse_response(
             connection.request(&subject, HeaderMap::new(), query.to_string().into()).await?,
             expected,
@@ -223,7 +223,7 @@ impl Bucket {
         response: async_nats::Message,
         expected: &[u64],
     ) -> Result<Result<Value, u64>, StoreFault> {
-        let bucket = &self.link.dialer.bucket;
+        let bucket = &self.client.dialer.bucket;
         if response.status == Some(StatusCode::NO_RESPONDERS) {
             return Err(StoreFault::Unavailable(format!(
                 "no server responds for the bucket {bucket}: it does not exist, has no leader, or JetStream is off"
@@ -253,19 +253,19 @@ impl Bucket {
     }
 
     pub fn subject_for_key(&self, key: &str) -> String {
-        format!("$KV.{}.{key}", self.link.dialer.bucket)
+        format!("$KV.{}.{key}", self.client.dialer.bucket)
     }
 
     /// Rejects keys that other NATS clients reject, because a key becomes part of a subject.
     fn validate_key(&self, key: &str) -> Result<(), String> {
         check_key_lengths([key].into_iter())
-            .map_err(|too_long| self.link.format_error(&too_long.to_string()))?;
+            .map_err(|too_long| self.client.format_error(&too_long.to_string()))?;
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-/_=.".contains(&b);
         if key.bytes().all(is_allowed) && key.split('.').all(|part| !part.is_empty()) {
             return Ok(());
         }
         let rule = "use only letters, digits, `-`, `/`, `_` and `=`, with single `.` separators";
-        Err(self.link.format_error(&format!("{key:?} is not a valid NATS key: {rule}")))
+        Err(self.client.format_error(&format!("{key:?} is not a valid NATS key: {rule}")))
     }
 }
 

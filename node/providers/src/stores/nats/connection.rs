@@ -26,7 +26,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of bytes that must be transferred within one `RESPONSE_TIMEOUT` for the wait for a response to be
 /// extended.
-const TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN: u64 = 256 * 1024;
+const BYTES_NEEDED_TO_EXTEND_TIMEOUT: u64 = 256 * 1024;
 /// Maximum size of an incoming message; NATS servers send at most 64 MiB. The NATS client library has no such
 /// limit, so a background task enforces it by monitoring the bytes received.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;
@@ -230,12 +230,11 @@ impl Connection {
             _ => StoreFault::Rejected(error.to_string()),
         })?;
         let response_timeout = async {
-            sleep(RESPONSE_TIMEOUT * u32::try_from(len / TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN).unwrap_or(0))
-                .await;
+            sleep(RESPONSE_TIMEOUT * u32::try_from(len / BYTES_NEEDED_TO_EXTEND_TIMEOUT).unwrap_or(0)).await;
             loop {
                 let before = statistics.in_bytes.load(Relaxed);
                 sleep(RESPONSE_TIMEOUT).await;
-                if statistics.in_bytes.load(Relaxed) - before < TIMEOUT_EXTENSION_TRANSFER_BYTES_MIN {
+                if statistics.in_bytes.load(Relaxed) - before < BYTES_NEEDED_TO_EXTEND_TIMEOUT {
                     break;
                 }
             }

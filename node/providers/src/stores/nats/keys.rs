@@ -76,7 +76,7 @@ async fn fetch_key_names(bucket: &Bucket) -> Result<BTreeSet<String>, String> {
             bytes += if names.insert(name.to_owned()) { name.len() + NAME_OVERHEAD_BYTES } else { 0 };
         }
         if bytes > KEY_NAMES_BYTES_MAX {
-            return Err(bucket.link.format_error("cannot list the keys: their names exceed 128 MiB"));
+            return Err(bucket.client.format_error("cannot list the keys: their names exceed 128 MiB"));
         }
         let count = subjects.map_or(0, |all| all.len() as u64);
         if count <= SUBJECT_INDEX_PAGE_OVERLAP || offset + count >= info["total"].as_u64().unwrap_or(0) {

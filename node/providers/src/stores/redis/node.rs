@@ -135,10 +135,10 @@ impl ServerConnection {
     ) -> Result<bool, StoreFault> {
         loop {
             // An earlier swap may have left a key watched.
-            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_failure_before_write)?;
-            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_failure_before_write)?;
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_unsent_write_fault)?;
+            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_unsent_write_fault)?;
             let current: Option<Vec<u8>> =
-                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_failure_before_write)?;
+                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_unsent_write_fault)?;
             if current.as_deref() != Some(expected) {
                 return Ok(false);
             }

@@ -94,7 +94,7 @@ fn validate_object_name(name: &str) -> GuestResult<()> {
 
 impl InstanceState {
     fn find_container(&mut self, name: &str) -> GuestResult<OpenContainer> {
-        let (opened, providers) = self.backends_and_providers();
+        let (opened, providers) = self.opened_storage_and_providers();
         let Some(container) = opened.get_or_open_container(providers, name) else {
             let reason =
                 format!("there is no container {name:?}: add it to `uses.blobstore` in the manifest");

@@ -32,7 +32,7 @@ fn to_guest_result<T>(state: &mut InstanceState, result: FsResult<T>) -> Result<
 
 /// Adds a file system function that may create `$names` directory entries to the linker. The generated
 /// wrapper reserves capacity for the entries, then calls the original function.
-macro_rules! link_with_dir_entry_limit {
+macro_rules! add_to_linker_with_entry_limit {
     ($linker:ident, $name:literal, $names:literal, $method:ident($($arg:ident: $type:ty),*)) => {
         $linker.func_wrap_async($name, |mut store: StoreCtx<'_>, (fd, $($arg),*): (Fd, $($type),*)| {
             Box::new(async move {
@@ -55,15 +55,15 @@ pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
         Box::new(async move { Ok((store.data_mut().preopened_dirs().await?,)) })
     })?;
     let mut types = linker.instance(TYPES_INTERFACE)?;
-    link_with_dir_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
-    link_with_dir_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
-    link_with_dir_entry_limit!(
+    add_to_linker_with_entry_limit!(types, "[method]descriptor.create-directory-at", 1, create_directory_at(path: String));
+    add_to_linker_with_entry_limit!(types, "[method]descriptor.symlink-at", 1, symlink_at(to: String, path: String));
+    add_to_linker_with_entry_limit!(
         types,
         "[method]descriptor.link-at",
         1,
         link_at(flags: PathFlags, path: String, folder: Fd, new: String)
     );
-    link_with_dir_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
+    add_to_linker_with_entry_limit!(types, "[method]descriptor.rename-at", 0, rename_at(path: String, folder: Fd, new: String));
     types.func_wrap_async("[method]descriptor.open-at", |mut store: StoreCtx<'_>, arguments| {
         let (fd, follow, path, open, flags): (Fd, PathFlags, String, OpenFlags, DescriptorFlags) = arguments;
         Box::new(async move {

@@ -116,7 +116,7 @@ async fn read_body<T: 'static>(
 ) -> Result<std::result::Result<OutgoingMessageBody, MessagingError>> {
     let (messaging, permits) = store.with(|mut store| {
         let state = store.get();
-        (state.messaging_transport(), state.message_semaphore())
+        (state.messaging_transport(), state.message_buffer_permits())
     });
     let messaging = match messaging {
         Ok(messaging) => messaging,
@@ -133,7 +133,7 @@ async fn read_body<T: 'static>(
 
 impl InstanceState {
     /// Returns the semaphore that limits how many message bodies the host buffers concurrently.
-    fn message_semaphore(&mut self) -> Arc<Semaphore> {
+    fn message_buffer_permits(&mut self) -> Arc<Semaphore> {
         let create = || Arc::new(Semaphore::new(limit::MESSAGES_AT_ONCE_MAX));
         Arc::clone(self.message_permits().get_or_insert_with(create))
     }

@@ -23,7 +23,7 @@ pub(super) struct Segment {
     pub connection_id: u64,
     sequence_number: u64,
     /// The highest segment number that the sender has received.
-    largest_received_number: u64,
+    largest_received_segment_number: u64,
     /// The next stream position that this segment's sender expects to receive. It acknowledges all messages
     /// before this position. Later messages are acknowledged in `out_of_order_positions`.
     next_expected_position: u64,
@@ -71,7 +71,7 @@ pub(super) struct Connection {
     backoff_doublings: u32,
     next_write_position: u64,
     unacknowledged_messages: BTreeMap<u64, UnacknowledgedMessage>,
-    largest_received_number: u64,
+    largest_received_segment_number: u64,
     last_received_at: Mono,
     next_read_position: u64,
     out_of_order_packets: BTreeMap<u64, Packet>,
@@ -90,7 +90,7 @@ impl Connection {
             backoff_doublings: 0,
             next_write_position: 0,
             unacknowledged_messages: BTreeMap::new(),
-            largest_received_number: 0,
+            largest_received_segment_number: 0,
             last_received_at: now,
             next_read_position: 0,
             out_of_order_packets: BTreeMap::new(),
@@ -115,13 +115,14 @@ impl Connection {
 
     /// Processes a segment. Returns the messages for the node, and the segments to retransmit.
     pub fn receive(&mut self, now: Mono, segment: Segment) -> (Vec<Packet>, Vec<Segment>) {
-        (self.last_received_at, self.largest_received_number) =
-            (now, self.largest_received_number.max(segment.sequence_number));
-        if let Some((number, at)) =
-            self.last_in_flight_segment.take_if(|(number, _)| *number <= segment.largest_received_number)
+        (self.last_received_at, self.largest_received_segment_number) =
+            (now, self.largest_received_segment_number.max(segment.sequence_number));
+        if let Some((number, at)) = self
+            .last_in_flight_segment
+            .take_if(|(number, _)| *number <= segment.largest_received_segment_number)
         {
             self.backoff_doublings = 0;
-            if number == segment.largest_received_number {
+            if number == segment.largest_received_segment_number {
                 self.rtt = (self.rtt * 7 + now.since(at).saturating_sub(ACK_DELAY)) / 8;
             }
         }
@@ -146,7 +147,7 @@ impl Connection {
         let lost = self
             .unacknowledged_messages
             .iter()
-            .filter(|(_, message)| message.segment_number < segment.largest_received_number);
+            .filter(|(_, message)| message.segment_number < segment.largest_received_segment_number);
         let lost: Vec<u64> = lost.map(|(position, _)| *position).collect();
         (delivered, lost.into_iter().filter_map(|position| self.retransmit(now, position)).collect())
     }
@@ -201,12 +202,16 @@ impl Connection {
         if !matches!(content, SegmentContent::Ack) {
             self.last_in_flight_segment = Some((self.last_sent_segment_number, now));
         }
-        let (connection, number, largest, expected) =
-            (self.id, self.last_sent_segment_number, self.largest_received_number, self.next_read_position);
+        let (connection, number, largest, expected) = (
+            self.id,
+            self.last_sent_segment_number,
+            self.largest_received_segment_number,
+            self.next_read_position,
+        );
         Segment {
             connection_id: connection,
             sequence_number: number,
-            largest_received_number: largest,
+            largest_received_segment_number: largest,
             next_expected_position: expected,
             out_of_order_positions: self.out_of_order_packets.keys().copied().collect(),
             content,

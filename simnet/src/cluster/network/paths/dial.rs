@@ -5,7 +5,7 @@ use super::connection::Connection;
 use super::driver::QuicContent;
 use crate::cluster::Cluster;
 use orbweave_model::{Hash, Mono};
-use orbweave_paths::{FrameSessionInfo, LinkInfo, is_placeholder, peer_address};
+use orbweave_paths::{FrameSessionInfo, LinkInfo, is_placeholder, peer_placeholder_address};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl Cluster {
             deadline: now + DIAL_TIMEOUT,
         });
         let known = network.known_addresses[i].get(&peer).into_iter().flatten().copied();
-        let relayed = endpoint.path_selection.has_relay_route(now, id).then(|| peer_address(id));
+        let relayed = endpoint.path_selection.has_relay_route(now, id).then(|| peer_placeholder_address(id));
         let tried = dial.addresses.len();
         for address in known.chain(endpoint.path_selection.addresses_of(id)).chain(relayed) {
             if !dial.addresses.contains(&address) {

@@ -77,12 +77,12 @@ impl Cluster {
         let packets = quic.size_bytes().div_ceil(PACKET_BYTES_MAX).max(1);
         match endpoint.path_selection.route(now, to, packets, matches!(quic, QuicContent::Handshake(_))) {
             Route::Unframed => self.send_udp(i, to, None, Some(quic)),
-            Route::Framed(hop) => self.send_in_path_frame(i, &hop, quic),
+            Route::Framed(hop) => self.send_framed_quic(i, &hop, quic),
             Route::Drop => {}
         }
     }
 
-    fn send_in_path_frame(&mut self, i: usize, hop: &Hop, quic: QuicContent) {
+    fn send_framed_quic(&mut self, i: usize, hop: &Hop, quic: QuicContent) {
         let Some(endpoint) = self.endpoint_mut(i) else { return };
         let mut frame = Vec::new();
         let length = (QUIC_HEADER_BYTES + quic.size_bytes()).min(PACKET_BYTES_MAX);
@@ -113,7 +113,7 @@ impl Cluster {
             }
         };
         match (received, quic) {
-            (FrameAction::Forward { hop, .. }, Some(quic)) => self.send_in_path_frame(i, &hop, quic),
+            (FrameAction::Forward { hop, .. }, Some(quic)) => self.send_framed_quic(i, &hop, quic),
             (FrameAction::Deliver { from, .. }, Some(QuicContent::Handshake(step))) => {
                 self.handle_handshake(i, from, step)
             }
@@ -229,7 +229,7 @@ impl Cluster {
             Output::PeerAliveWithoutDataPath { peer } => {
                 self.count_path_event("heard-only");
                 let now = self.hosts[i].now(self.time);
-                self.hosts[i].node.iter_mut().for_each(|node| node.heard_indirectly(now, peer));
+                self.hosts[i].node.iter_mut().for_each(|node| node.on_peer_seen_indirectly(now, peer));
                 self.drain_outputs(i);
             }
             Output::ObservedAddressesChanged => self.report_addresses_to_node(i),

@@ -52,7 +52,7 @@ impl Internet {
     }
 
     /// Removes a host's NAT and firewall rules.
-    pub fn remove_restrictions(&mut self, host: usize) {
+    pub fn remove_nat_and_firewall(&mut self, host: usize) {
         self.host_networks[host].nat = None;
         self.blocked_pairs.retain(|(a, b)| *a != host && *b != host);
     }

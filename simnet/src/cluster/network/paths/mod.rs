@@ -14,7 +14,7 @@ pub(crate) use driver::UdpPacket;
 pub(crate) use graph::should_check_surplus_replicas;
 
 use crate::cluster::{Cluster, rng_stream};
-use crate::schedule::PathsPlan;
+use crate::schedule::ConnectivityPlan;
 use connection::Connection;
 use dial::Dial;
 use graph::LinkGraph;
@@ -60,7 +60,7 @@ struct Endpoint {
 
 impl Cluster {
     /// Enables the simulation of NAT, relays and path selection. All hosts must be off.
-    pub(crate) fn enable_path_simulation(&mut self, plan: &PathsPlan) {
+    pub(crate) fn enable_path_simulation(&mut self, plan: &ConnectivityPlan) {
         let hosts = |names: &[String]| names.iter().filter_map(|n| self.host_named(n)).collect::<Vec<_>>();
         let mut internet = Internet::new(self.hosts.len());
         hosts(&plan.symmetric_nat).into_iter().for_each(|i| internet.set_nat(i, Nat::Symmetric));
@@ -181,7 +181,7 @@ impl Cluster {
             for i in 0..self.hosts.len() {
                 let Some(network) = &mut self.path_network else { return };
                 let before = network.internet.local_address(i);
-                network.internet.remove_restrictions(i);
+                network.internet.remove_nat_and_firewall(i);
                 self.handle_interface_change(i, before);
             }
             self.count_path_event("opened-after-healing");

@@ -50,7 +50,7 @@ pub struct DrainFacts {
     pub drained_node_reply: Reply,
     /// The other nodes' replies, each with the node's name. Each of these nodes must confirm receipt of the
     /// drain record.
-    pub confirmation_replies: Vec<(String, Reply)>,
+    pub other_node_replies: Vec<(String, Reply)>,
 }
 
 impl DrainFacts {
@@ -64,7 +64,7 @@ impl DrainFacts {
         self.assess_voter_groups(&mut view);
         self.assess_secrets(&mut view);
         self.assess_drained_node_reply(&mut view);
-        for (witness, reply) in &self.confirmation_replies {
+        for (witness, reply) in &self.other_node_replies {
             view.blockers.extend(self.check_drain_record_received(witness, reply));
         }
         view
@@ -238,7 +238,7 @@ impl DrainFacts {
             }
         };
         let needed: Vec<String> = report
-            .dependent_workloads
+            .workloads_needing_node
             .iter()
             .flatten()
             .map(SharedStoreName::format_workload_or_store_name)
@@ -271,16 +271,16 @@ impl DrainFacts {
         let texts = |jobs: &[WorkloadName]| {
             format_name_list(&jobs.iter().map(ToString::to_string).collect::<Vec<_>>())
         };
-        if !report.dependent_unfinished_jobs.is_empty() {
+        if !report.unfinished_jobs_needing_node.is_empty() {
             view.blockers.push(Blocker::new_self_resolving(format!(
                 "unfinished jobs need {name} as a coordinator: {}; wait for them, or use `orbweave job cancel`",
-                texts(&report.dependent_unfinished_jobs)
+                texts(&report.unfinished_jobs_needing_node)
             )));
         }
-        if !report.dependent_finished_jobs.is_empty() {
+        if !report.finished_jobs_needing_node.is_empty() {
             view.notes.push(format!(
                 "the results of these finished jobs cannot be read while {name} is down: {}",
-                texts(&report.dependent_finished_jobs)
+                texts(&report.finished_jobs_needing_node)
             ));
         }
     }
@@ -312,7 +312,7 @@ mod tests {
             schedulable_nodes: Vec::new(),
             has_members_known_only_to_peers: false,
             drained_node_reply: Reply::Report(own),
-            confirmation_replies: Vec::new(),
+            other_node_replies: Vec::new(),
         }
     }
 
@@ -328,8 +328,7 @@ mod tests {
         assert_eq!(facts.assess_drain(), DrainView::default());
         let replies =
             [Reply::Report(seen(2)), Reply::Report(seen(1)), Reply::Unresponsive, Reply::UnsupportedVersion];
-        facts.confirmation_replies =
-            ["b", "c", "d", "e"].map(str::to_owned).into_iter().zip(replies).collect();
+        facts.other_node_replies = ["b", "c", "d", "e"].map(str::to_owned).into_iter().zip(replies).collect();
         assert_eq!(blockers(&facts), ["c has not received the drain record yet", "d does not respond"]);
     }
 
@@ -338,7 +337,7 @@ mod tests {
         let needed_by = Some(vec!["shop".parse().unwrap()]);
         let facts = facts(DrainReport {
             cordon_generation: 2,
-            dependent_workloads: needed_by,
+            workloads_needing_node: needed_by,
             ..DrainReport::default()
         });
         assert_eq!(blockers(&facts), ["a reports that shop still needs its copy"]);
@@ -389,8 +388,8 @@ mod tests {
         let (running_jobs, finished_jobs) = (vec!["x".parse().unwrap()], vec!["y".parse().unwrap()]);
         let report = DrainReport {
             cordon_generation: 2,
-            dependent_unfinished_jobs: running_jobs,
-            dependent_finished_jobs: finished_jobs,
+            unfinished_jobs_needing_node: running_jobs,
+            finished_jobs_needing_node: finished_jobs,
             ..DrainReport::default()
         };
         // The bytes that other versions read and write.
