@@ -15,6 +15,7 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|arg| arg == orbweave_wasm::COMPILE_ARGUMENT) {
         return orbweave_wasm::compile_child_main();
     }
+    orbweave_node::api::version::set(env!("ORBWEAVE_VERSION"));
     orbweave_net::install_crypto_provider();
     orbweave_node::cli::run()
 }

@@ -34,6 +34,8 @@ pub mod trust;
 pub mod types;
 pub mod uses;
 #[doc(hidden)]
+pub mod version;
+#[doc(hidden)]
 pub mod voters;
 pub mod zone;
 

@@ -46,7 +46,7 @@ use std::path::PathBuf;
 
 /// Runs signed WebAssembly components over a fleet of nodes, with no broker and no control plane.
 #[derive(Debug, Parser)]
-#[command(name = "orbweave", version, max_term_width = 100)]
+#[command(name = "orbweave", version = orbweave_api::version::current(), max_term_width = 100)]
 pub struct Cli {
     /// Flags that apply to every command.
     #[command(flatten)]

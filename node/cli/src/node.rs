@@ -5,6 +5,7 @@ pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod join_failure;
 pub(crate) mod network;
+mod options;
 pub(crate) mod rekey;
 pub(crate) mod repair;
 pub(crate) mod settings;

@@ -39,6 +39,8 @@ mod inbox;
 mod ingress;
 mod journal;
 mod peers;
+#[doc(hidden)]
+pub mod platform;
 mod queries;
 mod secrets;
 pub mod state_dir;

@@ -315,6 +315,6 @@ async fn commands_explain_how_to_start_a_node_if_none_is_running() {
     let schema: Value = node.run(&["schema"]).await.json();
     assert!(schema["properties"]["spec"].is_object());
     let version = node.run(&["--version"]).await.ok();
-    assert_eq!(version, format!("orbweave {}\n", env!("CARGO_PKG_VERSION")));
+    assert_eq!(version, format!("orbweave {}\n", env!("ORBWEAVE_VERSION")));
     assert!(Path::new(ORBWEAVE).is_file());
 }

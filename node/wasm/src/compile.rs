@@ -7,3 +7,4 @@ pub(crate) mod loader;
 pub(crate) mod parent;
 pub(crate) mod progress;
 pub(crate) mod request;
+pub(crate) mod pool_size;

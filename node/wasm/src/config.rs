@@ -19,7 +19,8 @@ pub struct RuntimeConfig {
     /// Maximum CPU time for compiling one component, summed over all threads and rounded up to whole seconds.
     /// The elapsed time depends on the machine's load.
     pub compile_time: Duration,
-    /// Maximum number of concurrent instances across all services. At most [`limit::INSTANCES_MAX`].
+    /// Maximum number of concurrent instances across all services. At most [`limit::INSTANCES_MAX`], and
+    /// fewer if the address space is short.
     pub instances_max: u32,
 }
 

@@ -48,6 +48,8 @@ mod stdio;
 
 pub use compile::child::{COMPILE_ARGUMENT, compile_child_main};
 pub use compile::loaded::Loaded;
+#[doc(hidden)]
+pub use compile::pool_size::instances_that_fit;
 pub use component::exports::{
     Exports, FunctionId, FunctionInfo, is_http_handler, is_message_handler, is_program,
 };

@@ -65,8 +65,8 @@ impl Runtime {
 
     fn with_cache_dirs(config: RuntimeConfig, cache_dirs: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
         let engine_error = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
-        let instances = config.instances_max.clamp(1, limit::INSTANCES_MAX);
-        let hosts = Engines::new(instances).map_err(engine_error)?;
+        let hosts = Engines::new(config.instances_max).map_err(engine_error)?;
+        let instances = hosts.non_concurrent_engine().pool_size.instances;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
             loader: CodeLoader::new(config, cache_dirs),

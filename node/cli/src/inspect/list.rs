@@ -19,9 +19,11 @@ use orbweave_api::voters::GroupView;
 use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Cpu;
-use orbweave_model::WorkloadName;
+use orbweave_model::{NodeId, WorkloadName};
 use orbweave_model::uses::SharedStoreName;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 
 /// Lists the slots and their holders, for all workloads, one workload, or one application.
 pub async fn list_replicas(client: &Client, args: PsArgs) -> Result<(), Failure> {
@@ -102,11 +104,14 @@ impl<'a> WorkloadRow<'a> {
 /// Fetches the workloads that a key revocation stopped, each with the reason. The result is empty if the node
 /// runs an earlier Orbweave version.
 pub async fn fetch_workload_stop_reasons(client: &Client) -> Result<RevocationStopReasons, Failure> {
-    match client.get("/v1/stopped").await {
-        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => {
-            Ok(RevocationStopReasons::new())
-        }
-        reasons => Ok(reasons?),
+    fetch_or_default(client, "/v1/stopped").await
+}
+
+/// Fetches a resource that earlier Orbweave versions do not have.
+async fn fetch_or_default<T: DeserializeOwned + Default>(client: &Client, path: &str) -> Result<T, Failure> {
+    match client.get(path).await {
+        Err(ClientError::Refused(error)) if error.status == http::StatusCode::NOT_FOUND => Ok(T::default()),
+        response => Ok(response?),
     }
 }
 
@@ -227,14 +232,25 @@ pub fn format_node_state(node: &NodeView) -> String {
     format!("{:?}{service}", node.state)
 }
 
+/// A node as `nodes -o json` prints it.
+#[derive(Serialize)]
+struct NodeRow<'a> {
+    #[serde(flatten)]
+    node: NodeWithPath<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<&'a String>,
+}
+
 /// Lists the nodes of the mesh with their state, path and free capacity.
 pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> {
     let mut nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     nodes.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
     let paths = paths::fetch_paths(client).await?;
     let with_path = |node| NodeWithPath::new(node, paths.as_ref());
+    let versions: BTreeMap<NodeId, String> = fetch_or_default(client, "/v1/versions").await?;
     if args.output.format == Format::Json {
-        return output::print_json(&nodes.iter().map(with_path).collect::<Vec<_>>());
+        let rows = nodes.iter().map(|node| NodeRow { node: with_path(node), version: versions.get(&node.id) });
+        return output::print_json(&rows.collect::<Vec<_>>());
     }
     let rows = nodes.iter().map(|n| {
         let rtt =
@@ -254,6 +270,7 @@ pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> 
             cell(format!("{}/{}", n.free.instances, n.capacity.instances), None),
             cell(n.labels.to_string(), None),
             cell(address.map_or("-".to_owned(), |address| address.to_string()), None),
+            cell(sanitise_for_terminal(versions.get(&n.id).map_or("-", String::as_str)), None),
         ]
     });
     let header = [
@@ -267,6 +284,7 @@ pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> 
         "SLOTS FREE/ALL",
         "LABELS",
         "ADDRESS",
+        "VERSION",
     ];
     output::print(&format_table(&header, rows.collect()))?;
     if nodes.iter().any(|n| n.state == NodeState::Down && n.service != orbweave_api::types::Service::Drained)

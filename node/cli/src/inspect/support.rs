@@ -114,7 +114,7 @@ fn format_machine_info() -> String {
     };
     format!(
         "orbweave {} ({})\n{} UTC by this machine's clock\n{}{}{}",
-        env!("CARGO_PKG_VERSION"),
+        orbweave_api::version::current(),
         std::env::consts::ARCH,
         output::moment(output::now_ms()),
         read("/proc/version"),

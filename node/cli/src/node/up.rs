@@ -2,26 +2,20 @@
 //! directory, announces the node, serves its admin API and stops it.
 
 use super::settings::Settings;
-use super::{network, repair};
+use super::{options, repair};
 use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output::{self, hints};
 use orbweave_api::Backend;
-use orbweave_api::types::{Status, ZONE_DEFAULT};
-use orbweave_core::node_info::DENIES_MAX;
+use orbweave_api::types::Status;
 use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
-use orbweave_host::driver::network::{listen_tcp, wildcard_address};
-use orbweave_host::driver::{self, LinksFile, NodeHandle, Setup, Storage};
+use orbweave_host::driver::{self, NodeHandle, Storage};
 use orbweave_host::state_dir::{StateDir, last_words, membership};
-use orbweave_ingress::certificate::CertificateFiles;
-use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
-use orbweave_ingress::tls::Tls;
 use orbweave_input::manifest::contacts;
-use orbweave_model::{Resources, Wall, limit};
-use orbweave_net::PeerAddress;
+use orbweave_model::Wall;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{IsTerminal, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -31,92 +25,8 @@ pub use orbweave_host::driver::UpOptions;
 
 /// Time that in-flight requests have to finish after the node has stopped.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(3);
-/// Maximum number of peers read from the `peers` file.
-const SAVED_PEERS_MAX: usize = 64;
 /// The value to which the node tries to raise its limit on open files.
 const OPEN_FILE_LIMIT_TARGET: u64 = 16_384;
-
-/// Default value of `--port`, the first of the node's four consecutive ports.
-const DEFAULT_PORT: u16 = 8080;
-/// Default for the maximum number of replicas on a node.
-const DEFAULT_REPLICAS_MAX: u32 = 256;
-
-/// Builds the driver's options from the settings, with defaults for unset values.
-fn build_driver_options(dir: &StateDir, settings: &Settings) -> Result<UpOptions, Failure> {
-    let labels = settings.labels.clone().unwrap_or_default();
-    if labels.len() > limit::LABELS_MAX {
-        let (given, max) = (labels.len(), limit::LABELS_MAX);
-        return Err(Failure::new(format!("too many labels: {given}, the limit is {max}")));
-    }
-    let denied = settings.denies.as_ref().map_or(0, Vec::len);
-    if denied > DENIES_MAX {
-        return Err(Failure::new(format!("too many denied interfaces: {denied}, the limit is {DENIES_MAX}"))
-            .fix("deny packages instead, such as wasi:sockets"));
-    }
-    let proxies = settings.trusted_proxies.clone().unwrap_or_default();
-    if proxies.len() > TRUSTED_PROXIES_MAX {
-        let given = proxies.len();
-        return Err(Failure::new(format!(
-            "too many trusted proxies: {given}, the limit is {TRUSTED_PROXIES_MAX}"
-        ))
-        .fix("use address ranges instead, such as 10.0.0.0/8"));
-    }
-    let listen = settings.listen.unwrap_or_else(wildcard_address);
-    let port = settings.port.unwrap_or(DEFAULT_PORT);
-    let loopback = match listen {
-        IpAddr::V6(ip) if ip.is_loopback() => listen,
-        _ => IpAddr::V4(Ipv4Addr::LOCALHOST),
-    };
-    let mut peers: Vec<PeerAddress> = Vec::new();
-    let configured = settings.peers.iter().flatten().cloned().chain(load_saved_peers(dir));
-    for peer in configured {
-        // Host names are resolved by the driver.
-        let address = peer.address.socket_addr();
-        match peers.iter_mut().find(|p| p.node == peer.node) {
-            Some(known) => known.addresses.extend(address.filter(|at| !known.addresses.contains(at))),
-            None => peers.push(PeerAddress { node: peer.node, addresses: Vec::from_iter(address) }),
-        }
-    }
-    Ok(UpOptions {
-        labels: labels.into_iter().collect(),
-        zone: settings.zone.as_ref().map_or_else(|| ZONE_DEFAULT.to_owned(), ToString::to_string),
-        listen,
-        port,
-        peers,
-        mdns: settings.mdns.unwrap_or(true),
-        gossip: settings.gossip.unwrap_or(true),
-        capacity: Resources {
-            cpu_milli: settings.cpu.map_or_else(total_cpu_milli, |cpu| cpu.0),
-            memory_bytes: settings.memory.map_or_else(half_of_total_memory_bytes, |memory| memory.0),
-            instances: settings.instances.unwrap_or(DEFAULT_REPLICAS_MAX),
-            accelerator_milli: settings.accelerators.map_or(0, |n| n.0),
-            power_milliwatt: settings.power.map(|power| power.0),
-        },
-        denies: settings.denies.iter().flatten().map(ToString::to_string).collect(),
-        plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(|error| {
-            Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
-        })?,
-        admin: settings.admin_tcp.unwrap_or(false).then(|| SocketAddr::new(loopback, port + 2)),
-        certificate: certificate_files(settings)?,
-        proxies: TrustedProxies(proxies),
-    })
-}
-
-/// Returns the TLS certificate and key files. The certificate file may also contain the key; a key without a
-/// certificate is an error.
-fn certificate_files(settings: &Settings) -> Result<Option<CertificateFiles>, Failure> {
-    let (certificate, key) = (settings.tls_cert.clone(), settings.tls_key.clone());
-    match (certificate, key) {
-        (Some(certificate), key) => {
-            Ok(Some(CertificateFiles { key: key.unwrap_or_else(|| certificate.clone()), certificate }))
-        }
-        (None, None) => Ok(None),
-        (None, Some(key)) => {
-            Err(Failure::new(format!("the TLS key {} is configured without a certificate", key.display()))
-                .fix("specify the certificate with --tls-cert FILE, or remove the key with --forget tls-key"))
-        }
-    }
-}
 
 /// Warns about `--allow-folder` directories that do not exist, and about obsolete entries in the contact
 /// plan.
@@ -135,30 +45,6 @@ pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
     for remark in contacts::remarks(&plan, Wall(output::now_ms())) {
         output::warn(&format!("{}: {remark}", path.display()));
     }
-}
-
-/// Returns the peers saved from the join ticket, which let a restarted node find the mesh again.
-fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
-    let text = dir.read(&dir.peers()).unwrap_or_default();
-    String::from_utf8_lossy(&text)
-        .lines()
-        .filter_map(|line| line.trim().parse().ok())
-        .take(SAVED_PEERS_MAX)
-        .collect()
-}
-
-fn total_cpu_milli() -> u32 {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    u32::try_from(cores).unwrap_or(u32::MAX).saturating_mul(1_000)
-}
-
-fn half_of_total_memory_bytes() -> u64 {
-    const FALLBACK_MEMORY_BYTES: u64 = 1 << 30;
-    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB"));
-    total
-        .and_then(|kib| kib.trim().parse::<u64>().ok())
-        .map_or(FALLBACK_MEMORY_BYTES, |kib| kib.saturating_mul(1024) / 2)
 }
 
 /// Runs the node until it is stopped.
@@ -216,17 +102,9 @@ async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<()
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
     let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
-    let options = build_driver_options(dir, &settings)?;
-    let mut setup = Setup::default();
-    (setup.links, setup.compile) = (load_emulated_links(&settings)?, settings.compile_options());
-    setup.policy.allowed = settings.allowed_networks.clone().unwrap_or_default();
-    let folders = settings.allowed_folders.iter().flatten();
-    setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
-    setup.scratch_bytes = settings.scratch.map(|size| size.0);
-    setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
-    setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
-    setup.network = network::build_network_options(&settings, &options)?;
-    let admin = AdminServer::bind(dir, options.admin).await?;
+    let options = options::build_driver_options(dir, &settings)?;
+    let setup = options::build_setup(&settings, &options)?;
+    let admin = options::bind_admin_server(dir, &options).await?;
     let stop = CancellationToken::new();
     let (ready, started) = oneshot::channel();
     let remember = {
@@ -244,14 +122,6 @@ async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<()
     result.map_err(|error| repair::explain_driver_error(dir, error))
 }
 
-/// Loads the emulated links file, if the settings specify one.
-fn load_emulated_links(settings: &Settings) -> Result<Option<LinksFile>, Failure> {
-    let read = settings.links.as_deref().map(LinksFile::read).transpose();
-    read.map_err(|error| {
-        Failure::new(error).fix("correct the link emulation file, or: orbweave up -d --forget links")
-    })
-}
-
 /// Checks that the node could start with these arguments. Also checks the existing node database, unless
 /// `fresh_store` is set.
 pub fn can_start(dir: &StateDir, args: &UpArgs, fresh_store: bool) -> Result<(), Failure> {
@@ -266,21 +136,7 @@ pub(crate) fn check_can_start_with_flags(
 ) -> Result<(), Failure> {
     dir.socket_checked()?;
     let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
-    load_emulated_links(&settings)?;
-    let options = build_driver_options(dir, &settings)?;
-    network::build_network_options(&settings, &options)?;
-    let listen_error = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
-    let (http, mesh) = (options.http(), options.mesh());
-    listen_tcp(http).map_err(listen_error(http))?;
-    if let Some((https, files)) = options.https() {
-        listen_tcp(https).map_err(listen_error(https))?;
-        Tls::load(files.clone()).map_err(Failure::new)?;
-    }
-    listen_tcp(mesh).map_err(listen_error(mesh))?;
-    UdpSocket::bind(mesh).map_err(listen_error(mesh))?;
-    if let Some(admin) = options.admin {
-        listen_tcp(admin).map_err(listen_error(admin))?;
-    }
+    options::check_settings(dir, &settings)?;
     if !fresh_store && dir.has(&dir.database())? {
         Storage::open_without_key_value_entries(&dir.database())
             .map_err(|error| repair::explain_storage_error(dir, &error))?;

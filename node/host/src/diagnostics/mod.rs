@@ -9,6 +9,7 @@ mod trust;
 use crate::clock::{MeshClock, wall_now};
 use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
+use crate::executor::compiling;
 use crate::inbox::ActorHandle;
 use crate::ingress::SharedRouteTable;
 use crate::journal::{EventLog, SharedFailureReason};
@@ -16,7 +17,7 @@ use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
 use crate::queries::{ProviderQueries, outages};
 use crate::secrets::{self, SecretsHandle};
-use crate::view;
+use crate::{platform, view};
 use expiry::ExpiringCredentials;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
@@ -255,12 +256,13 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(links::down(&facts.describe_peers(down)));
     found.extend(links::advertised(&handle.net.watch_addresses().borrow(), &facts.member_addresses));
     found.extend(disk_finding);
-    let meminfo = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let offered = handle.settings.capacity.memory_bytes;
-    found.extend(disk::memory(&meminfo).map(|memory| disk::judge_memory(memory, offered)));
+    found.extend(platform::memory().map(|memory| disk::judge_memory(memory, offered)));
+    let wanted = compiling::concurrent_instances_wanted(&handle.settings.capacity);
+    found.extend(disk::address_space(wanted, orbweave_wasm::instances_that_fit(wanted)));
     found
         .extend(facts.own_certificate.as_ref().map(|own| identity::certificate(handle.actor.id(), own, now)));
-    found.push(mesh::versions(env!("CARGO_PKG_VERSION"), &facts.member_versions));
+    found.push(mesh::versions(orbweave_api::version::current(), &facts.member_versions));
     found.extend(
         handle.routes.current().conflicts().into_iter().map(|c| mesh::conflict(&RouteConflict::from(c))),
     );

@@ -102,7 +102,7 @@ pub fn judge_memory(memory: Memory, offered: u64) -> Finding {
         let offered = words::bytes(offered);
         Finding::warning(
             "memory",
-            format!("the node offers {offered} of memory, but the machine has only {total_text}"),
+            format!("the node offers {offered} of memory, but the machine or container has only {total_text}"),
             fix,
         )
     } else if available < total / 20 {
@@ -114,6 +114,14 @@ pub fn judge_memory(memory: Memory, offered: u64) -> Finding {
     } else {
         Finding::ok("memory", format!("the machine has {available_text} of {total_text} memory left"))
     }
+}
+
+/// Reports that the address space allows fewer concurrent instances than the memory does. This is no warning,
+/// because it is normal on kernels with 39 address bits.
+pub(crate) fn address_space(wanted: u32, possible: u32) -> Option<Finding> {
+    let cause = "the address space (the kernel's, or `ulimit -v`) is short";
+    let text = format!("{possible} calls can run concurrently instead of {wanted}, because {cause}");
+    (possible < wanted).then(|| Finding::ok("address-space", text))
 }
 
 #[cfg(test)]

@@ -57,7 +57,7 @@ impl Backend for NodeHandle {
             name,
             mesh: self.mesh(),
             mesh_name: parts.mesh_name.clone(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: orbweave_api::version::current().to_owned(),
             pid: std::process::id(),
             uptime_ms: u64::try_from(parts.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
             peers: network::peers_with_working_path(&self.0.network).len() as u32,

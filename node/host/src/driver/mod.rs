@@ -194,7 +194,7 @@ async fn run_node(
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
     let (storage, restored) = Storage::open_without_key_value_entries(&dir.database())?;
     let store_file = DatabaseFile::open_at(&dir.database())?;
-    let runtime = compiling::create_runtime(&dir, &key, compile)?;
+    let runtime = compiling::create_runtime(&dir, &key, compile, &options.capacity)?;
     let mut provider_options = orbweave_providers::Options::default();
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
         (policy, dir.secrets(), folders.clone());
@@ -230,7 +230,7 @@ async fn run_node(
         addresses: Some(options.mesh()).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
         denies: options.denies.clone(),
         plan: options.plan.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: orbweave_api::version::current().to_owned(),
         speaks: WireVersion::Current,
         gossip: options.gossip,
         timing: Timing::default(),

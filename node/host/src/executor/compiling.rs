@@ -1,11 +1,15 @@
 //! Configuration of component compilation and of the cache for compiled code.
 
 use orbweave_dir::StateDir;
+use orbweave_model::Resources;
 use orbweave_trust::SecretKey;
 use orbweave_wasm::{LoadError, Runtime, RuntimeConfig, RuntimeError};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The size of the instance pool on nodes that offer little memory.
+const CONCURRENT_INSTANCES_MIN: u32 = 32;
 
 /// Resource limits for compiling one component, and the location of the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +53,7 @@ pub(crate) fn create_runtime(
     dir: &StateDir,
     key: &SecretKey,
     options: CompileOptions,
+    capacity: &Resources,
 ) -> Result<Arc<Runtime>, RuntimeError> {
     let config = RuntimeConfig {
         cache_dir: dir.cache(),
@@ -56,9 +61,16 @@ pub(crate) fn create_runtime(
         compiler: "/proc/self/exe".into(),
         compile_memory_bytes: options.memory_bytes,
         compile_time: options.time,
-        instances_max: orbweave_wasm::limit::INSTANCES_MAX,
+        instances_max: concurrent_instances_wanted(capacity),
     };
     Runtime::with_shared_cache(config, options.cache)
+}
+
+/// Returns the size of the instance pool for a node's capacity: one instance per MiB, which is about the least
+/// that an instance uses.
+pub(crate) fn concurrent_instances_wanted(capacity: &Resources) -> u32 {
+    let memory_mib = u32::try_from(capacity.memory_bytes >> 20).unwrap_or(u32::MAX);
+    memory_mib.clamp(CONCURRENT_INSTANCES_MIN, orbweave_wasm::limit::INSTANCES_MAX)
 }
 
 /// Formats a compilation error. If a limit was exceeded, the message names the flag that raises the limit.

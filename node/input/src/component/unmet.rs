@@ -54,7 +54,8 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
 /// this program's version, so the node may provide different interfaces.
 pub fn other_version(node_version: &str) -> Option<String> {
     let own_version = env!("CARGO_PKG_VERSION");
-    (node_version != own_version).then(|| {
+    // Builds of one version provide the same interfaces, whatever their commit.
+    (node_version.split('+').next() != Some(own_version)).then(|| {
         format!("the node runs orbweave {node_version}, but this program is {own_version}: imports were checked against this \
              version, and nodes may provide different interfaces")
     })

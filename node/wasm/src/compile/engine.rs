@@ -3,6 +3,7 @@
 //! The node uses the pooling allocator, and the compiler child process uses on-demand allocation. Both
 //! produce the same code, as shown by their equal compatibility hashes.
 
+use super::pool_size::PoolSize;
 use crate::limit;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -29,13 +30,14 @@ fn base_engine_config(concurrent: bool) -> Config {
 }
 
 /// Creates the engine that runs instances.
-pub(crate) fn create_execution_engine(instances: u32, concurrent: bool) -> wasmtime::Result<Engine> {
+pub(crate) fn create_execution_engine(size: PoolSize, concurrent: bool) -> wasmtime::Result<Engine> {
+    let PoolSize { instances, memories } = size;
     // A waiting task keeps its stack while other tasks of the same instance run.
     let stacks = if concurrent { instances * limit::STACKS_PER_CONCURRENT_INSTANCE } else { instances };
     let mut pool = PoolingAllocationConfig::new();
     pool.total_component_instances(instances)
         .total_core_instances(instances * limit::CORE_INSTANCES_PER_COMPONENT_MAX)
-        .total_memories(instances * limit::MEMORIES_PER_COMPONENT_MAX)
+        .total_memories(memories)
         .total_tables(instances * limit::TABLES_PER_COMPONENT_MAX)
         .total_stacks(stacks)
         .max_core_instances_per_component(limit::CORE_INSTANCES_PER_COMPONENT_MAX)

@@ -7,6 +7,7 @@
 
 use super::linker;
 use crate::compile::engine;
+use crate::compile::pool_size::PoolSize;
 use crate::cpu::ticker::EpochTicker;
 use crate::instance::state::InstanceState;
 use std::sync::OnceLock;
@@ -17,7 +18,6 @@ use wasmtime::component::Linker;
 pub(crate) struct Engines {
     non_concurrent_engine: EngineWithLinker,
     concurrent_engine: OnceLock<Result<EngineWithLinker, String>>,
-    instances_max: u32,
 }
 
 /// An engine with its linker and compatibility hash.
@@ -26,14 +26,14 @@ pub(crate) struct EngineWithLinker {
     pub(crate) linker: Linker<InstanceState>,
     /// Hash of the engine settings that compiled code must match to be loaded.
     pub(crate) compatibility_hash: [u8; 32],
+    pub(crate) pool_size: PoolSize,
 }
 
 impl Engines {
     pub(crate) fn new(instances_max: u32) -> wasmtime::Result<Self> {
         Ok(Self {
-            non_concurrent_engine: EngineWithLinker::new(instances_max, false)?,
+            non_concurrent_engine: EngineWithLinker::new(PoolSize::for_this_process(instances_max), false)?,
             concurrent_engine: OnceLock::new(),
-            instances_max,
         })
     }
 
@@ -48,7 +48,7 @@ impl Engines {
             return Ok(&self.non_concurrent_engine);
         }
         let result = self.concurrent_engine.get_or_init(|| {
-            let host = EngineWithLinker::new(self.instances_max, true)
+            let host = EngineWithLinker::new(self.non_concurrent_engine.pool_size, true)
                 .map_err(|e| format!("cannot start the engine for concurrent components: {e:#}"))?;
             ticker.add_engine(&host.engine);
             Ok(host)
@@ -62,12 +62,23 @@ impl Engines {
 }
 
 impl EngineWithLinker {
-    fn new(instances_max: u32, concurrent: bool) -> wasmtime::Result<Self> {
-        let engine = engine::create_execution_engine(instances_max, concurrent)?;
+    /// Creates the engine with a pool of the given size, or with a smaller one if that cannot be reserved.
+    fn new(mut pool_size: PoolSize, concurrent: bool) -> wasmtime::Result<Self> {
+        let engine = loop {
+            match engine::create_execution_engine(pool_size, concurrent) {
+                Ok(engine) => break engine,
+                Err(error) => {
+                    let advice = "cannot reserve the address space for instances: raise `ulimit -v` to 64 GiB";
+                    pool_size = pool_size.halved().ok_or_else(|| error.context(advice))?;
+                    tracing::warn!("address space is short: trying a pool of {} instances", pool_size.instances);
+                }
+            }
+        };
         Ok(Self {
             linker: linker::build_linker(&engine, concurrent)?,
             compatibility_hash: engine::compatibility_hash(&engine),
             engine,
+            pool_size,
         })
     }
 }

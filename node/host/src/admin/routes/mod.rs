@@ -17,7 +17,8 @@ use orbweave_api::ApiError;
 use orbweave_api::backend::{RevocationStopReasons, Routes};
 use orbweave_api::uses::OutageView;
 use orbweave_data::StoreDriver;
-use orbweave_model::WorkloadName;
+use orbweave_model::{NodeId, WorkloadName};
+use std::collections::BTreeMap;
 use store_data::StoreRoutesState;
 
 /// Builds the admin API routes that are not part of the `Backend` trait.
@@ -29,6 +30,7 @@ pub fn of(
 ) -> Routes {
     let actor = &drain.actor;
     let reading = voters::read_routes()
+        .route("/v1/versions", get(list_node_versions))
         .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())
         .merge(drain::read_routes().with_state(drain.clone()))
@@ -48,6 +50,12 @@ async fn list_provider_outages(
         outages::query_remote_outages(&handle, Some(&name))
     );
     Ok(Json([own, others].concat()))
+}
+
+async fn list_node_versions(State(actor): State<ActorHandle>) -> Json<BTreeMap<NodeId, String>> {
+    let versions = actor
+        .query_node(|node| node.members().into_iter().map(|member| (member.node, member.info.version)).collect());
+    Json(versions.await.unwrap_or_default())
 }
 
 async fn list_workloads_stopped_by_revocation(

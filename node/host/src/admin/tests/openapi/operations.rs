@@ -183,6 +183,8 @@ fn secrets() -> Vec<Operation> {
         get("/v1/keys/{key}", Read, "Get the effects of revoking a key")
             .with(&[Parameter::new::<PublicKey>("key", "The public key.")])
             .json::<KeyReport>(),
+        get("/v1/versions", Read, "Map the ID of each member of this zone to its version of Orbweave")
+            .json::<std::collections::BTreeMap<String, String>>(),
         get("/v1/stopped", Read, "Map each workload stopped by a revocation to the reason")
             .json::<RevocationStopReasons>(),
     ]

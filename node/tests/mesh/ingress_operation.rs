@@ -1,0 +1,1 @@
+//! Tests the ingress behind a load balancer: health endpoints, addresses, certificates and descriptors.
