@@ -26,8 +26,11 @@ pub struct CompileOptions {
 
 impl Default for CompileOptions {
     /// Returns compilation limits that suffice for components of a hundred megabytes, or for slow machines.
+    /// The memory limit is lower on machines with less than 4 GiB.
     fn default() -> Self {
-        Self { time: Duration::from_secs(300), memory_bytes: 2 << 30, cache: default_shared_cache() }
+        // Kubernetes kills the whole container if the compiler exceeds its memory.
+        let memory_bytes = (crate::platform::memory_bytes() / 2).clamp(256 << 20, 2 << 30);
+        Self { time: Duration::from_secs(300), memory_bytes, cache: default_shared_cache() }
     }
 }
 
