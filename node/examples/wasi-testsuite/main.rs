@@ -2,7 +2,7 @@
 //! runs jobs, and compares their results with the suite's expectations:
 //!
 //! ```text
-//! cargo run --release -p orbweave --example wasi-testsuite -- FOLDER [-o json] [--wasmtime PROGRAM]
+//! cargo run -p orbweave --example wasi-testsuite -- FOLDER [-o json] [--wasmtime PROGRAM]
 //! ```
 //!
 //! `DIR_ENV_VAR` is a checkout of the suite's `prod/testsuite-base` branch, the only one with built programs.

@@ -123,7 +123,7 @@ async fn run_mixed_mesh(released: &Path, old_indices: [usize; 2]) {
     eprintln!("{round} rounds, {counted} counted");
 }
 
-/// `ORBWEAVE_RELEASED=PROGRAM cargo test --release --workspace --test mesh -- --ignored one_mesh_with_released`
+/// `ORBWEAVE_RELEASED=PROGRAM cargo test --workspace --test mesh -- --ignored one_mesh_with_released`
 /// takes ten minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]

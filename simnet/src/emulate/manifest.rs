@@ -5,7 +5,7 @@ use crate::schedule::Deploy;
 use std::fmt::Write;
 
 /// The bytes of a minimal WebAssembly component, which uses negligible resources when it runs.
-const MINIMAL_COMPONENT: &[u8] = include_bytes!("../../../components/dist/hello-http.wasm");
+const MINIMAL_COMPONENT: &[u8] = include_bytes!("../../assets/hello-http.wasm");
 
 /// The bytes of the component that an emulated workload runs. It is always the same program, padded to the
 /// size that the scenario specifies.

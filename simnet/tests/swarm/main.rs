@@ -54,7 +54,7 @@ fn traces_path() -> PathBuf {
 /// explains why. `cargo test -p orbweave-simnet --test swarm traces` runs this test in debug mode, which
 /// takes a few minutes.
 ///
-/// Any change in node behaviour changes the traces. Regenerate them with `cargo test --release -p
+/// Any change in node behaviour changes the traces. Regenerate them with `cargo test -p
 /// orbweave-simnet --test swarm -- --ignored write_traces`.
 #[test]
 fn ten_seeds_give_the_traces_that_are_committed() {

@@ -4,7 +4,7 @@ import { Command } from "../views/command";
 
 /** The commands that start a three-node mesh, deploy a service and open the dashboard. */
 const COMMANDS = [
-  'export PATH="$PWD/target/release:$PATH" ORBWEAVE_DIR=/tmp/a',
+  'export PATH="$PWD/target/debug:$PATH" ORBWEAVE_DIR=/tmp/a',
   "orbweave init fleet --name a",
   "orbweave up -d --listen 127.0.0.1 --port 8080",
   "ticket=$(orbweave ticket create --uses 2)",

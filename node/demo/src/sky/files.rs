@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 macro_rules! embed_component {
     ($name:literal) => {
-        ($name, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../components/dist/", $name)))
+        ($name, include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/assets/", $name)))
     };
 }
 

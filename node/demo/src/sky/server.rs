@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 /// The path, content type and gzip-compressed contents of each file of the demo's web page, as built by
 /// `ui/build`. All other files come from the dashboard.
 const DEMO_ASSETS: [(&str, &str, &[u8]); 3] = [
-    ("/", "text/html; charset=utf-8", include_bytes!("../../../../ui/dist/demo.html.gz")),
-    ("/demo.js", "text/javascript; charset=utf-8", include_bytes!("../../../../ui/dist/demo.js.gz")),
-    ("/demo.css", "text/css; charset=utf-8", include_bytes!("../../../../ui/dist/demo.css.gz")),
+    ("/", "text/html; charset=utf-8", include_bytes!("../../assets/demo.html.gz")),
+    ("/demo.js", "text/javascript; charset=utf-8", include_bytes!("../../assets/demo.js.gz")),
+    ("/demo.css", "text/css; charset=utf-8", include_bytes!("../../assets/demo.css.gz")),
 ];
 
 /// The state shared by the server's handlers.

@@ -95,15 +95,20 @@ fn check_secret_file_permissions(dir: &StateDir) -> Vec<Finding> {
     exposed.collect()
 }
 
-/// Reports a file that belongs to another user, such as one created by `sudo orbweave`.
+/// Reports a state directory of another user, or a file in it that has another owner, such as one created by
+/// `sudo orbweave`.
 fn check_ownership(dir: &StateDir) -> Option<Finding> {
-    let me = rustix::process::geteuid().as_raw();
-    let foreign = |(_, meta): &(PathBuf, Metadata)| meta.uid() != me;
-    let at = dir.path();
-    let own = fs::metadata(at).ok().map(|meta| (at.to_owned(), meta));
-    let (file, meta) = own.into_iter().chain(list_entries(at)).find(foreign)?;
-    let what = format!("{} belongs to user {}, but the current user is {me}", file.display(), meta.uid());
-    Some(Finding::error("owner", what, format!("sudo chown -R \"$(id -un)\" {}", at.display())))
+    let (at, me) = (dir.path(), rustix::process::geteuid());
+    let (owner, shown) = (fs::metadata(at).ok()?.uid(), at.display());
+    // Root may inspect the node of another user, such as the system service's.
+    if owner != me.as_raw() && !me.is_root() {
+        let what = format!("{shown} belongs to user {owner}, but the current user is {}", me.as_raw());
+        let fix = format!("use sudo, or if the node should be yours: sudo chown -R \"$(id -un)\" {shown}");
+        return Some(Finding::error("owner", what, fix));
+    }
+    let (file, meta) = list_entries(at).find(|(_, meta)| meta.uid() != owner)?;
+    let what = format!("{} belongs to user {}, but its directory to {owner}", file.display(), meta.uid());
+    Some(Finding::error("owner", what, format!("sudo chown -R {owner} {shown}")))
 }
 
 fn list_entries(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {

@@ -21,7 +21,7 @@ pub fn compiler() -> PathBuf {
     }
     let here = std::env::current_exe().unwrap();
     let child = here.parent().unwrap().parent().unwrap().join("examples/compile-child");
-    assert!(child.exists(), "build it first: cargo build --release -p orbweave-wasm --example compile-child");
+    assert!(child.exists(), "build it first: cargo build -p orbweave-wasm --example compile-child");
     child
 }
 

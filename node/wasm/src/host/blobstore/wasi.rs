@@ -17,7 +17,7 @@ use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
 
 mod generated {
     wasmtime::component::bindgen!({
-        path: ["../../wit/deps/io.wit", "../../wit/deps/blobstore.wit"],
+        path: ["wit/deps/io.wit", "wit/deps/blobstore.wit"],
         world: "wasi:blobstore/imports",
         imports: { default: async | trappable },
         with: {

@@ -8,7 +8,7 @@ use wasmtime::component::{HasSelf, Linker, Resource};
 
 mod generated {
     wasmtime::component::bindgen!({
-        path: "../../wit/deps/keyvalue.wit",
+        path: "wit/deps/keyvalue.wit",
         world: "wasi:keyvalue/imports",
         imports: { default: async | trappable },
         with: { "wasi:keyvalue/store.bucket": crate::host::keyvalue::Bucket },

@@ -9,7 +9,7 @@ use wasmtime::{Engine, Result, StoreContextMut};
 
 mod generated {
     wasmtime::component::bindgen!({
-        path: "../../wit/deps/keyvalue-draft2.wit",
+        path: "wit/deps/keyvalue-draft2.wit",
         world: "wasi:keyvalue/imports",
         imports: { default: async | trappable },
         with: {

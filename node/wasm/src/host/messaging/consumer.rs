@@ -10,7 +10,7 @@ use wasmtime::component::{HasSelf, Linker};
 
 pub(crate) mod generated {
     wasmtime::component::bindgen!({
-        path: ["../../wit/deps/messaging.wit", "../../wit/orbweave/mesh"],
+        path: ["wit/deps/messaging.wit", "wit/orbweave/mesh"],
         inline: "
             package orbweave:host;
             world messaging {

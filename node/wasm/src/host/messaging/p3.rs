@@ -16,7 +16,7 @@ use wasmtime::{Result, StoreContextMut};
 
 pub(crate) mod generated {
     wasmtime::component::bindgen!({
-        path: "../../wit/deps-0.3/messaging.wit",
+        path: "wit/deps-0.3/messaging.wit",
         world: "wasmcloud:messaging/handler-service",
         imports: { default: store | trappable },
         exports: { default: async | store },
