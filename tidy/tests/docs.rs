@@ -3,8 +3,8 @@
 use orbweave_tidy::{assert_clean, docs, tree};
 use std::collections::BTreeMap;
 
-const TEST: &str = "cargo test --release --workspace";
-const DEMO: &str = "cargo run --release -- demo";
+const TEST: &str = "cargo test --workspace";
+const DEMO: &str = "cargo run -- demo";
 
 fn pages() -> BTreeMap<String, String> {
     let all = tree::files().into_iter().filter(|f| f.has_suffix(".md"));
@@ -59,7 +59,7 @@ fn a_dead_link_is_found() {
 
 #[test]
 fn command_missing_from_readme_or_ci_is_reported() {
-    assert_clean(&docs::missing_command(TEST, "run `cargo test --release --workspace`", TEST));
-    assert_eq!(docs::missing_command(TEST, TEST, "cargo test --workspace")[0].location, ".ci/run");
+    assert_clean(&docs::missing_command(TEST, "run `cargo test --workspace`", TEST));
+    assert_eq!(docs::missing_command(TEST, TEST, "cargo test")[0].location, ".ci/run");
     assert_eq!(docs::missing_command(TEST, "cargo test", TEST)[0].location, "README.md");
 }

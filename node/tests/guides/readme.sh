@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 page README.md
 # `.ci/run` runs these two.
-omit 'cargo run --release -- demo'
+omit 'cargo run -- demo'
 omit 'cargo test'
 
 cd "$repo" || exit
