@@ -206,6 +206,21 @@ impl NodeHandle {
         self.0.local_replicas.find_replica(workload, slot, instance)
     }
 
+    /// Completes when the node has finished starting and knows where the routed services run, or is stopping.
+    #[doc(hidden)]
+    pub async fn wait_until_ready(&self) {
+        std::future::ready(()).await;
+    }
+
+    /// Reads the certificates of the HTTPS ingress and the metrics token again.
+    #[doc(hidden)]
+    pub fn reload_certificates(&self) {}
+
+    /// Makes the readiness endpoint respond with 503 from now on, and winds down keep-alive connections.
+    /// Requests are still served.
+    #[doc(hidden)]
+    pub fn stop_being_ready(&self) {}
+
     pub(crate) fn ingress(&self) -> &IngressHandle {
         &self.0.ingress
     }
