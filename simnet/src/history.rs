@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     fn call(start: u64, end: u64, op: RegisterOperation) -> Call {
-        Call { begin: start, end: (end > 0).then_some(end), op: op }
+        Call { begin: start, end: (end > 0).then_some(end), op }
     }
 
     #[test]

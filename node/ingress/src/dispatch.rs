@@ -99,7 +99,7 @@ pub async fn send_at_most_once<M: Mesh>(
             }
         };
         let failure = match result {
-            Ok(response) => return Ok(Answer { response, target, attempt: attempt }),
+            Ok(response) => return Ok(Answer { response, target, attempt }),
             Err(failure) => record_failure(mesh, target, failure),
         };
         if !(failure.untouched() && (bodiless || body.is_some())) {

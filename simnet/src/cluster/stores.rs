@@ -141,7 +141,7 @@ impl Cluster {
             RegisterOperation::Add(delta, _) => StoreOperation::Add(text, delta as i64),
         };
         let calls = self.store_history.calls_by_key.entry(name.clone()).or_default();
-        calls.push(Call { begin: self.time.0, end: None, op: op });
+        calls.push(Call { begin: self.time.0, end: None, op });
         self.store_history.pending_calls.insert(fresh, ((i, instance), name, calls.len() - 1));
         let request = StoreRequest {
             workload,

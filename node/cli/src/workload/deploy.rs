@@ -173,7 +173,7 @@ pub async fn prepare_manifest(client: &Client, dir: &StateDir, args: &SourceArgs
             }
         }
     }
-    Ok(Source { application, workloads, dropped: dropped })
+    Ok(Source { application, workloads, dropped })
 }
 
 async fn prepare_workload(

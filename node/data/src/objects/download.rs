@@ -168,8 +168,8 @@ impl Download {
             (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
             let request = Request {
-                place: place,
-                upload: upload,
+                place,
+                upload,
                 ask: RequestKind::Get(chunk_range.start, chunk_range.end),
             };
             let net = self.driver.net();

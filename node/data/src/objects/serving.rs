@@ -47,7 +47,7 @@ async fn handle_request(
     mut recv: RecvStream,
 ) -> io::Result<()> {
     let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { place: place, upload: upload, ask: kind } =
+    let Request { place, upload, ask: kind } =
         timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
@@ -78,7 +78,7 @@ async fn handle_request(
                 Err(reason) => return send_final_response(send, &Answer::failure(reason)).await,
             };
             let hashes = Some(reader.hashes.to_vec().into());
-            write_header(send, &Answer { hashes: hashes, ..Answer::default() }, RESPONSE_BYTES_MAX).await?;
+            write_header(send, &Answer { hashes, ..Answer::default() }, RESPONSE_BYTES_MAX).await?;
             for chunk_index in from..to.min(reader.pieces()) {
                 let chunk = reader.piece(chunk_index).await.map_err(io::Error::other)?;
                 // No timeout: the peer may read as slowly as its own consumer does.

@@ -68,7 +68,7 @@ impl Upload {
                     });
                     return driver.files().keep(place, (upload, name), chunks.boxed(), bytes_max).await;
                 }
-                let request = Request { place: place, upload: upload, ask: RequestKind::Put(name) };
+                let request = Request { place, upload, ask: RequestKind::Put(name) };
                 send_to_node(&driver, node, &request, receiver).await
             });
             UploadTarget { node, chunk_sender: chunk_queue, task }
@@ -222,7 +222,7 @@ async fn send_to_node(
 
 async fn read_upload_response(recv: &mut RecvStream) -> Result<Hash, String> {
     let response = frame::read_sole_head("an object response", recv, RESPONSE_BYTES_MAX).await;
-    let Answer { failure: failure, hash: hash, .. } = response.map_err(|e| e.to_string())?;
+    let Answer { failure, hash, .. } = response.map_err(|e| e.to_string())?;
     if let Some(reason) = failure {
         Err(reason)
     } else {

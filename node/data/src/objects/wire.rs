@@ -93,7 +93,7 @@ pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: Upl
         let (_, mut recv) = send_request(
             net,
             node,
-            &Request { place: place.clone(), upload: upload, ask: RequestKind::Exists },
+            &Request { place: place.clone(), upload, ask: RequestKind::Exists },
         )
         .await?;
         frame::read_sole_head::<Answer, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await

@@ -154,7 +154,7 @@ async fn run_script(
     board.enable_fault_actions();
     let _progress = progress::spawn_progress_reporter(board.clone(), journal.clone(), timeline.clone());
 
-    let mut story = Story { fleet, board: &board, show: timeline, cameras: &cameras, launch: launch };
+    let mut story = Story { fleet, board: &board, show: timeline, cameras: &cameras, launch };
     story.run_script(&mut clicks).await?;
     board.announce_phase(
         "well",

@@ -67,7 +67,7 @@ impl OrbitSimulation {
     pub fn starting_at(now: Wall) -> Result<Self, DemoError> {
         let invalid = |e: &dyn std::fmt::Display| DemoError::Built(e.to_string());
         let (mut satellites, mut stations) = (Vec::new(), Vec::new());
-        for (i, Member { name, tier, place: place }) in MEMBERS.iter().enumerate() {
+        for (i, Member { name, tier, place }) in MEMBERS.iter().enumerate() {
             match place {
                 Place::Orbit(line1, line2) => {
                     let elements = Elements::parse_all(&format!("{name}\n{line1}\n{line2}\n"));
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn the_earlier_of_two_overlapping_passes_wins() {
-        let pass = |begins, ends, station| Pass { begins: begins, ends: ends, satellite: 8, station };
+        let pass = |begins, ends, station| Pass { begins, ends, satellite: 8, station };
         let passes = vec![pass(5_000, 20_000, 4), pass(0, 10_000, 3), pass(12_000, 21_000, 5)];
         assert_eq!(remove_overlapping_passes(passes), [pass(0, 10_000, 3), pass(10_000, 20_000, 4)]);
     }

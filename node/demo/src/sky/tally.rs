@@ -60,7 +60,7 @@ impl Times {
     pub fn new(taken_ms: u64, on_board_ms: u64, contact_start_ms: u64, arrived_ms: u64) -> Self {
         let ready_ms = taken_ms + on_board_ms;
         let work_ms = on_board_ms + arrived_ms.saturating_sub(contact_start_ms.max(ready_ms));
-        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), work_ms: work_ms }
+        Self { wait_ms: contact_start_ms.saturating_sub(taken_ms), work_ms }
     }
 }
 

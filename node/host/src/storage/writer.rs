@@ -174,7 +174,7 @@ async fn run_writer<P: DatabaseLocation>(
         });
         let report_refusal = |reason: String, attempts| {
             progress_tx
-                .send_modify(|progress| progress.refusal = Some(Refusal { why: reason, attempts: attempts }));
+                .send_modify(|progress| progress.refusal = Some(Refusal { why: reason, attempts }));
         };
         let joined = tokio::select! {
             biased;
@@ -196,7 +196,7 @@ async fn run_writer<P: DatabaseLocation>(
                 let refusal =
                     store.low_space_reason.clone().map(|reason| Refusal { why: reason, attempts: 0 });
                 progress_tx.send_if_modified(|progress| {
-                    let next = Progress { durable: durable.unwrap_or(progress.durable), refusal: refusal };
+                    let next = Progress { durable: durable.unwrap_or(progress.durable), refusal };
                     let changed = *progress != next;
                     *progress = next;
                     changed

@@ -188,7 +188,7 @@ impl StorageClients {
     ) -> Option<usize> {
         let StoredItem::OverwrittenObject(_) = item else { return None };
         let calls = self.written_data_mut(workload).calls_by_object.entry(item).or_default();
-        calls.push(Call { begin: now.0, end: None, op: op });
+        calls.push(Call { begin: now.0, end: None, op });
         Some(calls.len() - 1)
     }
 

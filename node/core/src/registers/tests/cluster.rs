@@ -275,7 +275,7 @@ impl TestCluster {
         let id = CommandId(self.command_count);
         let calls = self.calls.entry(key.to_owned()).or_default();
         self.pending.insert(id, (key.to_owned(), calls.len(), i));
-        calls.push(Call { begin: self.now_ms, end: None, op: op });
+        calls.push(Call { begin: self.now_ms, end: None, op });
         let (key, digits) = (key.to_owned(), |value: u64| value.to_string().into_bytes());
         let operation = match op {
             RegisterOperation::Read(_) => StoreOperation::Get(vec![key]),

@@ -108,7 +108,7 @@ mod tests {
 
     fn key(component: u8, job: Option<u8>) -> Key {
         let uses = job.map(|job| (Hash([job; 32]), Uses::default()));
-        Key { component: Hash([component; 32]), memory_bytes: 1, task_time: Duration::ZERO, uses: uses }
+        Key { component: Hash([component; 32]), memory_bytes: 1, task_time: Duration::ZERO, uses }
     }
 
     #[test]
