@@ -104,7 +104,7 @@ pub struct Ports {
     pub https: Option<SocketAddr>,
     /// The address for node-to-node traffic, which quinn uses over UDP and libp2p over TCP.
     pub mesh: SocketAddr,
-    /// The loopback address of the admin API, if it is enabled.
+    /// The TCP address of the admin API, if it is enabled. Unless it is loopback, it serves only `/metrics`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
 }
@@ -129,7 +129,7 @@ pub struct NodeSettings {
     /// Proxies that are trusted to report a client's address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<String>,
-    /// The path of the ingress's TLS certificate.
+    /// The path of the ingress's default TLS certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_cert: Option<PathBuf>,
     /// The path of the file that describes the node's emulated links, if any.

@@ -22,7 +22,7 @@ pub async fn serve(handle: NodeHandle, listener: TcpListener, shutdown: impl Fut
 
 /// Serves all ingress ports until the node stops, then lets in-flight requests finish.
 pub async fn serve_front(handle: NodeHandle, front: Front) {
-    ingress::serve_front(handle.ingress().clone(), front).await;
+    ingress::serve_front(handle.ingress().clone(), front, None).await;
 }
 
 /// Serves a stream of kind `Http` or `Invoke` that a peer opened.

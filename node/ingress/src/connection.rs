@@ -3,16 +3,19 @@
 use super::body::IngressBody;
 use super::forwarded::RemoteClient;
 use super::frame::{HEAD_BYTES_MAX, HEADERS_MAX};
+use super::health::HealthState;
 use super::http2::{self, StreamExecutor};
 use super::mesh::Mesh;
 use super::proxies::TrustedProxies;
+use super::redirect::HttpsRedirect;
 use super::server;
 use super::slow_client::{
     BODY_DISCARD_BYTES_MAX, BODY_DISCARD_TIME_MAX, CLIENT_STALL_TIME_MAX, StallTimeoutStream,
 };
 use super::tls::ALPN_HTTP_2;
 use futures::future::BoxFuture;
-use http::{Request, Response};
+use http::header::CONNECTION;
+use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -60,13 +63,28 @@ pub type Handler = Arc<dyn Fn(RemoteClient, Request<Incoming>) -> ResponseFuture
 type ResponseFuture = BoxFuture<'static, Response<IngressBody>>;
 
 /// Creates the request handler for a mesh and a listener configuration.
-pub fn create_handler<M: Mesh>(mesh: M, config: Arc<Door>) -> Handler {
+pub fn create_handler<M: Mesh>(mesh: M, config: Arc<Door>, redirect: Option<HttpsRedirect>) -> Handler {
     let shared = Arc::new((mesh, config));
     Arc::new(move |sender, request| {
         let shared = shared.clone();
-        Box::pin(async move { server::handle_request(&shared.0, sender, &shared.1.proxies, request).await })
+        Box::pin(async move {
+            let (mesh, config) = &*shared;
+            let mut response = server::handle_request(mesh, sender, &config.proxies, redirect, request).await;
+            let traffic = mesh.traffic();
+            if traffic.health().state() == HealthState::Stopping
+                || traffic.reached_connection_limit().is_some()
+            {
+                response.extensions_mut().insert(CloseConnection);
+            }
+            response
+        })
     })
 }
+
+/// Marks a response after which the client should open a new connection: to reach another node, or to give
+/// waiting clients a turn. Closing an idle connection instead could lose a request that is on its way.
+#[derive(Clone, Copy)]
+struct CloseConnection;
 
 /// Serves one connection until the client closes it or `closing` is cancelled.
 pub fn serve(
@@ -171,7 +189,13 @@ impl Connection {
         let Self { handler, client: sender, shutdown_token: closing, .. } = self;
         let service = service_fn(move |request| {
             let response = handler(sender, request);
-            async move { Ok::<_, Infallible>(response.await) }
+            async move {
+                let mut response = response.await;
+                if response.extensions().get::<CloseConnection>().is_some() {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -193,9 +217,17 @@ impl Connection {
     {
         let Self { handler, client: sender, listener_config: config, shutdown_token: closing } = self;
         let streams = StreamExecutor::new(config.stall_time_max);
+        let closing = closing.child_token();
+        let close = closing.clone();
         let service = service_fn(move |request| {
-            let response = handler(sender, request);
-            async move { Ok::<_, Infallible>(http2::with_stall_detection(response.await)) }
+            let (response, close) = (handler(sender, request), close.clone());
+            async move {
+                let response = response.await;
+                if response.extensions().get::<CloseConnection>().is_some() {
+                    close.cancel();
+                }
+                Ok::<_, Infallible>(http2::with_stall_detection(response))
+            }
         });
         let serving = http2::server_builder(streams.clone()).serve_connection(TokioIo::new(socket), service);
         tokio::pin!(serving);

@@ -18,6 +18,8 @@ mod dispatch;
 mod failure;
 mod forwarded;
 pub mod frame;
+#[doc(hidden)]
+pub mod health;
 mod host;
 mod http2;
 pub mod invoke;
@@ -26,6 +28,8 @@ pub mod mesh;
 mod node;
 mod node_down;
 pub mod proxies;
+#[doc(hidden)]
+pub mod redirect;
 mod routing;
 mod server;
 pub mod serving;

@@ -4,6 +4,7 @@ pub use super::connection::Door;
 
 use super::connection;
 use super::mesh::Mesh;
+use super::redirect::HttpsRedirect;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -24,13 +25,25 @@ pub async fn serve<M: Mesh>(
     config: Door,
     shutdown: impl Future<Output = ()> + Send,
 ) {
+    serve_with_redirect(mesh, listener, config, None, shutdown).await;
+}
+
+/// Like [`serve`], but can redirect the requests that did not use HTTPS.
+#[doc(hidden)]
+pub async fn serve_with_redirect<M: Mesh>(
+    mesh: M,
+    listener: TcpListener,
+    config: Door,
+    redirect: Option<HttpsRedirect>,
+    shutdown: impl Future<Output = ()> + Send,
+) {
     let (config, closing, tasks) = (Arc::new(config), CancellationToken::new(), TaskTracker::new());
-    let handler = connection::create_handler(mesh.clone(), config.clone());
+    let handler = connection::create_handler(mesh.clone(), config.clone(), redirect);
     tokio::pin!(shutdown);
     loop {
         let accept = async {
             // At the connection limit, new connections wait in the socket's backlog instead of using memory
-            // here.
+            // and file descriptors here.
             let permit = mesh.traffic().connection_permits.clone().acquire_owned().await;
             (listener.accept().await, permit)
         };

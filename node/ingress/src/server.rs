@@ -9,13 +9,14 @@ use super::forwarded::RemoteClient;
 use super::mesh::Mesh;
 use super::node_down::abort_on_node_down;
 use super::proxies::TrustedProxies;
+use super::redirect::HttpsRedirect;
 use super::routing::RoutingState;
 use super::slow_client::discard_on_drop;
 use super::table::{MESH_SUFFIX, RouteEntry};
 use super::target::Target;
 use super::traffic::TrafficCounter;
 use super::upload;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, RETRY_AFTER, VIA};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, LOCATION, RETRY_AFTER, VIA};
 use http::uri::Scheme;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
@@ -37,6 +38,7 @@ pub async fn handle_request<M: Mesh>(
     mesh: &M,
     sender: RemoteClient,
     proxies: &TrustedProxies,
+    redirect: Option<HttpsRedirect>,
     request: Request<Incoming>,
 ) -> Response<IngressBody> {
     let (expects_continue, version) = (request.headers().contains_key(EXPECT), request.version());
@@ -45,12 +47,22 @@ pub async fn handle_request<M: Mesh>(
     let (body, upload_end) =
         if version == Version::HTTP_2 { upload::UploadTracker::track(body) } else { (body, None) };
     let body = discard_on_drop(body, expects_continue);
-    let response = match admission::validate_and_prepare_request(&mut parts, sender, proxies) {
-        Ok(()) => handle_validated_request(mesh, Request::from_parts(parts, body)).await,
-        Err((status, text)) => {
-            mesh.traffic().increment_counter(TrafficCounter::Request);
-            error_response(status, text)
+    let own_response = mesh.traffic().health().respond(&parts).or_else(|| {
+        let response = match admission::validate_and_prepare_request(&mut parts, sender, proxies) {
+            Ok(()) if parts.extensions.get() == Some(&Scheme::HTTPS) => return None,
+            Ok(()) => redirect_response(redirect?.location(&parts)),
+            Err((status, text)) => error_response(status, text),
+        };
+        mesh.traffic().increment_counter(TrafficCounter::Request);
+        Some(response)
+    });
+    let response = match own_response {
+        Some(response) => {
+            // The end of the response may wait for the upload, which is discarded once it is dropped.
+            drop(body);
+            response
         }
+        None => handle_validated_request(mesh, Request::from_parts(parts, body)).await,
     };
     match upload_end {
         Some(end) => end.delay_response_end(response).await,
@@ -244,6 +256,18 @@ fn failure_response(error: &DispatchError) -> Response<IngressBody> {
 
 fn client_error_message(failure: &CallFailure) -> String {
     without_backtrace(&failure.to_string()).to_owned()
+}
+
+/// Returns a permanent redirect that preserves the request's method and body.
+fn redirect_response(location: Option<HeaderValue>) -> Response<IngressBody> {
+    let Some(location) = location else {
+        let text = "the request has no host, so it cannot be redirected: retry with https://";
+        return error_response(StatusCode::BAD_REQUEST, text.to_owned());
+    };
+    let mut response = Response::new(body::full(""));
+    *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
+    response.headers_mut().insert(LOCATION, location);
+    response
 }
 
 fn error_response(status: StatusCode, text: String) -> Response<IngressBody> {

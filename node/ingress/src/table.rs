@@ -106,6 +106,12 @@ impl RouteTable {
         Self { may_be_missing_workloads: !has_caught_up, ..self }
     }
 
+    /// Returns whether the table has all of the mesh's workloads.
+    #[doc(hidden)]
+    pub fn is_complete(&self) -> bool {
+        !self.may_be_missing_workloads
+    }
+
     /// Returns the failure to report for an unknown workload or route if the node has not received all
     /// workloads yet. Returns `None` once the table is complete.
     pub(crate) fn failure_if_incomplete(&self) -> Option<CallFailure> {

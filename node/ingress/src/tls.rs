@@ -1,16 +1,21 @@
-//! TLS for the ingress, using the operator's certificate. The certificate is reloaded when its files change.
-//! Open connections keep the old certificate, and new connections get the new one.
+//! TLS for the ingress, using the operator's certificates. The server name that a client sends (SNI) selects
+//! the certificate. A certificate is reloaded when its files change. Open connections keep the old
+//! certificate, and new connections get the new one.
 
 use super::certificate::{Certificate, CertificateError, CertificateFiles, Stamp};
+use super::validity::{Validity, dns_names};
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use std::cmp::Reverse;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tracing::{info, warn};
 
@@ -21,50 +26,39 @@ const ALPN_HTTP_1: &[u8] = b"http/1.1";
 /// change, because the two files are rarely written at the same time.
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The TLS configuration of the ingress: the current certificate and the files that it was loaded from.
+/// The TLS configuration of the ingress: the current certificates and the files that they were loaded from.
 pub struct Tls {
-    files: CertificateFiles,
-    crypto_provider: Arc<CryptoProvider>,
-    current_certificate: Arc<CurrentCertificate>,
-    files_fingerprint: Stamp,
+    certificates: Arc<Certificates>,
     acceptor: TlsAcceptor,
-}
-
-/// The certificate presented to new connections.
-#[derive(Debug)]
-struct CurrentCertificate(ArcSwap<Certificate>);
-
-impl ResolvesServerCert for CurrentCertificate {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load().pair.clone())
-    }
 }
 
 impl Tls {
     /// Reads the certificate and its key.
     pub fn load(files: CertificateFiles) -> Result<Self, CertificateError> {
+        Self::load_several(files, &[])
+    }
+
+    /// Reads the default certificate, and others that are presented only for the DNS names that they contain.
+    #[doc(hidden)]
+    pub fn load_several(
+        default: CertificateFiles,
+        others: &[CertificateFiles],
+    ) -> Result<Self, CertificateError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let stamp = files.stamp();
-        let certificate = files.read(&provider)?;
-        // Only warn: the node has other work to do, and its clock may be wrong.
-        warn_if_outside_validity(&files, &certificate);
-        let current = Arc::new(CurrentCertificate(ArcSwap::from_pointee(certificate)));
-        let mut config = ServerConfig::builder_with_provider(provider.clone())
+        let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|e| CertificateError::Content {
-                path: files.certificate.clone(),
+                path: default.certificate.clone(),
                 what: format!("cannot be served: {e}"),
-            })?
-            .with_no_client_auth()
-            .with_cert_resolver(current.clone());
+            })?;
+        let mut slots = vec![Slot::load(default, true, &provider)?];
+        for files in others {
+            slots.push(Slot::load(files.clone(), false, &provider)?);
+        }
+        let certificates = Arc::new(Certificates { slots, provider, reload_request: Notify::new() });
+        let mut config = builder.with_no_client_auth().with_cert_resolver(certificates.clone());
         config.alpn_protocols = vec![ALPN_HTTP_2.to_vec(), ALPN_HTTP_1.to_vec()];
-        Ok(Self {
-            files,
-            crypto_provider: provider,
-            current_certificate: current,
-            files_fingerprint: stamp,
-            acceptor: TlsAcceptor::from(Arc::new(config)),
-        })
+        Ok(Self { certificates, acceptor: TlsAcceptor::from(Arc::new(config)) })
     }
 
     /// Returns the acceptor, which performs the TLS handshake and negotiates HTTP/2 or HTTP/1.1.
@@ -72,53 +66,209 @@ impl Tls {
         self.acceptor.clone()
     }
 
-    /// Watches the certificate and key files, and reloads the certificate when they change. Runs until the
+    /// Returns the certificates that the acceptor presents.
+    #[doc(hidden)]
+    pub fn certificates(&self) -> Arc<Certificates> {
+        self.certificates.clone()
+    }
+
+    /// Watches the certificate and key files, and reloads a certificate when they change. Runs until the
     /// future is dropped.
     pub async fn follow(self) {
-        let (mut loaded, mut previous) = (self.files_fingerprint, self.files_fingerprint);
-        let mut warned = self.is_certificate_expired();
+        let mut watches: Vec<FileWatch> = self.certificates.slots.iter().map(FileWatch::new).collect();
         loop {
-            sleep(CERTIFICATE_POLL_INTERVAL).await;
-            if self.is_certificate_expired() && !warned {
-                warn_if_outside_validity(&self.files, &self.current_certificate.0.load());
-            }
-            warned = self.is_certificate_expired();
-            let files = self.files.clone();
-            let Ok(found) = spawn_blocking(move || files.stamp()).await else { return };
-            if found != loaded && found == previous {
-                loaded = found;
-                self.reload_certificate().await;
-            }
-            previous = found;
+            let certificates = self.certificates.clone();
+            let is_forced =
+                timeout(CERTIFICATE_POLL_INTERVAL, certificates.reload_request.notified()).await.is_ok();
+            let check = move || {
+                for (slot, watch) in certificates.slots.iter().zip(&mut watches) {
+                    watch.check(slot, &certificates.provider, is_forced);
+                }
+                watches
+            };
+            let Ok(checked) = spawn_blocking(check).await else { return };
+            watches = checked;
         }
     }
+}
 
-    async fn reload_certificate(&self) {
-        let (files, provider) = (self.files.clone(), self.crypto_provider.clone());
-        let Ok(found) = spawn_blocking(move || files.read(&provider)).await else { return };
-        let path = self.files.certificate.display();
-        match found {
-            Err(e) => warn!("cannot reload the certificate; keeping the previous one: {e}"),
-            Ok(new) if new.validity.is_over(SystemTime::now()) && !self.is_certificate_expired() => {
-                warn!(
-                    "the new certificate in {path} expired on {}: keeping the previous one",
-                    new.validity.ends.date()
-                );
-            }
+/// The certificates presented to new connections.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Certificates {
+    /// The default certificate comes first.
+    slots: Vec<Slot>,
+    provider: Arc<CryptoProvider>,
+    reload_request: Notify,
+}
+
+impl Certificates {
+    /// Makes [`Tls::follow`] read all files now, even if they seem unchanged.
+    pub fn request_reload(&self) {
+        self.reload_request.notify_one();
+    }
+
+    /// Describes each certificate, starting with the default.
+    pub fn reports(&self) -> Vec<CertificateReport> {
+        let report = |slot: &Slot| {
+            let Served { certificate, names, reload_error } = Served::clone(&slot.served.load());
+            let path = slot.files.certificate.clone();
+            CertificateReport { path, names, validity: certificate.validity, reload_error }
+        };
+        self.slots.iter().map(report).collect()
+    }
+}
+
+impl ResolvesServerCert for Certificates {
+    /// Among the certificates for the requested name, prefers one that the client can use, then one that is
+    /// currently valid, then an exact name over a wildcard, and then the first.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let now = SystemTime::now();
+        let candidates = self.slots.iter().filter_map(|slot| {
+            let served = slot.served.load();
+            let name_match = match_name(&served.names, hello.server_name()?)?;
+            let Certificate { pair, validity } = &served.certificate;
+            let is_usable = pair.key.choose_scheme(hello.signature_schemes()).is_some();
+            let is_valid = !validity.is_over(now) && !validity.begins_after(now);
+            Some(((is_usable, is_valid, name_match), pair.clone()))
+        });
+        let best = candidates.min_by_key(|(rank, _)| Reverse(*rank)).map(|(_, pair)| pair);
+        best.or_else(|| Some(self.slots.first()?.served.load().certificate.pair.clone()))
+    }
+}
+
+/// The state of a certificate that the ingress serves.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct CertificateReport {
+    /// The path of the certificate file.
+    pub path: PathBuf,
+    /// The DNS names in the certificate.
+    pub names: Vec<String>,
+    /// The certificate's validity period.
+    pub validity: Validity,
+    /// The reason why the current files are not served, if any.
+    pub reload_error: Option<String>,
+}
+
+/// One configured certificate.
+#[derive(Debug)]
+struct Slot {
+    files: CertificateFiles,
+    is_default: bool,
+    initial_stamp: Stamp,
+    served: ArcSwap<Served>,
+}
+
+#[derive(Debug, Clone)]
+struct Served {
+    certificate: Certificate,
+    names: Vec<String>,
+    reload_error: Option<String>,
+}
+
+impl Served {
+    fn read(
+        files: &CertificateFiles,
+        is_default: bool,
+        provider: &CryptoProvider,
+    ) -> Result<Self, CertificateError> {
+        let certificate = files.read(provider)?;
+        let names = certificate.pair.cert.first().and_then(|leaf| dns_names(leaf)).unwrap_or_default();
+        if names.is_empty() && !is_default {
+            return Err(CertificateError::Content {
+                path: files.certificate.clone(),
+                what: "has no DNS name in its subjectAltName, so no client could select it: have it issued \
+                       with the service's names, or pass it with --tls-cert"
+                    .to_owned(),
+            });
+        }
+        Ok(Self { certificate, names, reload_error: None })
+    }
+
+    fn is_expired(&self) -> bool {
+        self.certificate.validity.is_over(SystemTime::now())
+    }
+}
+
+impl Slot {
+    fn load(
+        files: CertificateFiles,
+        is_default: bool,
+        provider: &CryptoProvider,
+    ) -> Result<Self, CertificateError> {
+        let initial_stamp = files.stamp();
+        let served = Served::read(&files, is_default, provider)?;
+        // Only warn: the node has other work to do, and its clock may be wrong.
+        warn_if_outside_validity(&files, &served.certificate);
+        Ok(Self { files, is_default, initial_stamp, served: ArcSwap::from_pointee(served) })
+    }
+
+    fn reload(&self, provider: &CryptoProvider) {
+        let (path, current) = (self.files.certificate.display(), self.served.load_full());
+        let problem = match Served::read(&self.files, self.is_default, provider) {
+            Err(e) => format!("cannot reload the certificate; keeping the previous one: {e}"),
+            Ok(new) if new.is_expired() && !current.is_expired() => format!(
+                "the new certificate in {path} expired on {}: keeping the previous one",
+                new.certificate.validity.ends.date()
+            ),
             Ok(new) => {
-                info!(
-                    "now serving the certificate in {path}, which is valid until {}",
-                    new.validity.ends.date()
-                );
-                warn_if_outside_validity(&self.files, &new);
-                self.current_certificate.0.store(Arc::new(new));
+                let end = new.certificate.validity.ends.date();
+                info!("now serving the certificate in {path}, which is valid until {end}");
+                warn_if_outside_validity(&self.files, &new.certificate);
+                return self.served.store(Arc::new(new));
             }
-        }
+        };
+        warn!("{problem}");
+        self.served.store(Arc::new(Served { reload_error: Some(problem), ..Served::clone(&current) }));
+    }
+}
+
+/// The results of the earlier checks of one certificate's files.
+struct FileWatch {
+    loaded: Stamp,
+    previous: Stamp,
+    was_expired: bool,
+}
+
+impl FileWatch {
+    fn new(slot: &Slot) -> Self {
+        let stamp = slot.initial_stamp;
+        Self { loaded: stamp, previous: stamp, was_expired: slot.served.load().is_expired() }
     }
 
-    fn is_certificate_expired(&self) -> bool {
-        self.current_certificate.0.load().validity.is_over(SystemTime::now())
+    fn check(&mut self, slot: &Slot, provider: &CryptoProvider, is_forced: bool) {
+        let served = slot.served.load_full();
+        if served.is_expired() && !self.was_expired {
+            warn_if_outside_validity(&slot.files, &served.certificate);
+        }
+        self.was_expired = served.is_expired();
+        let found = slot.files.stamp();
+        if is_forced || (found != self.loaded && found == self.previous) {
+            self.loaded = found;
+            slot.reload(provider);
+        }
+        self.previous = found;
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum NameMatch {
+    Wildcard,
+    Exact,
+}
+
+/// Returns the best match of a server name among a certificate's names. A wildcard stands for exactly one
+/// label (RFC 9525, section 6.3).
+fn match_name(names: &[String], requested: &str) -> Option<NameMatch> {
+    let requested = requested.trim_end_matches('.');
+    let matches = names.iter().filter_map(|name| match name.strip_prefix("*.") {
+        Some(parent) => {
+            requested.split_once('.')?.1.eq_ignore_ascii_case(parent).then_some(NameMatch::Wildcard)
+        }
+        None => requested.eq_ignore_ascii_case(name).then_some(NameMatch::Exact),
+    });
+    matches.max()
 }
 
 /// Logs a warning if the certificate has expired or is not valid yet.
@@ -136,5 +286,24 @@ fn warn_if_outside_validity(files: &CertificateFiles, certificate: &Certificate)
              this machine's clock",
             validity.begins.date()
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_matches_exactly_one_label() {
+        let names = ["*.Example.org".to_owned(), "shop.example.org".to_owned()];
+        for (requested, expected) in [
+            ("SHOP.example.org.", Some(NameMatch::Exact)),
+            ("a.example.org", Some(NameMatch::Wildcard)),
+            ("a.b.example.org", None),
+            ("example.org", None),
+            ("aexample.org", None),
+        ] {
+            assert_eq!(match_name(&names, requested), expected, "{requested}");
+        }
     }
 }

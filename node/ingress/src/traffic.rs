@@ -1,6 +1,7 @@
 //! The traffic state of this node's ingress: in-flight requests per node, recently failed nodes, typical
 //! latency per route, and counters.
 
+use super::health::Health;
 use super::table::{Replica, RouteEntry};
 use super::target::Target;
 use orbweave_model::{NodeId, WorkloadName};
@@ -73,6 +74,8 @@ pub struct Traffic {
     pub(super) connection_permits: Arc<Semaphore>,
     pub(super) hedge_permits: Arc<Semaphore>,
     pub(super) body_buffer_budget_kib: Arc<Semaphore>,
+    connections_max: usize,
+    health: Health,
     stats: Mutex<RoutingStats>,
     rng_state: AtomicU64,
     counter_values: [AtomicU64; 5],
@@ -136,10 +139,23 @@ impl Traffic {
     /// Creates the traffic state. `seed` seeds the random choice of replicas. `observer` receives events and
     /// must not block.
     pub fn new(seed: u64, observer: impl Fn(TrafficEvent) + Send + Sync + 'static) -> Arc<Self> {
+        Self::with_connection_limit(CONNECTIONS_MAX, seed, observer)
+    }
+
+    /// Like [`Traffic::new`], for a node that can afford only `connections_max` client connections.
+    #[doc(hidden)]
+    pub fn with_connection_limit(
+        connections_max: usize,
+        seed: u64,
+        observer: impl Fn(TrafficEvent) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let connections_max = connections_max.min(CONNECTIONS_MAX);
         Arc::new(Self {
+            connections_max,
+            health: Health::default(),
             client_request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
             peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX)),
-            connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            connection_permits: Arc::new(Semaphore::new(connections_max)),
             hedge_permits: Arc::new(Semaphore::new(HEDGED_ATTEMPTS_MAX)),
             body_buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_BODIES_KIB_MAX)),
             stats: Mutex::default(),
@@ -147,6 +163,18 @@ impl Traffic {
             counter_values: Default::default(),
             event_callback: Box::new(observer),
         })
+    }
+
+    /// Returns the state that the health endpoints report.
+    #[doc(hidden)]
+    pub fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Returns the limit on client connections if it has been reached.
+    #[doc(hidden)]
+    pub fn reached_connection_limit(&self) -> Option<usize> {
+        (self.connection_permits.available_permits() == 0).then_some(self.connections_max)
     }
 
     /// Returns the counters since the node started.

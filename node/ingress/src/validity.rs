@@ -1,15 +1,21 @@
-//! Reads the validity period of an X.509 certificate.
+//! Reads the validity period and the DNS names of an X.509 certificate (RFC 5280, section 4.1).
 //!
-//! rustls checks the dates only for a peer's certificate, and does not expose them. They are at a fixed
-//! position in the certificate (RFC 5280, section 4.1), and nothing else is parsed here.
+//! rustls checks both only for a peer's certificate, and does not expose them.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::{Date, Month, PrimitiveDateTime, Time};
 
 const DER_SEQUENCE_TAG: u8 = 0x30;
 const X509_VERSION_TAG: u8 = 0xa0;
+const X509_EXTENSIONS_TAG: u8 = 0xa3;
+const X509_DNS_NAME_TAG: u8 = 0x82;
+/// The encoded object identifier of the subjectAltName extension, 2.5.29.17.
+const SUBJECT_ALT_NAME_OID: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
+const DER_OCTET_STRING_TAG: u8 = 0x04;
 const DER_UTC_TIME_TAG: u8 = 0x17;
 const DER_GENERALIZED_TIME_TAG: u8 = 0x18;
+/// Maximum time before its expiry at which a certificate counts as expiring soon.
+const EXPIRY_NOTICE_PERIOD_MAX: Duration = Duration::from_secs(14 * 24 * 3_600);
 
 /// The validity period of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +53,39 @@ impl Validity {
     pub fn is_over(&self, now: SystemTime) -> bool {
         to_system_time(self.ends) < now
     }
+
+    /// Returns whether the certificate expires soon after `now`. Automatic renewal usually happens with a
+    /// third of the lifetime left, so only the last sixth counts.
+    #[doc(hidden)]
+    pub fn is_ending(&self, now: SystemTime) -> bool {
+        let lifetime = (self.ends - self.begins).unsigned_abs();
+        self.is_over(now + EXPIRY_NOTICE_PERIOD_MAX.min(lifetime / 6))
+    }
+}
+
+/// Returns the DNS names in a DER certificate's subjectAltName, or `None` if it has no such extension.
+pub fn dns_names(certificate: &[u8]) -> Option<Vec<String>> {
+    let (certificate, _) = read_der_element(certificate, DER_SEQUENCE_TAG)?;
+    let (fields, _) = read_der_element(certificate, DER_SEQUENCE_TAG)?;
+    let extensions = der_elements(fields, X509_EXTENSIONS_TAG).next()?;
+    let (extensions, _) = read_der_element(extensions, DER_SEQUENCE_TAG)?;
+    let extension = der_elements(extensions, DER_SEQUENCE_TAG)
+        .find_map(|extension| extension.strip_prefix(&SUBJECT_ALT_NAME_OID))?;
+    let value = der_elements(extension, DER_OCTET_STRING_TAG).next()?;
+    let (names, _) = read_der_element(value, DER_SEQUENCE_TAG)?;
+    let names = der_elements(names, X509_DNS_NAME_TAG).filter(|name| name.iter().all(u8::is_ascii_graphic));
+    Some(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
+}
+
+/// Iterates over the contents of the consecutive DER elements in `der` that have the given tag.
+fn der_elements(mut der: &[u8], tag: u8) -> impl Iterator<Item = &[u8]> {
+    let elements = std::iter::from_fn(move || {
+        let found = *der.first()?;
+        let (content, rest) = read_der_element(der, found)?;
+        der = rest;
+        Some((found, content))
+    });
+    elements.filter(move |(found, _)| *found == tag).map(|(_, content)| content)
 }
 
 fn to_system_time(datetime: PrimitiveDateTime) -> SystemTime {
@@ -136,6 +175,10 @@ mod tests {
         // 2026-01-02T03:04:05Z
         assert!(validity.begins_after(at(1_767_323_044)) && !validity.begins_after(at(1_767_323_045)));
         assert!(!validity.is_over(at(4_102_444_800)) && validity.is_over(at(4_102_444_801)));
+        let notice = EXPIRY_NOTICE_PERIOD_MAX.as_secs();
+        assert!(
+            !validity.is_ending(at(4_102_444_800 - notice)) && validity.is_ending(at(4_102_444_801 - notice))
+        );
         let old = certificate(
             &tagged(DER_UTC_TIME_TAG, b"700101000000Z"),
             &tagged(DER_UTC_TIME_TAG, b"991231235959Z"),

@@ -21,7 +21,7 @@ pub struct CompileArgs {
     /// CPU time limit for compiling one component, summed over all cores [default: 5m]
     #[arg(long, value_name = "TIME")]
     pub compile_time: Option<CompileTime>,
-    /// Memory limit for compiling one component [default: 2Gi]
+    /// Memory limit for compiling one component [default: half of the memory, from 256Mi to 2Gi]
     #[arg(long, value_name = "MEMORY")]
     pub compile_memory: Option<CompileMemory>,
     /// Cache directory for compiled components; nodes of the same user can share it [default:

@@ -24,7 +24,7 @@ pub struct NodeArgs {
     #[arg(long, value_name = "NAME")]
     pub zone: Option<ZoneArg>,
     /// First of four consecutive ports: HTTP ingress (TCP), mesh (UDP and TCP), dashboard and admin API (TCP on
-    /// loopback), HTTPS ingress (TCP, with --tls-cert) [default: 8080]
+    /// loopback), HTTPS ingress (TCP, with a certificate) [default: 8080]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     pub port: Option<u16>,
     /// IP address to listen on [default: all IPv4 and IPv6 addresses]
@@ -39,10 +39,10 @@ pub struct NodeArgs {
     /// Disable gossip; updates then spread only through reconciliation
     #[arg(long)]
     pub no_gossip: bool,
-    /// CPU available to workloads, in cores (2, 0.5) or millicores (500m) [default: all cores]
+    /// CPU available to workloads, in cores (2, 0.5) or millicores (500m) [default: all cores, or the cgroup's limit]
     #[arg(long, value_name = "CPU")]
     pub cpu: Option<Cpu>,
-    /// Memory available to workloads, such as 2Gi [default: half of the machine's memory]
+    /// Memory available to workloads, such as 2Gi [default: half of the machine's memory, or of the cgroup's limit]
     #[arg(long, value_name = "MEMORY", value_parser = Memory::any)]
     pub memory: Option<Memory>,
     /// Maximum number of replicas on this node [default: 256]
@@ -69,7 +69,7 @@ pub struct NodeArgs {
     /// Compilation limits and cache.
     #[command(flatten)]
     pub compile: CompileArgs,
-    /// Serve HTTPS on PORT + 3 with this PEM certificate chain, leaf certificate first; reloaded when the file changes
+    /// Serve HTTPS with this PEM certificate chain by default, leaf certificate first; reloaded when the file changes
     #[arg(long, value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
     /// Unencrypted PEM private key for --tls-cert [default: read from the --tls-cert file]

@@ -1,8 +1,8 @@
 //! The network settings of `up` and `join`, validated for the driver.
 
 use super::settings::Settings;
+use orbweave_api::types::Ports;
 use orbweave_failure::Failure;
-use orbweave_host::driver::UpOptions;
 use orbweave_host::driver::network::{NetworkOptions, listen_tcp};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use std::net::SocketAddr;
 const ADVERTISED_ADDRESSES_MAX: usize = 8;
 
 /// Builds the driver's network options from the settings, and checks that the fallback port can be opened.
-pub fn build_network_options(settings: &Settings, up: &UpOptions) -> Result<NetworkOptions, Failure> {
+pub fn build_network_options(settings: &Settings, ports: &Ports) -> Result<NetworkOptions, Failure> {
     let mut options = NetworkOptions::default();
     for address in
-        settings.advertise.iter().flatten().map(|address| address.with_default_port(up.mesh().port()))
+        settings.advertise.iter().flatten().map(|address| address.with_default_port(ports.mesh.port()))
     {
         if !options.advertised_addresses.contains(&address) {
             options.advertised_addresses.push(address);
@@ -33,32 +33,60 @@ pub fn build_network_options(settings: &Settings, up: &UpOptions) -> Result<Netw
     options.no_relay = settings.relay == Some(false);
     options.relay_bytes_per_s = settings.relay_limit.map(|limit| limit.0);
     // The mesh port accepts the fallback anyway.
-    options.fallback_port = settings.fallback_port.filter(|port| *port != up.mesh().port());
+    options.fallback_port = settings.fallback_port.filter(|port| *port != ports.mesh.port());
     options.port_mapping = settings.port_mapping == Some(true);
     if let Some(port) = options.fallback_port {
-        check_fallback_port(port, up)?;
+        check_fallback_port(port, ports)?;
     }
     Ok(options)
 }
 
-fn check_fallback_port(port: u16, up: &UpOptions) -> Result<(), Failure> {
-    const OTHER_PORT_HINT: &str = "choose another --fallback-port, or remove it with --forget fallback-port";
-    let used = [
-        (up.port, "HTTP ingress"),
-        (up.port + 2, "dashboard"),
-        (up.https().map_or(0, |(address, _)| address.port()), "HTTPS ingress"),
+/// Checks that no two of the node's listeners need the same port.
+pub fn check_distinct_addresses(ports: &Ports) -> Result<(), Failure> {
+    let listeners = [
+        ("http", Some(ports.http)),
+        ("https", ports.https),
+        ("mesh", Some(ports.mesh)),
+        ("admin", ports.admin),
     ];
-    if let Some((_, user)) = used.iter().find(|(used, _)| *used == port) {
+    let listeners: Vec<_> = listeners.into_iter().filter_map(|(name, at)| Some((name, at?))).collect();
+    for (index, (name, address)) in listeners.iter().enumerate() {
+        if let Some((other, _)) = listeners[..index].iter().find(|(_, other)| overlap(*address, *other)) {
+            let port = address.port();
+            return Err(Failure::new(format!(
+                "the {other} and {name} addresses of this node both use port {port}"
+            ))
+            .fix(format!("choose another --{other}-address or --{name}-address")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether two listeners would compete for a port. `::` includes all IPv4 addresses.
+fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let covers = |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
+    a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
+}
+
+fn check_fallback_port(port: u16, ports: &Ports) -> Result<(), Failure> {
+    const OTHER_PORT_HINT: &str = "choose another --fallback-port, or remove it with --forget fallback-port";
+    let address = SocketAddr::new(ports.mesh.ip(), port);
+    let dashboard = SocketAddr::new(ports.http.ip(), ports.http.port().saturating_add(2));
+    let used = [
+        (Some(ports.http), "HTTP ingress"),
+        (ports.admin.or(Some(dashboard)), "dashboard"),
+        (ports.https, "HTTPS ingress"),
+    ];
+    if let Some((_, user)) = used.iter().find(|(used, _)| used.is_some_and(|used| overlap(used, address))) {
         return Err(Failure::new(format!("--fallback-port {port} is the port of this node's {user}"))
             .fix(OTHER_PORT_HINT));
     }
-    let address = SocketAddr::new(up.listen, port);
     let Err(error) = listen_tcp(address) else { return Ok(()) };
     let fix = match error.kind() {
         ErrorKind::PermissionDenied => {
             "ports below 1024 need a privilege: sudo setcap cap_net_bind_service=+ep \"$(command -v orbweave)\""
         }
-        ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
+        ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen or --mesh-address",
         _ => OTHER_PORT_HINT,
     };
     Err(Failure::new(format!("cannot listen on {address} (--fallback-port): {error}")).fix(fix))

@@ -6,13 +6,13 @@ use orbweave_api::types::ZONE_DEFAULT;
 use orbweave_core::node_info::DENIES_MAX;
 use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
+use orbweave_host::api::server::MetricsToken;
 use orbweave_host::driver::network::{listen_tcp, wildcard_address};
-use orbweave_host::driver::{self, LinksFile, Setup, UpOptions};
+use orbweave_host::driver::{self, FrontOptions, LinksFile, Setup, UpOptions};
 use orbweave_host::platform;
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
-use orbweave_ingress::tls::Tls;
 use orbweave_input::manifest::contacts;
 use orbweave_model::{Resources, limit};
 use orbweave_net::PeerAddress;
@@ -20,6 +20,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 /// Maximum number of peers read from the `peers` file.
 const SAVED_PEERS_MAX: usize = 64;
+/// Maximum number of `--sni-cert` certificates, all of which are searched in each TLS handshake.
+const SNI_CERTIFICATES_MAX: usize = 256;
 /// Default value of `--port`, the first of the node's four consecutive ports.
 const DEFAULT_PORT: u16 = 8080;
 /// Default for the maximum number of replicas on a node.
@@ -61,6 +63,7 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
             None => peers.push(PeerAddress { node: peer.node, addresses: Vec::from_iter(address) }),
         }
     }
+    let admin_tcp = settings.admin_tcp.unwrap_or(false).then(|| SocketAddr::new(loopback, port + 2));
     Ok(UpOptions {
         labels: labels.into_iter().collect(),
         zone: settings.zone.as_ref().map_or_else(|| ZONE_DEFAULT.to_owned(), ToString::to_string),
@@ -80,21 +83,21 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
         plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(|error| {
             Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
         })?,
-        admin: settings.admin_tcp.unwrap_or(false).then(|| SocketAddr::new(loopback, port + 2)),
+        admin: settings.admin_address.map(|address| address.0).or(admin_tcp),
         certificate: certificate_files(settings)?,
         proxies: TrustedProxies(proxies),
     })
 }
 
-/// Returns the TLS certificate and key files. The certificate file may also contain the key; a key without a
-/// certificate is an error.
+/// Returns the default TLS certificate and key files: those of `--tls-cert`, or else of the first `--sni-cert`.
+/// The certificate file may also contain the key; a key without a certificate is an error.
 fn certificate_files(settings: &Settings) -> Result<Option<CertificateFiles>, Failure> {
     let (certificate, key) = (settings.tls_cert.clone(), settings.tls_key.clone());
     match (certificate, key) {
         (Some(certificate), key) => {
             Ok(Some(CertificateFiles { key: key.unwrap_or_else(|| certificate.clone()), certificate }))
         }
-        (None, None) => Ok(None),
+        (None, None) => Ok(settings.sni_certs.iter().flatten().next().map(|files| files.0.clone())),
         (None, Some(key)) => {
             Err(Failure::new(format!("the TLS key {} is configured without a certificate", key.display()))
                 .fix("specify the certificate with --tls-cert FILE, or remove the key with --forget tls-key"))
@@ -122,8 +125,53 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
     setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
-    setup.network = network::build_network_options(settings, options)?;
+    setup.front = build_front_options(settings, options)?;
+    let ports = setup.front.listen_addresses(options);
+    network::check_distinct_addresses(&ports)?;
+    setup.network = network::build_network_options(settings, &ports)?;
     Ok(setup)
+}
+
+fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<FrontOptions, Failure> {
+    let mut front = FrontOptions::default();
+    [front.http, front.https, front.mesh] =
+        [settings.http_address, settings.https_address, settings.mesh_address].map(|at| at.map(|at| at.0));
+    let others = settings.sni_certs.iter().flatten().map(|files| files.0.clone());
+    front.sni_certificates = others.filter(|files| Some(files) != options.certificate.as_ref()).collect();
+    front.redirect_to_https = settings.redirect_to_https == Some(true);
+    let given = settings.sni_certs.as_ref().map_or(0, Vec::len);
+    if given > SNI_CERTIFICATES_MAX {
+        return Err(Failure::new(format!(
+            "too many certificates: {given}, the limit is {SNI_CERTIFICATES_MAX}"
+        ))
+        .fix("use certificates with several names or with wildcards"));
+    }
+    if options.certificate.is_none() && front.https.is_some() {
+        return Err(Failure::new("--https-address is configured without a certificate").fix(
+            "specify the certificate with --tls-cert FILE, or remove the address with --forget https-address",
+        ));
+    }
+    if options.certificate.is_none() && options.proxies.0.is_empty() && front.redirect_to_https {
+        return Err(Failure::new("--redirect-to-https is configured, but nothing serves HTTPS").fix(
+            "specify a certificate with --tls-cert FILE, or the proxy that serves HTTPS with --trusted-proxy \
+             CIDR; or remove the redirect with --forget redirect-to-https",
+        ));
+    }
+    Ok(front)
+}
+
+/// Opens the metrics token, which an admin address that is not loopback requires.
+fn open_metrics_token(settings: &Settings, options: &UpOptions) -> Result<Option<MetricsToken>, Failure> {
+    match (&settings.metrics_token_file, options.admin) {
+        (Some(path), Some(_)) => MetricsToken::open(path).map(Some),
+        (Some(_), None) => Err(Failure::new("--metrics-token-file is configured without an admin address")
+            .fix("add --admin-address IP:PORT, or remove the token with --forget metrics-token-file")),
+        (None, Some(address)) if !address.ip().is_loopback() => Err(Failure::new(format!(
+            "--admin-address {address} is not a loopback address, so it serves only /metrics and needs a token"
+        ))
+        .fix("add --metrics-token-file FILE, or use a loopback address for the whole admin API")),
+        (None, _) => Ok(None),
+    }
 }
 
 /// Loads the emulated links file, if the settings specify one.
@@ -135,26 +183,26 @@ fn load_emulated_links(settings: &Settings) -> Result<Option<LinksFile>, Failure
 }
 
 /// Binds the admin API's socket, and its TCP address if there is one.
-pub(super) async fn bind_admin_server(dir: &StateDir, options: &UpOptions) -> Result<AdminServer, Failure> {
-    Ok(AdminServer::bind(dir, options.admin).await?)
+pub(super) async fn bind_admin_server(
+    dir: &StateDir,
+    settings: &Settings,
+    options: &UpOptions,
+) -> Result<AdminServer, Failure> {
+    let token = open_metrics_token(settings, options)?;
+    Ok(AdminServer::bind_with_metrics_token(dir, options.admin, token).await?)
 }
 
 /// Checks that the settings are valid, that their files can be read, and that their ports are free.
 pub(super) fn check_settings(dir: &StateDir, settings: &Settings) -> Result<(), Failure> {
-    load_emulated_links(settings)?;
     let options = build_driver_options(dir, settings)?;
-    network::build_network_options(settings, &options)?;
+    let front = build_setup(settings, &options)?.front;
+    open_metrics_token(settings, &options)?;
     let listen_error = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
-    let (http, mesh) = (options.http(), options.mesh());
-    listen_tcp(http).map_err(listen_error(http))?;
-    if let Some((https, files)) = options.https() {
-        listen_tcp(https).map_err(listen_error(https))?;
-        Tls::load(files.clone()).map_err(Failure::new)?;
+    let ports = front.listen_addresses(&options);
+    for address in [Some(ports.http), ports.https, Some(ports.mesh), ports.admin].into_iter().flatten() {
+        listen_tcp(address).map_err(listen_error(address))?;
     }
-    listen_tcp(mesh).map_err(listen_error(mesh))?;
-    UdpSocket::bind(mesh).map_err(listen_error(mesh))?;
-    if let Some(admin) = options.admin {
-        listen_tcp(admin).map_err(listen_error(admin))?;
-    }
+    UdpSocket::bind(ports.mesh).map_err(listen_error(ports.mesh))?;
+    front.load_tls(&options).map_err(Failure::new)?;
     Ok(())
 }

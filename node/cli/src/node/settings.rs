@@ -1,6 +1,7 @@
 //! The flags of `up` and `join`, saved in `node.yaml` in the state directory, so that a restart without flags
 //! has the same configuration. A flag overrides the saved value, and replaces it once the node has started.
 
+use crate::args::front::{ListenAddress, SniCertificate};
 use crate::args::node::{BASE_PORT_MAX, INSTANCES_MAX, to_absolute_path};
 use crate::args::{
     CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgettableNodeFlag, InterfaceArg, NodeArgs,
@@ -112,6 +113,26 @@ pub(crate) struct Settings {
     pub scratch: Option<Memory>,
     /// Whether the admin API also listens on a loopback TCP port.
     pub admin_tcp: Option<bool>,
+    /// The address of the HTTP ingress.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub http_address: Option<ListenAddress>,
+    /// The address of the HTTPS ingress.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub https_address: Option<ListenAddress>,
+    /// The address for traffic between nodes.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub mesh_address: Option<ListenAddress>,
+    /// The TCP address of the admin API.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub admin_address: Option<ListenAddress>,
+    /// Path of the token that may only read the metrics.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub metrics_token_file: Option<PathBuf>,
+    /// Additional TLS certificates, selected by server name.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub sni_certs: Option<Vec<SniCertificate>>,
+    /// Whether plain HTTP requests are redirected to HTTPS.
+    pub redirect_to_https: Option<bool>,
     /// How long a voter may be down before it is replaced.
     #[serde(deserialize_with = "field::parsed_option")]
     pub replace_voters_after: Option<Delay>,
@@ -193,11 +214,19 @@ impl Settings {
                 ForgettableNodeFlag::RelayLimit => self.relay_limit = None,
                 ForgettableNodeFlag::FallbackPort => self.fallback_port = None,
                 ForgettableNodeFlag::PortMapping => self.port_mapping = None,
+                ForgettableNodeFlag::HttpAddress => self.http_address = None,
+                ForgettableNodeFlag::HttpsAddress => self.https_address = None,
+                ForgettableNodeFlag::MeshAddress => self.mesh_address = None,
+                ForgettableNodeFlag::AdminAddress => self.admin_address = None,
+                ForgettableNodeFlag::MetricsTokenFile => self.metrics_token_file = None,
+                ForgettableNodeFlag::SniCert => self.sni_certs = None,
+                ForgettableNodeFlag::RedirectToHttps => self.redirect_to_https = None,
                 ForgettableNodeFlag::ReplaceVotersAfter => self.replace_voters_after = None,
                 ForgettableNodeFlag::ReclaimAfter => self.reclaim_after = None,
             }
         }
-        let network = &flags.network;
+        let (network, front) = (&flags.network, &flags.front);
+        let token_file = front.metrics_token_file.as_deref().map(to_absolute_path);
         Self {
             advertise: Some(network.advertise.clone()).filter(|all| !all.is_empty()).or(self.advertise),
             // A new limit overrides a saved --no-relay.
@@ -205,6 +234,13 @@ impl Settings {
             relay_limit: network.relay_limit.or(self.relay_limit),
             fallback_port: network.fallback_port.or(self.fallback_port),
             port_mapping: network.port_mapping.then_some(true).or(self.port_mapping),
+            http_address: front.http_address.or(self.http_address),
+            https_address: front.https_address.or(self.https_address),
+            mesh_address: front.mesh_address.or(self.mesh_address),
+            admin_address: front.admin_address.or(self.admin_address),
+            metrics_token_file: token_file.or(self.metrics_token_file),
+            sni_certs: Some(front.sni_certs.clone()).filter(|all| !all.is_empty()).or(self.sni_certs),
+            redirect_to_https: front.redirect_to_https.then_some(true).or(self.redirect_to_https),
             replace_voters_after: flags.replace_voters_after.or(self.replace_voters_after),
             reclaim_after: flags.reclaim_after.or(self.reclaim_after),
             ..self
@@ -343,6 +379,14 @@ impl Settings {
         line("allowedFolders", self.allowed_folders.as_ref().map(folders));
         line("scratch", self.scratch.map(quote_value));
         line("adminTcp", self.admin_tcp.map(|on| on.to_string()));
+        line("httpAddress", self.http_address.map(quote_value));
+        line("httpsAddress", self.https_address.map(quote_value));
+        line("meshAddress", self.mesh_address.map(quote_value));
+        line("adminAddress", self.admin_address.map(quote_value));
+        line("metricsTokenFile", self.metrics_token_file.as_ref().map(|path| quote_path(path)));
+        let quote_files = |files: &SniCertificate| quote_path(Path::new(&files.to_string()));
+        line("sniCerts", self.sni_certs.as_ref().map(|all| list(all.iter().map(quote_files).collect())));
+        line("redirectToHttps", self.redirect_to_https.map(|on| on.to_string()));
         line("replaceVotersAfter", self.replace_voters_after.map(quote_value));
         line("reclaimAfter", self.reclaim_after.map(quote_value));
         text
@@ -390,6 +434,9 @@ mod tests {
                        tlsCert: '/etc/a b.pem'\ntlsKey: '/etc/a.key'\n\
                        trustedProxies: [\"10.0.0.0/8\", \"2001:db8::7\"]\n\
                        allowedNetworks: [\"10.0.0.0/8\"]\nallowedFolders: ['a=/srv/it''s']\n\
+                       httpAddress: \"[::]:80\"\nhttpsAddress: 0.0.0.0:443\nmeshAddress: 10.0.0.1:7000\n\
+                       adminAddress: 0.0.0.0:9100\nmetricsTokenFile: /etc/token\n\
+                       sniCerts: ['/etc/a.pem', '/etc/it''s.pem=/etc/b.key']\nredirectToHttps: true\n\
                        scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]

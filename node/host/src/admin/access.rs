@@ -3,6 +3,7 @@
 //! sites.
 
 use super::bind_error::BindError;
+use super::metrics_access::MetricsToken;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -50,6 +51,7 @@ pub enum AccessLevel {
 pub struct AdminTokens {
     read_only_token: String,
     full_access_token: String,
+    metrics_token: Option<MetricsToken>,
 }
 
 impl AdminTokens {
@@ -58,13 +60,19 @@ impl AdminTokens {
         Ok(Self {
             read_only_token: load_or_create_token(dir, &dir.read_token())?,
             full_access_token: load_or_create_token(dir, &dir.token())?,
+            metrics_token: None,
         })
     }
 
     /// Generates a single in-memory token for both access levels.
     pub fn ephemeral() -> io::Result<Self> {
         let token = data_encoding::HEXLOWER.encode(&random_bytes::<32>()?);
-        Ok(Self { read_only_token: token.clone(), full_access_token: token })
+        Ok(Self { read_only_token: token.clone(), full_access_token: token, metrics_token: None })
+    }
+
+    /// Returns these tokens together with the operator's token for `/metrics`.
+    pub fn with_metrics_token(&self, metrics_token: Option<MetricsToken>) -> Self {
+        Self { metrics_token, ..self.clone() }
     }
 
     /// Returns the token for an access level.
@@ -106,7 +114,11 @@ pub async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match check_host_and_token(&tokens, &request) {
+    let is_scrape = match tokens.metrics_token.as_ref().map(|token| token.permits(&request)) {
+        Some(is_permitted) => is_permitted.await.unwrap_or(false),
+        None => false,
+    };
+    let mut response = match check_host_and_token(&tokens, &request, is_scrape) {
         Ok(access) => {
             if let Some(access) = access {
                 request.extensions_mut().insert(access);
@@ -121,7 +133,12 @@ pub async fn authenticate(
     response
 }
 
-fn check_host_and_token(tokens: &AdminTokens, request: &Request) -> Result<Option<AccessLevel>, ApiError> {
+/// `is_scrape` specifies that the request is for `/metrics`, and has the metrics token.
+fn check_host_and_token(
+    tokens: &AdminTokens,
+    request: &Request,
+    is_scrape: bool,
+) -> Result<Option<AccessLevel>, ApiError> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     if !host.is_some_and(is_loopback_host) {
         return Err(ApiError::new(
@@ -137,7 +154,10 @@ fn check_host_and_token(tokens: &AdminTokens, request: &Request) -> Result<Optio
     let Some(given) = request.headers().get(AUTHORIZATION) else { return Ok(None) };
     let given = given.to_str().ok().and_then(|value| value.strip_prefix("Bearer "));
     let access = given.and_then(|given| tokens.access_level_of_token(given.trim()));
-    access.map(Some).ok_or_else(|| unauthorised_error("invalid token for"))
+    access
+        .or(is_scrape.then_some(AccessLevel::ReadOnly))
+        .map(Some)
+        .ok_or_else(|| unauthorised_error("invalid token for"))
 }
 
 /// Returns whether a `Host` header names loopback. Any port is accepted, because the port may be forwarded.

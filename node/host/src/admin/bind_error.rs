@@ -21,7 +21,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The admin API's TCP port cannot be opened.
-    #[error("the admin API cannot listen on {address}: {source}; choose another --port")]
+    #[error("the admin API cannot listen on {address}: {source}; choose another --port or --admin-address")]
     Port {
         /// The address that could not be bound.
         address: SocketAddr,

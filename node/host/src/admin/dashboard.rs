@@ -3,6 +3,7 @@
 
 use super::access::{self, AccessLevel, AdminTokens};
 use super::codes::OneTimeCodes;
+use super::metrics_access::MetricsToken;
 use super::shared::AdminStateExtractor;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
@@ -27,12 +28,12 @@ pub use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 /// The output of `ui/build`: each file's path, content type and contents. The contents are gzip-compressed,
 /// which all browsers accept.
 pub(super) const ASSETS: [(&str, &str, &[u8]); 6] = [
-    ("/", "text/html; charset=utf-8", include_bytes!("../../../../ui/dist/index.html.gz")),
-    ("/app.js", "text/javascript; charset=utf-8", include_bytes!("../../../../ui/dist/app.js.gz")),
-    ("/app.css", "text/css; charset=utf-8", include_bytes!("../../../../ui/dist/app.css.gz")),
-    ("/icon.svg", "image/svg+xml", include_bytes!("../../../../ui/dist/icon.svg.gz")),
-    ("/world.json", "application/json", include_bytes!("../../../../ui/dist/world.json.gz")),
-    ("/licences.txt", "text/plain; charset=utf-8", include_bytes!("../../../../ui/dist/licences.txt.gz")),
+    ("/", "text/html; charset=utf-8", include_bytes!("../../assets/index.html.gz")),
+    ("/app.js", "text/javascript; charset=utf-8", include_bytes!("../../assets/app.js.gz")),
+    ("/app.css", "text/css; charset=utf-8", include_bytes!("../../assets/app.css.gz")),
+    ("/icon.svg", "image/svg+xml", include_bytes!("../../assets/icon.svg.gz")),
+    ("/world.json", "application/json", include_bytes!("../../assets/world.json.gz")),
+    ("/licences.txt", "text/plain; charset=utf-8", include_bytes!("../../assets/licences.txt.gz")),
 ];
 
 /// A request to exchange a one-time code for a token.
@@ -73,7 +74,7 @@ pub(super) async fn open_dashboard<B: Backend>(
     let Json(request) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let http = api.backend.status().await.ports.http;
     let ip = if http.ip().is_loopback() { http.ip() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
-    // The port that `--admin-tcp` would use.
+    // The port that `--admin-tcp` would use, unless the HTTP ingress has its own address.
     let preferred = SocketAddr::new(ip, http.port().saturating_add(2));
     let LoopbackEndpoint { address, tokens } = door.open_listener(preferred).await?;
     let access = if request.may_change { AccessLevel::Full } else { AccessLevel::ReadOnly };
@@ -143,6 +144,7 @@ pub(super) struct ListenRequests(mpsc::Receiver<ListenRequest>);
 /// for the first request to open a listener.
 pub(super) async fn serve_on_loopback(
     opened: Option<(TcpListener, AdminTokens)>,
+    metrics_token: Option<MetricsToken>,
     dir: StateDir,
     routes: Router,
     mut requests: ListenRequests,
@@ -161,7 +163,8 @@ pub(super) async fn serve_on_loopback(
             () = stop.cancelled() => return Ok(()),
         },
     };
-    let guarded = routes.layer(middleware::from_fn_with_state(opened.tokens.clone(), access::authenticate));
+    let tokens = Arc::new(opened.tokens.with_metrics_token(metrics_token));
+    let guarded = routes.layer(middleware::from_fn_with_state(tokens, access::authenticate));
     let serving = axum::serve(listener, guarded).with_graceful_shutdown(stop.cancelled_owned());
     let replying = async {
         while let Some(request) = requests.0.recv().await {

@@ -1,10 +1,13 @@
 //! The admin API server. It listens on a Unix socket with mode 0600, and optionally on loopback TCP with a
-//! bearer token.
+//! bearer token. An address that is not loopback serves only `/metrics`.
+
+mod upload;
 
 use super::access::{self, AccessLevel, AdminTokens};
 use super::dashboard::{self, LoopbackListenerHandle};
 use super::live::{self, LiveStateStream};
 use super::metrics;
+use super::metrics_access::serve_to_other_machines;
 use super::shared::{AdminState, AdminStateExtractor};
 use super::streams;
 use axum::body::Body;
@@ -14,13 +17,13 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderMap, StatusCode};
-use http_body_util::BodyExt;
 use orbweave_api::backend::{Backend, Pieces};
 use orbweave_api::error::ApiError;
-use orbweave_api::types::{BlobResponse, CallRequest, TicketRequest, TicketResponse};
+use orbweave_api::shutdown::ShutdownResponse;
+use orbweave_api::types::{CallRequest, TicketRequest, TicketResponse};
 use orbweave_core::WorkloadSpec;
 use orbweave_dir::StateDir;
 use orbweave_input::manifest::quantity::{CALL_TIME_MAX, CALL_TIME_MIN, Span};
@@ -37,6 +40,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use super::bind_error::BindError;
+#[doc(hidden)]
+pub use super::metrics_access::MetricsToken;
 
 /// Maximum size of a JSON request body.
 const JSON_BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -52,6 +57,9 @@ pub struct AdminServer {
     unix_listener: UnixListener,
     socket_path: PathBuf,
     tcp_listener: Option<(TcpListener, AdminTokens)>,
+    /// The listener on an address that is not loopback.
+    metrics_listener: Option<TcpListener>,
+    metrics_token: Option<MetricsToken>,
     dir: StateDir,
 }
 
@@ -59,6 +67,16 @@ impl AdminServer {
     /// Binds the listeners. The caller must hold the state directory's lock, which guarantees that an
     /// existing socket file is stale.
     pub async fn bind(dir: &StateDir, tcp: Option<SocketAddr>) -> Result<Self, BindError> {
+        Self::bind_with_metrics_token(dir, tcp, None).await
+    }
+
+    /// Like [`bind`](Self::bind). With a metrics token, `tcp` need not be a loopback address.
+    #[doc(hidden)]
+    pub async fn bind_with_metrics_token(
+        dir: &StateDir,
+        tcp: Option<SocketAddr>,
+        metrics_token: Option<MetricsToken>,
+    ) -> Result<Self, BindError> {
         let socket_path = dir.socket_checked()?;
         let failed = |source| BindError::Socket { path: socket_path.clone(), source };
         match std::fs::remove_file(&socket_path) {
@@ -68,16 +86,20 @@ impl AdminServer {
         // Until the mode is set, the directory's own mode (0700) keeps others out.
         let socket = UnixListener::bind(&socket_path).map_err(failed)?;
         std::fs::set_permissions(&socket_path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
-        let tcp = match tcp {
-            None => None,
-            Some(address) if !address.ip().is_loopback() => return Err(BindError::NotLoopback(address)),
-            Some(address) => {
-                let failed = |source| BindError::Port { address, source };
-                let listener = TcpListener::bind(address).await.map_err(failed)?;
-                Some((listener, AdminTokens::load_or_create(dir)?))
-            }
+        let listen = |address| {
+            let listener = crate::peers::network::listen_tcp(address).and_then(TcpListener::from_std);
+            listener.map_err(|source| BindError::Port { address, source })
         };
-        Ok(Self { unix_listener: socket, socket_path, tcp_listener: tcp, dir: dir.clone() })
+        let (tcp_listener, metrics_listener) = match tcp {
+            None => (None, None),
+            Some(at) if at.ip().is_loopback() => {
+                (Some((listen(at)?, AdminTokens::load_or_create(dir)?)), None)
+            }
+            Some(at) if metrics_token.is_some() => (None, Some(listen(at)?)),
+            Some(at) => return Err(BindError::NotLoopback(at)),
+        };
+        let dir = dir.clone();
+        Ok(Self { unix_listener: socket, socket_path, tcp_listener, metrics_listener, metrics_token, dir })
     }
 
     /// Returns the address of the TCP listener, if there is one.
@@ -100,9 +122,23 @@ impl AdminServer {
         let routes = |guarded| build_router(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
         let unix = axum::serve(self.unix_listener, routes(false))
             .with_graceful_shutdown(stop.clone().cancelled_owned());
-        let tcp =
-            dashboard::serve_on_loopback(self.tcp_listener, self.dir, routes(true), listen_requests, stop);
-        let served = tokio::try_join!(async { unix.await }, tcp).map(drop);
+        let scraped = async {
+            let Some((listener, token)) = self.metrics_listener.zip(self.metrics_token.clone()) else {
+                return Ok(());
+            };
+            let route = Router::new().route("/metrics", get(metrics::serve_metrics::<B>));
+            serve_to_other_machines(listener, token, route.with_state(shared.clone()), stop.clone()).await
+        };
+        let (listener, token) = (self.tcp_listener, self.metrics_token.clone());
+        let tcp = dashboard::serve_on_loopback(
+            listener,
+            token,
+            self.dir,
+            routes(true),
+            listen_requests,
+            stop.clone(),
+        );
+        let served = tokio::try_join!(async { unix.await }, tcp, scraped).map(drop);
         // Remove the socket, so that clients can detect that no node is running.
         let _ = std::fs::remove_file(&self.socket_path);
         served
@@ -168,7 +204,7 @@ fn full_access_routes<B: Backend>() -> Router<Arc<AdminState<B>>> {
         .route("/v1/jobs/{name}/ticket", get(get_job_ticket::<B>))
         .route("/v1/jobs/{name}/outputs/{lot}", get(get_batch_output::<B>))
         .route("/v1/secrets", post(set_secret::<B>))
-        .route("/v1/blobs", post(upload_component::<B>))
+        .route("/v1/blobs", post(upload::upload_component::<B>))
         .route("/v1/tickets", post(create_join_ticket::<B>))
         .route("/v1/calls", post(call_function::<B>))
         .route("/v1/dashboard", post(dashboard::open_dashboard::<B>))
@@ -400,49 +436,6 @@ async fn get_batch_output<B: Backend>(
     Ok((headers, Body::from_stream(pieces)).into_response())
 }
 
-async fn upload_component<B: Backend>(
-    State(api): AdminStateExtractor<B>,
-    headers: HeaderMap,
-    body: Body,
-) -> Result<Json<BlobResponse>, ApiError> {
-    let declared =
-        headers.get(CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok()).unwrap_or(0);
-    if declared > limit::COMPONENT_BYTES_MAX {
-        return Err(component_too_large_error(declared));
-    }
-    let _permit =
-        api.upload_permits.acquire().await.map_err(|_| ApiError::unavailable("the node is stopping"))?;
-    let bytes = read_component(body).await?;
-    let size = bytes.len() as u64;
-    let hash = api.backend.add_blob(bytes).await?;
-    Ok(Json(BlobResponse { hash, size }))
-}
-
-/// Reads an uploaded component. The size limit is enforced while reading, because the declared length cannot
-/// be trusted.
-async fn read_component(mut body: Body) -> Result<Bytes, ApiError> {
-    let mut bytes = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|e| ApiError::bad_request(format!("the upload was interrupted: {e}")))?;
-        let Ok(data) = frame.into_data() else { continue };
-        let size = bytes.len() as u64 + data.len() as u64;
-        if size > limit::COMPONENT_BYTES_MAX {
-            return Err(component_too_large_error(size));
-        }
-        bytes.extend_from_slice(&data);
-    }
-    Ok(bytes.freeze())
-}
-
-fn component_too_large_error(size: u64) -> ApiError {
-    let max = limit::COMPONENT_BYTES_MAX;
-    ApiError::new(
-        StatusCode::PAYLOAD_TOO_LARGE,
-        format!("the component has {size} bytes, which exceeds the limit of {max}"),
-    )
-    .fix("strip debug information from the component")
-}
-
 async fn create_join_ticket<B: Backend>(
     State(api): AdminStateExtractor<B>,
     request: Result<Json<TicketRequest>, JsonRejection>,
@@ -470,9 +463,12 @@ async fn call_function<B: Backend>(
     Ok(Json(api.backend.call(request).await?).into_response())
 }
 
-async fn shut_down_node<B: Backend>(State(api): AdminStateExtractor<B>) -> StatusCode {
+async fn shut_down_node<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+) -> (StatusCode, Json<ShutdownResponse>) {
+    let response = ShutdownResponse::new(api.backend.shutdown_delay());
     // Respond first, because shutting down the node also stops this server.
     let backend = api.backend.clone();
     tokio::spawn(async move { backend.shutdown().await });
-    StatusCode::ACCEPTED
+    (StatusCode::ACCEPTED, Json(response))
 }

@@ -11,6 +11,7 @@ use orbweave_api::log::LogEntry;
 use orbweave_api::types::NodeSettings;
 use orbweave_core::{Node, event};
 use orbweave_data::Files;
+use orbweave_ingress::health::HealthState;
 use orbweave_ingress::{RouteTable, Traffic};
 use orbweave_model::{InstanceId, MeshId, NodeId, Wall, WorkloadName};
 use orbweave_net::Net;
@@ -206,20 +207,25 @@ impl NodeHandle {
         self.0.local_replicas.find_replica(workload, slot, instance)
     }
 
-    /// Completes when the node has finished starting and knows where the routed services run, or is stopping.
+    /// Completes when the node knows where the routed services run, has stopped waiting for its peers, or is
+    /// stopping. It also completes on a drained node, whose readiness endpoint keeps responding with 503.
     #[doc(hidden)]
     pub async fn wait_until_ready(&self) {
-        std::future::ready(()).await;
+        self.traffic().health().wait_until_started().await;
     }
 
-    /// Reads the certificates of the HTTPS ingress and the metrics token again.
+    /// Reads the certificates of the HTTPS ingress again, in the background.
     #[doc(hidden)]
-    pub fn reload_certificates(&self) {}
+    pub fn reload_certificates(&self) {
+        self.0.ingress.reload_certificates();
+    }
 
     /// Makes the readiness endpoint respond with 503 from now on, and winds down keep-alive connections.
     /// Requests are still served.
     #[doc(hidden)]
-    pub fn stop_being_ready(&self) {}
+    pub fn stop_being_ready(&self) {
+        self.traffic().health().set(HealthState::Stopping);
+    }
 
     pub(crate) fn ingress(&self) -> &IngressHandle {
         &self.0.ingress

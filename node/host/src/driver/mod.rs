@@ -8,6 +8,7 @@ mod backend;
 mod handle;
 mod options;
 mod parts;
+mod shutdown;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ pub use crate::executor::CompileOptions;
 pub use crate::peers::emulation::LinksFile;
 pub use crate::storage::{Storage, StorageError};
 pub use handle::NodeHandle;
-pub use options::{Setup, UpOptions};
+pub use options::{FrontOptions, Setup, UpOptions};
 
 use crate::actor::{Actor, ActorError};
 use crate::admin::server::AdminServer;
@@ -44,7 +45,7 @@ use orbweave_core::{NodeConfig, StartError, WireVersion};
 use orbweave_data::{Files, ProviderSwapPeerLookup, StoreDriver};
 use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
 use orbweave_ingress::certificate::CertificateError;
-use orbweave_ingress::tls::Tls;
+use orbweave_ingress::redirect::HttpsRedirect;
 use orbweave_model::{Now, Wall};
 use orbweave_net::{Net, NetConfig, NetError};
 use orbweave_providers::NodeProviders;
@@ -118,8 +119,13 @@ impl From<ActorError> for DriverError {
 
 fn advice_for_listen_error(error: &std::io::Error) -> &'static str {
     match error.kind() {
-        std::io::ErrorKind::AddrNotAvailable => "this machine has no such address: correct --listen",
-        _ => "choose another --port or stop the process that uses the port",
+        std::io::ErrorKind::AddrNotAvailable => {
+            "this machine has no such address: correct --listen, or the --…-address flag that names it"
+        }
+        std::io::ErrorKind::PermissionDenied => {
+            "ports below 1024 need a privilege: sudo setcap cap_net_bind_service=+ep \"$(command -v orbweave)\""
+        }
+        _ => "choose another --port or --…-address, or stop the process that uses the port",
     }
 }
 
@@ -182,6 +188,7 @@ async fn run_node(
         network,
         voter_replacement_delay: replace_after,
         unused_blob_retention: reclaim_after,
+        front: front_options,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -206,12 +213,15 @@ async fn run_node(
     provider_options.peers = Some(Arc::new(ProviderSwapPeerLookup(Arc::new(store_host.clone()))));
     let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
     provider_options.sealed = Some(Arc::new(keyring.clone()));
+    let descriptor_share = descriptor_share();
+    provider_options.connections_max = provider_options.connections_max.min(descriptor_share);
+    let ports = front_options.listen_addresses(&options);
+    let redirect =
+        HttpsRedirect { http_port: ports.http.port(), https_port: ports.https.map(|at| at.port()) };
+    let redirect = front_options.redirect_to_https.then_some(redirect);
     let front = Front {
-        http: bind_tcp_listener(options.http())?,
-        https: match options.https() {
-            Some((address, files)) => Some((bind_tcp_listener(address)?, Tls::load(files.clone())?)),
-            None => None,
-        },
+        http: bind_tcp_listener(ports.http)?,
+        https: ports.https.map(bind_tcp_listener).transpose()?.zip(front_options.load_tls(&options)?),
         proxies: options.proxies.clone(),
     };
 
@@ -227,7 +237,7 @@ async fn run_node(
         labels: uses::advertised_labels(&options.labels, has_files, folders.keys()),
         capacity: options.capacity,
         // The network layer discovers the remaining addresses once it runs.
-        addresses: Some(options.mesh()).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
+        addresses: Some(ports.mesh).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
         denies: options.denies.clone(),
         plan: options.plan.clone(),
         version: orbweave_api::version::current().to_owned(),
@@ -248,7 +258,7 @@ async fn run_node(
         secret: copy_key(&key),
         mesh,
         zone: options.zone.clone(),
-        listen: options.mesh(),
+        listen: ports.mesh,
         mdns: options.mdns,
         gossip: options.gossip,
         blob_dir: dir.blobs(),
@@ -276,7 +286,9 @@ async fn run_node(
     let mesh_name = document.name.clone();
     let parts = Arc::new(NodeParts::new(Resources {
         mesh_name,
-        ports: options::listen_addresses(&options),
+        ports,
+        certificates: front.https.as_ref().map(|(_, tls)| tls.certificates()),
+        client_connections_max: descriptor_share,
         settings: NodeSettings {
             links: links.as_ref().map(|links| links.path().to_owned()),
             ..options::node_settings(&options)
@@ -294,7 +306,6 @@ async fn run_node(
     }));
     let handle = NodeHandle(Arc::clone(&parts));
     gate.serve_streams_for(handle.clone());
-    let mesh_address = options.mesh();
     // A peer that is known only by name is dialled once the name is resolved.
     for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
         let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
@@ -305,8 +316,9 @@ async fn run_node(
     let contexts = (parts.replica_context(), parts.job_context());
     let actor = Actor::new(node, parts.actor_context(), writer, runtime, contexts, clock)
         .map_err(DriverError::Thread)?;
-    let ingress = tokio::spawn(ingress::serve_front(parts.ingress.clone(), front));
-    let port_mapping = peers::network::spawn_address_tasks(&parts.network, mesh_address);
+    let ingress = tokio::spawn(ingress::serve_front(parts.ingress.clone(), front, redirect));
+    tokio::spawn(ingress::track_health(parts.ingress.clone()));
+    let port_mapping = peers::network::spawn_address_tasks(&parts.network, ports.mesh);
     tokio::spawn(diagnostics::monitor_problems(parts.diagnostics.clone()));
     tokio::spawn(monitor::monitor_stores(parts.actor.clone(), parts.events.clone(), started));
     tokio::spawn(monitor::monitor_provider_outages(
@@ -328,6 +340,14 @@ async fn run_node(
     let _ = ingress.await;
     let _ = tokio::join!(net.shutdown(), port_mapping);
     Ok(result?)
+}
+
+/// Returns a quarter of the process's limit on open files. Client connections, guests' outgoing connections
+/// and guests' files may each use that many, which reserves the rest for the mesh, the database and the admin
+/// API.
+fn descriptor_share() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.and_then(|limit| usize::try_from(limit / 4).ok()).unwrap_or(usize::MAX)
 }
 
 fn bind_tcp_listener(address: SocketAddr) -> Result<TcpListener, DriverError> {

@@ -5,8 +5,9 @@ use crate::peers::emulation::LinksFile;
 use crate::peers::network::NetworkOptions;
 use orbweave_api::types::{NodeSettings, Ports};
 use orbweave_core::link_plan::LinkPlan;
-use orbweave_ingress::certificate::CertificateFiles;
+use orbweave_ingress::certificate::{CertificateError, CertificateFiles};
 use orbweave_ingress::proxies::TrustedProxies;
+use orbweave_ingress::tls::Tls;
 use orbweave_model::{Labels, Resources};
 use orbweave_net::PeerAddress;
 use orbweave_providers::Policy;
@@ -72,6 +73,9 @@ pub struct Setup {
     /// Time for which unreferenced blobs and compiled components stay on disk. `None` selects the default.
     #[doc(hidden)]
     pub unused_blob_retention: Option<Duration>,
+    /// Separate listen addresses, additional certificates and the redirect to HTTPS.
+    #[doc(hidden)]
+    pub front: FrontOptions,
 }
 
 impl UpOptions {
@@ -91,13 +95,41 @@ impl UpOptions {
     }
 }
 
-/// Returns the addresses on which the node listens.
-pub fn listen_addresses(options: &UpOptions) -> Ports {
-    Ports {
-        http: options.http(),
-        https: options.https().map(|(address, _)| address),
-        mesh: options.mesh(),
-        admin: options.admin,
+/// The options for a node's listeners that [`UpOptions`] has no field for.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct FrontOptions {
+    /// The address that replaces [`UpOptions::http`].
+    pub http: Option<SocketAddr>,
+    /// The address that replaces that of [`UpOptions::https`].
+    pub https: Option<SocketAddr>,
+    /// The address that replaces [`UpOptions::mesh`].
+    pub mesh: Option<SocketAddr>,
+    /// The certificates that are served besides [`UpOptions::certificate`], selected by server name.
+    pub sni_certificates: Vec<CertificateFiles>,
+    /// Whether the HTTP listener redirects to HTTPS.
+    pub redirect_to_https: bool,
+}
+
+impl FrontOptions {
+    /// Returns the addresses on which the node listens.
+    pub fn listen_addresses(&self, options: &UpOptions) -> Ports {
+        Ports {
+            http: self.http.unwrap_or_else(|| options.http()),
+            https: options.https().map(|(address, _)| self.https.unwrap_or(address)),
+            mesh: self.mesh.unwrap_or_else(|| options.mesh()),
+            admin: options.admin,
+        }
+    }
+
+    /// Reads the certificates of the HTTPS ingress, if there are any.
+    pub fn load_tls(&self, options: &UpOptions) -> Result<Option<Tls>, CertificateError> {
+        options
+            .certificate
+            .clone()
+            .map(|default| Tls::load_several(default, &self.sni_certificates))
+            .transpose()
     }
 }
 

@@ -22,6 +22,7 @@ use crate::secrets::{Keyring, SecretsHandle};
 use orbweave_api::types::{NodeSettings, Ports};
 use orbweave_data::StoreDriver;
 use orbweave_ingress::Traffic;
+use orbweave_ingress::tls::Certificates;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
 use std::net::SocketAddr;
@@ -49,6 +50,8 @@ pub struct Resources {
     pub started_at: Instant,
     /// The seed for the load balancer's random choices.
     pub load_balancer_seed: u64,
+    pub certificates: Option<Arc<Certificates>>,
+    pub client_connections_max: usize,
 }
 
 /// All subsystems of a running node. Only the driver has access to all of them.
@@ -101,9 +104,18 @@ impl NodeParts {
             (MeshClock::default(), SharedRouteTable::default(), EventLog::new(actor.id()));
         let (disk_fault, links_fault) = (SharedFailureReason::default(), SharedFailureReason::default());
         let observer = events.clone();
-        let services = LocalReplicaRegistry::new(Traffic::new(resources.load_balancer_seed, move |event| {
-            observer.record_traffic_event(event)
-        }));
+        let services = LocalReplicaRegistry::new(Traffic::with_connection_limit(
+            resources.client_connections_max,
+            resources.load_balancer_seed,
+            move |event| observer.record_traffic_event(event),
+        ));
+        let ingress = IngressHandle::new(
+            actor.clone(),
+            net.clone(),
+            routes.clone(),
+            services.clone(),
+            resources.certificates,
+        );
         let network = NetworkHandle { actor: actor.clone(), net: net.clone(), state: Arc::new(network) };
         let secrets = SecretsHandle { actor: actor.clone(), net: net.clone(), keyring };
         let provider_queries =
@@ -126,6 +138,7 @@ impl NodeParts {
             actor: actor.clone(),
             net: net.clone(),
             network: network.clone(),
+            ingress: ingress.clone(),
             secrets: secrets.clone(),
             providers: provider_queries.clone(),
             events: events.clone(),
@@ -137,7 +150,7 @@ impl NodeParts {
             link_emulation_fault: links_fault.clone(),
         };
         Self {
-            ingress: IngressHandle::new(actor.clone(), net.clone(), routes.clone(), services.clone()),
+            ingress,
             job_queries: JobQueries { actor: actor.clone(), net: net.clone(), authorizer: gate.clone() },
             log_queries: LogQueries { actor: actor.clone(), net: net.clone(), routes: routes.clone() },
             drain_queries: DrainQueries {

@@ -1,23 +1,28 @@
 //! Connects the ingress to the running node's ports, streams, services and routes.
 
+mod findings;
+mod readiness;
 mod routes;
 mod services;
 
+pub use readiness::track_health;
 pub use routes::SharedRouteTable;
 pub use services::LocalReplicaRegistry;
 
 use crate::inbox::ActorHandle;
+use orbweave_api::finding::Finding;
 use orbweave_ingress::invoke::{self, Called, Values};
 use orbweave_ingress::listener::{self, Door};
 use orbweave_ingress::mesh::Mesh;
 use orbweave_ingress::proxies::TrustedProxies;
-use orbweave_ingress::tls::Tls;
+use orbweave_ingress::redirect::HttpsRedirect;
+use orbweave_ingress::tls::{Certificates, Tls};
 use orbweave_ingress::{CallFailure, RouteTable, Traffic};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
 use orbweave_wasm::Service;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -31,6 +36,7 @@ struct Inner {
     net: Net,
     routes: SharedRouteTable,
     local_replicas: LocalReplicaRegistry,
+    certificates: Option<Arc<Certificates>>,
 }
 
 impl IngressHandle {
@@ -39,8 +45,21 @@ impl IngressHandle {
         net: Net,
         routes: SharedRouteTable,
         services: LocalReplicaRegistry,
+        certificates: Option<Arc<Certificates>>,
     ) -> Self {
-        Self(Arc::new(Inner { actor, net, routes, local_replicas: services }))
+        Self(Arc::new(Inner { actor, net, routes, local_replicas: services, certificates }))
+    }
+
+    pub fn reload_certificates(&self) {
+        self.0.certificates.iter().for_each(|certificates| certificates.request_reload());
+    }
+
+    /// Runs the health checks of the ingress.
+    pub fn findings(&self) -> Vec<Finding> {
+        let reports = self.0.certificates.iter().flat_map(|certificates| certificates.reports());
+        let certificates = reports.map(|report| findings::certificate_finding(&report, SystemTime::now()));
+        let limit = self.traffic().reached_connection_limit().map(findings::connection_limit_finding);
+        certificates.chain(limit).collect()
     }
 }
 
@@ -55,11 +74,12 @@ pub struct Front {
 }
 
 /// Serves all ingress ports until the node stops, then lets in-flight requests finish.
-pub async fn serve_front(handle: IngressHandle, front: Front) {
+pub async fn serve_front(handle: IngressHandle, front: Front, redirect: Option<HttpsRedirect>) {
     let Front { http, https, proxies } = front;
     wait_for_initial_routes(&handle).await;
     let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
-    let in_clear = listener::serve(handle.clone(), http, in_clear, handle.0.actor.stopped());
+    let in_clear =
+        listener::serve_with_redirect(handle.clone(), http, in_clear, redirect, handle.0.actor.stopped());
     let Some((https, tls)) = https else { return in_clear.await };
     let door = Door { tls: Some(tls.acceptor()), proxies, ..Door::default() };
     let encrypted = listener::serve(handle.clone(), https, door, handle.0.actor.stopped());

@@ -1,0 +1,38 @@
+//! The health checks of the ingress: its certificates and its limit on connections.
+
+use orbweave_api::finding::{Finding, format_names};
+use orbweave_ingress::tls::CertificateReport;
+use std::time::SystemTime;
+
+const CERTIFICATE_FINDING_CODE: &str = "tls-certificate";
+
+/// Evaluates a certificate that the ingress serves.
+pub fn certificate_finding(report: &CertificateReport, now: SystemTime) -> Finding {
+    let CertificateReport { path, names, validity, reload_error } = report;
+    let (path, end) = (path.display(), validity.ends.date());
+    let subject = format!("the TLS certificate in {path} (DNS names: {})", format_names(names));
+    let renew = format!("renew {path}; the node reloads the file");
+    let (what, fix) = match reload_error {
+        Some(error) => (error.clone(), format!("correct {path} or its key; the node reloads the files")),
+        None if validity.is_over(now) => (format!("{subject} expired on {end}"), renew),
+        None if validity.begins_after(now) => (
+            format!("{subject} is not valid before {}", validity.begins.date()),
+            "check this machine's clock".to_owned(),
+        ),
+        None if validity.is_ending(now) => (format!("{subject} expires on {end}"), renew),
+        None => return Finding::ok(CERTIFICATE_FINDING_CODE, format!("{subject} is valid until {end}")),
+    };
+    Finding::warning(CERTIFICATE_FINDING_CODE, what, fix)
+}
+
+/// Reports that the ingress has reached its limit on connections.
+pub fn connection_limit_finding(connections_max: usize) -> Finding {
+    Finding::warning(
+        "ingress-connections",
+        format!(
+            "the ingress has reached its limit of {connections_max} connections, so new clients must wait"
+        ),
+        "spread the clients over more nodes; if the node's hard limit on open files is below 16384, raise it \
+         (ulimit -Hn, or LimitNOFILE in a systemd unit)",
+    )
+}

@@ -1,0 +1,146 @@
+//! Determines the state that the ingress's health endpoints report.
+//!
+//! A starting node is ready once it has the mesh's workloads, and can reach each routed service that runs on
+//! another node. It does not wait indefinitely: its peers may be down, and it may be the only node left to
+//! serve.
+
+use super::IngressHandle;
+use orbweave_core::Node;
+use orbweave_core::cordon::Service;
+use orbweave_ingress::RouteTable;
+use orbweave_ingress::health::HealthState;
+use orbweave_ingress::mesh::Mesh;
+use orbweave_model::NodeId;
+use orbweave_net::{Net, PeerAddress};
+use orbweave_state::membership::MemberState;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time without a new link after which a starting node stops waiting for its peers.
+const NEXT_LINK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time for which a starting node waits, even if it is still receiving records or opening links.
+const STARTUP_TIME_MAX: Duration = Duration::from_secs(15);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of members that a node dials early in order to receive the workloads.
+const SYNC_SOURCES_MAX: usize = 8;
+/// Interval at which a running node checks whether it is drained, and whether its actor responds.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time without a response from the actor after which the node is no longer live.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Updates the node's health state until the node stops.
+pub async fn track_health(handle: IngressHandle) {
+    let health = handle.traffic().health();
+    let track = async {
+        super::wait_for_initial_routes(&handle).await;
+        let _ = timeout(STARTUP_TIME_MAX, wait_for_peers(&handle)).await;
+        loop {
+            let service = handle.0.actor.query_node(|node| node.service(node.id()));
+            health.set(match timeout(STALL_TIMEOUT, service).await {
+                Ok(Some(Service::Drained)) => HealthState::Drained,
+                Ok(Some(_)) => HealthState::Ready,
+                Ok(None) => return,
+                Err(_) => HealthState::Stalled,
+            });
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = track => {}
+        () = handle.0.actor.stopped() => {}
+    }
+    health.set(HealthState::Stopping);
+}
+
+async fn wait_for_peers(handle: &IngressHandle) {
+    let (mut dialled, mut link_count, mut last_link_at) = (BTreeSet::new(), 0, Instant::now());
+    loop {
+        let inner = handle.0.clone();
+        let assess = move |node: &Node| Outstanding::assess(node, &inner.routes.current(), &inner.net);
+        let Some(Some(outstanding)) = handle.0.actor.query_node(assess).await else { return };
+        // Of two nodes, the core lets one dial first and delays the other. After a restart, that delay would
+        // be spent waiting for peers that do not know that this node is back.
+        for peer in outstanding.peers.into_iter().filter(|peer| dialled.insert(peer.node)) {
+            handle.0.net.dial(peer);
+        }
+        if outstanding.link_count > link_count {
+            (link_count, last_link_at) = (outstanding.link_count, Instant::now());
+        }
+        let is_receiving_records = outstanding.lacks_workloads && outstanding.link_count > 0;
+        if !is_receiving_records && last_link_at.elapsed() >= NEXT_LINK_TIMEOUT {
+            return tracing::info!("ready, although some peers or services cannot be reached yet");
+        }
+        sleep(STARTUP_POLL_INTERVAL).await;
+    }
+}
+
+/// What a starting node is still waiting for.
+struct Outstanding {
+    lacks_workloads: bool,
+    /// The awaited peers that this node can dial.
+    peers: Vec<PeerAddress>,
+    /// Number of links to peers that are not on scheduled links.
+    link_count: usize,
+}
+
+impl Outstanding {
+    /// Returns `None` if the node has nothing to wait for. `published` is the table that requests use, which
+    /// may lag behind the node's state.
+    fn assess(node: &Node, published: &RouteTable, net: &Net) -> Option<Self> {
+        // The next contact of a node on scheduled links may be hours away.
+        if node.is_scheduled(node.id()) {
+            return None;
+        }
+        let is_expected = |peer: &NodeId| {
+            let is_gone = matches!(node.member_state(*peer), MemberState::Down | MemberState::Left);
+            *peer != node.id() && !node.is_scheduled(*peer) && !is_gone
+        };
+        let is_reached = |peer: &NodeId| net.is_up(*peer) && node.counts(*peer);
+        let unreached: Vec<NodeId> =
+            node.known().filter(is_expected).filter(|peer| !is_reached(peer)).collect();
+        let lacks_workloads = !published.is_complete();
+        let (mut is_waiting, mut awaited) = (lacks_workloads, BTreeSet::new());
+        if lacks_workloads {
+            awaited.extend(unreached.iter().copied().take(SYNC_SOURCES_MAX));
+        } else {
+            let has_other_zones = node.zones().len() > 1;
+            for route in node.routes().iter().filter(|route| route.route.is_some()) {
+                if route.replicas.is_empty() && route.beyond.is_empty() {
+                    awaited.extend(
+                        unreached.iter().copied().filter(|peer| node.held_of(&route.name, *peer) > 0),
+                    );
+                    is_waiting |= has_other_zones
+                        && node.slots_wanted(&route.name) > 0
+                        && node.holders(&route.name).is_empty();
+                } else {
+                    let holders = route.replicas.iter().map(|(holder, ..)| *holder);
+                    awaited.extend(holders.filter(|holder| *holder != node.id() && !net.is_up(*holder)));
+                    let entry = published.workload(&route.name);
+                    is_waiting |=
+                        entry.is_none_or(|entry| entry.replicas.is_empty() && entry.beyond.is_empty());
+                }
+            }
+        }
+        (is_waiting || !awaited.is_empty()).then(|| Self {
+            lacks_workloads,
+            peers: addresses_to_dial(node, &awaited),
+            link_count: net.peers().into_iter().filter(|peer| !node.is_scheduled(*peer)).count(),
+        })
+    }
+}
+
+fn addresses_to_dial(node: &Node, peers: &BTreeSet<NodeId>) -> Vec<PeerAddress> {
+    // Peers refuse an expired certificate. The core renews it first, and then dials.
+    let now = node.corrected(crate::clock::wall_now());
+    if node
+        .member_certificates()
+        .any(|certificate| certificate.node == node.id() && certificate.expires <= now)
+    {
+        return Vec::new();
+    }
+    let members = node.members().into_iter().filter(|member| peers.contains(&member.node));
+    let peers =
+        members.map(|member| PeerAddress { node: member.node, addresses: member.info.socket_addresses() });
+    peers.filter(|peer| !peer.addresses.is_empty()).collect()
+}
