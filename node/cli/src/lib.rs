@@ -1,7 +1,7 @@
 //! The `orbweave` command line interface.
 //!
 //! Results go to standard output, and everything else to standard error. The exit code is 0 on success, 1 on
-//! failure and 2 for a usage error.
+//! failure and 2 for a usage error. `start` exits with 78 if its configuration is incomplete.
 
 mod admin;
 mod args;
@@ -9,6 +9,7 @@ mod client;
 mod inspect;
 mod job;
 mod logs;
+mod man;
 mod node;
 mod output;
 mod signing;
@@ -32,7 +33,7 @@ use args::line::{self, CommandLine, ExtensionCommand, ParsedSubcommand};
 use args::parse;
 use inspect::{describe, doctor, list, messages, status, support, ui, why, zones};
 use logs::follow;
-use node::{daemon, init, join};
+use node::{daemon, init, join, start};
 use orbweave_api::Client;
 use orbweave_dir::StateDir;
 use output::{failure, hints};
@@ -53,13 +54,15 @@ pub fn run() -> ExitCode {
 }
 
 fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
-    let runtime = match &line.subcommand {
-        ParsedSubcommand::PublicApi(command, _)
-            if matches!(**command, Command::Up(_) | Command::Join(_) | Command::Demo(_)) =>
-        {
-            tokio::runtime::Builder::new_multi_thread()
-        }
-        _ => tokio::runtime::Builder::new_current_thread(),
+    let runs_nodes = match &line.subcommand {
+        ParsedSubcommand::PublicApi(command, _) => matches!(**command, Command::Up(_) | Command::Demo(_)),
+        ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) => true,
+        ParsedSubcommand::Extension(_) | ParsedSubcommand::Ticket(_) => false,
+    };
+    let runtime = if runs_nodes {
+        tokio::runtime::Builder::new_multi_thread()
+    } else {
+        tokio::runtime::Builder::new_current_thread()
     }
     .enable_all()
     .build()
@@ -85,6 +88,16 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         ParsedSubcommand::Extension(ExtensionCommand::Store(command)) => {
             let dir = resolve_state_dir(&global)?;
             return store::run(&global.client(&dir)?, &dir, command).await;
+        }
+        ParsedSubcommand::Extension(ExtensionCommand::Man { destination }) => return man::run(&destination),
+        ParsedSubcommand::Join(args, flags) => {
+            return join::run(resolve_state_dir(&global)?, *args, &flags).await;
+        }
+        ParsedSubcommand::Start(args, flags) => {
+            return start::run(resolve_state_dir(&global)?, *args, &flags).await;
+        }
+        ParsedSubcommand::Ticket(command) => {
+            return ticket::run_extension(&global.client(&resolve_state_dir(&global)?)?, command).await;
         }
     };
     match command {

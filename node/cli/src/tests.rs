@@ -81,7 +81,7 @@ fn flags_of_up_reach_the_background_process_unchanged() {
          --peer {node}@[::1]:8081 --no-mdns --no-gossip --cpu 1500m --memory 512Mi --instances 3 --power 20W --compile-time 90s --compile-memory 1Gi --cache /c --admin-tcp --forget peer --forget no-mdns \
          --tls-cert /a.pem --tls-key /a.key --trusted-proxy 10.0.0.0/8 --trusted-proxy ::1 --allow-network 10.0.0.0/8 \
          --allow-folder photos=/srv/a=b --scratch 10Gi --peer {node}@seed.example:8081 --advertise seed.example \
-         --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping --replace-voters-after 1h --reclaim-after 2h --forget no-relay"
+         --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping --replace-voters-after 1h --reclaim-after 2h --shutdown-delay 1500ms --forget no-relay"
     );
     let (parent, flags) = up_with_flags(&line);
     assert!(parent.detach && !parent.detached);
@@ -186,6 +186,7 @@ fn the_readme_commands_parse() {
         "orbweave support-bundle",
         "orbweave support-bundle how-it-is.txt",
         "orbweave down",
+        "orbweave up -d --shutdown-delay 0",
         "orbweave demo --json --keep",
         "orbweave up -d --fresh-store",
         "orbweave schema",
@@ -245,6 +246,8 @@ fn invalid_arguments_are_rejected_with_a_reason() {
     assert!(parse_error("orbweave up --peer 10.0.0.1:8081").contains("write NODEID@HOST:PORT"));
     assert!(parse_error("orbweave init Fleet").contains("\"Fleet\" is not a valid name"));
     assert!(parse_error("orbweave join ow1nonsense").contains("TICKET"));
+    assert!(parse_error("orbweave start --ticket-file -").contains("cannot be standard input"));
+    assert!(parse_error("orbweave start --forget all --shutdown-delay 2h").contains("out of bounds"));
     assert!(parse_error("orbweave ticket create --ttl 1").contains("\"1\" is not a valid duration"));
     assert!(parse_error("orbweave scale hello 0").contains("run `orbweave delete NAME`"));
     assert!(parse_error("orbweave job run").contains("COMPONENT"));

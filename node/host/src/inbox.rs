@@ -7,7 +7,10 @@ use orbweave_core::register::StoreOutcome;
 use orbweave_core::vault::{Operation, Outcome};
 use orbweave_core::{Input, Node};
 use orbweave_model::{MeshId, NodeId, WorkloadName};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 /// Capacity of the node's input queue. Senders wait while the queue is full.
 const INBOX_CAPACITY: usize = 4_096;
@@ -61,6 +64,16 @@ pub struct ActorHandle {
     inbox: Inbox,
     report_sender: mpsc::Sender<Report>,
     stopped_sender: watch::Sender<bool>,
+    shutdown: Arc<ShutdownState>,
+}
+
+/// The state of a graceful shutdown, which precedes [`Message::Stop`].
+#[derive(Default)]
+pub(crate) struct ShutdownState {
+    /// Cancelled when a shutdown is requested.
+    pub requested: CancellationToken,
+    /// How long the node keeps serving after the request.
+    pub delay: OnceLock<Duration>,
 }
 
 impl ActorHandle {
@@ -74,6 +87,7 @@ impl ActorHandle {
             inbox,
             report_sender: reports,
             stopped_sender: watch::Sender::new(false),
+            shutdown: Arc::default(),
         };
         (handle, ActorReceivers { inbox: messages, reports: reported })
     }
@@ -92,6 +106,10 @@ impl ActorHandle {
 
     pub fn report_sender(&self) -> &mpsc::Sender<Report> {
         &self.report_sender
+    }
+
+    pub(crate) fn shutdown(&self) -> &ShutdownState {
+        &self.shutdown
     }
 
     /// Queues an input for the core. The input is dropped if the actor has stopped.

@@ -4,14 +4,14 @@ use clap::Command;
 use std::fmt::Write;
 
 pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
-    ("Set up a mesh", &["init", "up", "ticket", "join", "down", "demo"]),
+    ("Set up a mesh", &["init", "up", "ticket", "join", "start", "down", "demo"]),
     ("Run workloads", &["deploy", "plan", "scale", "rollout", "delete", "job", "call", "sign", "push"]),
     ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),
     ("Manage data", &["store", "voters", "provider", "secret"]),
     ("Manage nodes", &["nodes", "zones", "cordon", "drain", "uncordon"]),
     ("Control access", &["grant", "revoke", "quota"]),
     ("Troubleshoot", &["status", "doctor", "support-bundle"]),
-    ("Set up editors and shells", &["schema", "completion"]),
+    ("Set up editors and shells", &["schema", "completion", "man"]),
 ];
 
 /// Returns `command` with a help template that lists the subcommands in groups under headings, instead of in

@@ -6,10 +6,13 @@
 //! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
 
 use super::node_flags::{self, NodeFlags};
+use super::start::{self, StartArgs};
 use super::store::StoreCommand;
-use super::{Cli, Command, GlobalArgs, JoinArgs, UpArgs};
+use super::ticket::{self, JoinCommand, TicketExtensionCommand};
+use super::{Cli, Command, GlobalArgs, UpArgs};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
+use std::path::PathBuf;
 
 /// Subcommands that were added after the public [`Command`] enum was released.
 #[derive(Debug, Subcommand)]
@@ -17,13 +20,23 @@ pub(crate) enum ExtensionCommand {
     /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Write the man pages to a directory
+    Man {
+        /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist
+        #[arg(value_name = "DIR")]
+        destination: PathBuf,
+    },
 }
 
 /// Builds the clap definition used for parsing, help and completion.
 pub(crate) fn build_command() -> clap::Command {
     let released = Cli::command()
         .mut_subcommand("up", node_flags::add_node_flags)
-        .mut_subcommand("join", node_flags::add_node_flags)
+        .mut_subcommand("join", |join| ticket::adapt_join(node_flags::add_node_flags(join)))
+        .subcommand(start::command())
+        .mut_subcommand("ticket", |ticket| {
+            augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)
+        })
         .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
         .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);
@@ -60,13 +73,17 @@ pub(crate) struct CommandLine {
 pub(crate) enum ParsedSubcommand {
     PublicApi(Box<Command>, ExtensionFlags),
     Extension(ExtensionCommand),
+    /// `join`, whose released arguments cannot express a ticket in a file.
+    Join(Box<JoinCommand>, Box<NodeFlags>),
+    Start(Box<StartArgs>, Box<NodeFlags>),
+    Ticket(TicketExtensionCommand),
 }
 
 /// The flags that were added to a subcommand after its public argument struct was released.
 #[derive(Debug)]
 pub(crate) struct ExtensionFlags {
     matches: ArgMatches,
-    /// The added flags of `up` and `join`. Other subcommands get the default value.
+    /// The added flags of `up`. Other subcommands get the default value.
     pub node_flags: Box<NodeFlags>,
 }
 
@@ -83,22 +100,30 @@ impl CommandLine {
         let global = GlobalArgs::from_arg_matches(matches)?;
         let (name, subcommand_matches) =
             matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
-        if ExtensionCommand::has_subcommand(name) {
-            return Ok(Self {
-                global,
-                subcommand: ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?),
-            });
-        }
-        let (command, node) = match name {
-            "up" => node_flags::parse_with_node_flags(subcommand_matches, |up: &mut UpArgs| &mut up.node)
-                .map(|(args, flags)| (Command::Up(args), flags))?,
-            "join" => {
-                node_flags::parse_with_node_flags(subcommand_matches, |join: &mut JoinArgs| &mut join.up.node)
-                    .map(|(args, flags)| (Command::Join(args), flags))?
-            }
-            _ => (Command::from_arg_matches(matches)?, NodeFlags::default()),
+        let released = |command, node_flags| {
+            let flags =
+                ExtensionFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node_flags) };
+            ParsedSubcommand::PublicApi(Box::new(command), flags)
         };
-        let flags = ExtensionFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node) };
-        Ok(Self { global, subcommand: ParsedSubcommand::PublicApi(Box::new(command), flags) })
+        let subcommand = match name {
+            "up" => node_flags::parse_with_node_flags(subcommand_matches, |up: &mut UpArgs| &mut up.node)
+                .map(|(args, flags)| released(Command::Up(args), flags))?,
+            "join" => ticket::parse_join(subcommand_matches)
+                .map(|(args, flags)| ParsedSubcommand::Join(Box::new(args), Box::new(flags)))?,
+            "start" => start::parse(subcommand_matches)
+                .map(|(args, flags)| ParsedSubcommand::Start(Box::new(args), Box::new(flags)))?,
+            "ticket"
+                if subcommand_matches
+                    .subcommand_name()
+                    .is_some_and(TicketExtensionCommand::has_subcommand) =>
+            {
+                ParsedSubcommand::Ticket(TicketExtensionCommand::from_arg_matches(subcommand_matches)?)
+            }
+            _ if ExtensionCommand::has_subcommand(name) => {
+                ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?)
+            }
+            _ => released(Command::from_arg_matches(matches)?, NodeFlags::default()),
+        };
+        Ok(Self { global, subcommand })
     }
 }

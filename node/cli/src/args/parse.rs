@@ -13,7 +13,7 @@ const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["ls", "list"], &["get", "ps"]),
     (&["inspect", "show"], &["describe"]),
     (&["exec", "invoke"], &["call"]),
-    (&["start", "agent", "server"], &["up"]),
+    (&["agent", "server", "serve"], &["start", "up"]),
     (&["stop", "leave"], &["down"]),
     (&["backup", "store backup", "store dump"], &["store export"]),
     (&["restore", "store restore", "store load"], &["store import"]),
@@ -22,6 +22,8 @@ const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["info"], &["status"]),
     (&["top"], &["nodes"]),
     (&["token", "ticket new"], &["ticket create"]),
+    (&["ticket get", "ticket show"], &["ticket ls"]),
+    (&["ticket delete", "ticket revoke"], &["ticket rm"]),
     (&["version"], &["--version"]),
     (&["job status", "job inspect", "job show", "job describe"], &["job get"]),
     (&["job rm", "job delete", "job stop", "job kill"], &["job cancel"]),
@@ -44,6 +46,7 @@ const LIST_COMMAND_BY_RESOURCE_KIND: &[(&[&str], &str)] = &[
     (&["job", "jobs"], "job ls"),
     (&["quota", "quotas", "namespace", "namespaces", "ns"], "quota ls"),
     (&["secret", "secrets"], "secret ls"),
+    (&["tickets"], "ticket ls"),
     (&["stores", "volume", "volumes", "pv", "pvc"], "store ls"),
     (&["event", "events", "ev"], "events"),
 ];
@@ -61,26 +64,32 @@ pub fn parse_args(argv: &[OsString]) -> Result<CommandLine, clap::Error> {
             return error;
         }
         // Parse again without the environment, whose values would appear in the usage as if they were flags.
-        match parse_with_env(argv, |_| false) {
-            Err(plain) => add_command_suggestion(plain),
-            Ok(_) => match env_var_that_caused_error(&error) {
-                Some(name) => {
-                    with_tip(error, &format!("this value comes from the environment variable {name}"))
-                }
-                None => error,
-            },
+        let plain = parse_with_env(argv, |_| false).err();
+        let blames_same_argument =
+            |plain: &clap::Error| plain.get(ContextKind::InvalidArg) == error.get(ContextKind::InvalidArg);
+        let variable = env_var_that_caused_error(&error).filter(|name| is_set(OsStr::new(name)));
+        match (plain, variable) {
+            (Some(plain), _) if blames_same_argument(&plain) => add_command_suggestion(plain),
+            (_, Some(name)) => {
+                with_tip(error, &format!("this value comes from the environment variable {name}"))
+            }
+            _ => error,
         }
     })
+}
+
+/// Removes the environment variables that `keep` rejects from a command and its subcommands.
+fn retain_env_vars(command: clap::Command, keep: &impl Fn(&OsStr) -> bool) -> clap::Command {
+    command
+        .mut_args(|arg| if arg.get_env().is_none_or(keep) { arg } else { arg.env(Resettable::<Name>::Reset) })
+        .mut_subcommands(|subcommand| retain_env_vars(subcommand, keep))
 }
 
 fn parse_with_env(
     argv: &[OsString],
     use_env_var: impl Fn(&OsStr) -> bool,
 ) -> Result<CommandLine, clap::Error> {
-    let mut command = line::build_command().mut_args(|arg| {
-        let keep_env = arg.get_env().is_none_or(&use_env_var);
-        if keep_env { arg } else { arg.env(Resettable::<Name>::Reset) }
-    });
+    let mut command = retain_env_vars(line::build_command(), &use_env_var);
     let matches = command.try_get_matches_from_mut(argv)?;
     CommandLine::from_matches(&matches).map_err(|error| error.format(&mut command))
 }
@@ -130,8 +139,10 @@ fn env_var_that_caused_error(error: &clap::Error) -> Option<String> {
     let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg) else { return None };
     let flag = flag.split(' ').next()?.strip_prefix("--")?;
     let command = line::build_command();
-    let arg = command.get_arguments().find(|arg| arg.get_long() == Some(flag))?;
-    Some(arg.get_env()?.to_string_lossy().into_owned())
+    let arguments =
+        command.get_arguments().chain(command.get_subcommands().flat_map(clap::Command::get_arguments));
+    let variable = arguments.filter(|arg| arg.get_long() == Some(flag)).find_map(clap::Arg::get_env)?;
+    Some(variable.to_string_lossy().into_owned())
 }
 
 /// Returns the parent subcommands from the error's usage line, each followed by a space.

@@ -36,10 +36,11 @@ fn write_command_section(page: &mut String, root: &Command, command: &Command) {
     writeln!(page, "\n```text\n{usage}\n```").unwrap();
 
     let mut arguments: Vec<&Arg> = command.get_arguments().filter(|a| !a.is_global_set()).collect();
-    if name == "orbweave join" {
+    if matches!(name, "orbweave join" | "orbweave start") {
         let up = root.find_subcommand("up").unwrap();
         arguments.retain(|argument| up.get_arguments().all(|other| other.get_id() != argument.get_id()));
-        page.push_str("\nIt also accepts the options of [`up`](#orbweave-up).\n");
+        let except = if name == "orbweave start" { ", except `--detach` and `--fresh-store`" } else { "" };
+        writeln!(page, "\nIt also accepts the options of [`up`](#orbweave-up){except}.").unwrap();
     }
     write_argument_table(page, arguments.into_iter());
     for subcommand in command.get_subcommands().filter(|c| !c.is_hide_set() && c.get_name() != "help") {

@@ -9,16 +9,18 @@ use bytes::Bytes;
 use orbweave_api::finding::{Finding, Level};
 use orbweave_api::message::QueueView;
 use orbweave_api::paths::Paths;
+use orbweave_api::shutdown::ShutdownResponse;
 use orbweave_api::types::Status;
 use orbweave_api::voters::GroupView;
 use orbweave_api::{Client, ClientError};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_host::doctor;
+use orbweave_input::manifest::quantity::Span;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Maximum time that `orbweave down` waits for the node's process to exit.
+/// Maximum time that `orbweave down` waits for the node's process to exit, after its shutdown delay.
 const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the node's status.
@@ -115,28 +117,31 @@ fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> S
 pub async fn down(client: &Client, dir: &StateDir) -> Result<(), Failure> {
     // Ignore errors: a node of the first release has no messages, and a stopped node is reported below.
     let queues: Vec<QueueView> = client.get("/v1/messages").await.unwrap_or_default();
-    match client.post_bytes("/v1/shutdown", Bytes::new()).await {
-        Ok(_) => {}
+    let response: ShutdownResponse = match client.post_bytes("/v1/shutdown", Bytes::new()).await {
+        // A node of an earlier release sends no body.
+        Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
         Err(ClientError::NotRunning(dir)) => {
             output::note(&ClientError::NotRunning(dir).to_string());
             return Ok(());
         }
         Err(error) => return Err(error.into()),
+    };
+    let delay = Span(Duration::from_millis(response.delay_ms));
+    if !delay.0.is_zero() {
+        output::note(&format!("The node keeps serving for {delay} (--shutdown-delay), and then stops"));
     }
+    let time_limit = NODE_STOP_TIMEOUT.saturating_add(delay.0);
     let pid = dir.running_pid();
     let waiting = dir.clone();
     // The operating system releases the lock when the process exits, for whatever reason.
     let ended = tokio::task::spawn_blocking(move || waiting.wait_unlocked());
-    match tokio::time::timeout(NODE_STOP_TIMEOUT, ended).await {
+    match tokio::time::timeout(time_limit, ended).await {
         Ok(Ok(unlocked)) => unlocked?,
         Ok(Err(e)) => return Err(Failure::new(e)),
         Err(_) => {
             let process = pid.map_or_else(|| "the node's process".to_owned(), |pid| format!("process {pid}"));
-            return Err(Failure::new(format!(
-                "the node has not stopped within {} s",
-                NODE_STOP_TIMEOUT.as_secs()
-            ))
-            .fix(format!("see node.log; kill {process} manually if necessary")));
+            return Err(Failure::new(format!("the node has not stopped within {} s", time_limit.as_secs()))
+                .fix(format!("see node.log; kill {process} manually if necessary")));
         }
     }
     output::print("The node is down\n")?;

@@ -1,9 +1,11 @@
 //! `up -d`: runs the node as a child process in a new session, and waits until it is ready.
 //!
-//! Once the child is up, it writes its status as one line to its standard output. If the pipe closes without
+//! Once the child is ready, it writes its status as one line to its standard output. If the pipe closes without
 //! that line, the child has exited, and its log contains the reason.
 
+use super::log;
 use super::up::{put_in_order, told, warn_of_files};
+use crate::args::ticket::TICKET_VARIABLE;
 use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output;
 use orbweave_api::types::Status;
@@ -11,7 +13,6 @@ use orbweave_failure::Failure;
 use orbweave_host::state_dir::{StateDir, io_error, last_words, membership};
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -33,8 +34,7 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
     // The child would write these warnings only to its log.
     warn_of_files(dir, args);
     let path = dir.log();
-    let log = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
-    let mut log = log.map_err(io_error("write", &path))?;
+    let mut log = log::open(&path).map_err(io_error("write", &path))?;
     let log_offset = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
     let mut child = spawn_node(dir, args, flags, log)?;
     match read_child_status(&mut child).await {
@@ -58,6 +58,7 @@ fn spawn_node(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> 
     let program = std::env::current_exe()
         .map_err(|e| Failure::new(format!("cannot find the orbweave executable: {e}")))?;
     Command::new(&program)
+        .env_remove(TICKET_VARIABLE)
         .arg("--dir")
         .arg(dir.path())
         .args(["up", "--detached"])
@@ -84,6 +85,8 @@ fn read_log_tail(dir: &StateDir, offset: u64) -> String {
     let read = || -> std::io::Result<Vec<u8>> {
         let mut file = File::open(dir.log())?;
         let end = file.seek(SeekFrom::End(0))?;
+        // The node may have rotated the log.
+        let offset = if offset > end { 0 } else { offset };
         file.seek(SeekFrom::Start(offset.max(end.saturating_sub(LOG_TAIL_BYTES))))?;
         let mut bytes = Vec::new();
         file.take(LOG_TAIL_BYTES).read_to_end(&mut bytes)?;

@@ -5,10 +5,15 @@ use crate::output::{self, Format, hints};
 use orbweave_dir::{KeyFile, StateDir, random_bytes};
 use orbweave_failure::Failure;
 use orbweave_host::state_dir::membership::node_name;
+use orbweave_input::manifest::quantity::Span;
 use orbweave_model::{MeshId, NodeId, Wall, WorkloadName};
 use orbweave_trust::{Authority, Certificate, Genesis, Grant, Roles, SecretKey, Strict};
 use serde::Serialize;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// The default of `init --partition`.
+const PARTITION_DEFAULT: Span = Span(Duration::from_secs(7 * 24 * 3_600));
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -23,14 +28,31 @@ struct CreatedMesh {
 /// Creates a mesh in an empty state directory, and prints a summary.
 pub fn run(dir: &StateDir, args: InitArgs) -> Result<(), Failure> {
     let format = args.output.format;
-    let (created, keys) = create_mesh(dir, args)?;
+    let (created, keys) = create_mesh(dir, args.mesh, args.name, args.partition)?;
     match format {
         Format::Json => output::print_json(&created),
         Format::Text => output::print(&format_created_mesh_summary(&created, &keys)),
     }
 }
 
-fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, MeshSigningKeys), Failure> {
+/// Creates a mesh with the defaults of `init`, for a node that starts immediately afterwards.
+pub(super) fn found(dir: &StateDir, mesh: WorkloadName, name: Option<WorkloadName>) -> Result<(), Failure> {
+    let (created, _) = create_mesh(dir, mesh, name, PARTITION_DEFAULT)?;
+    output::note(&format!(
+        "created the mesh {} ({}); its keys are in {}: move root.key off this machine after setup",
+        created.mesh_name,
+        created.mesh,
+        dir.path().display()
+    ));
+    Ok(())
+}
+
+fn create_mesh(
+    dir: &StateDir,
+    mesh_name: WorkloadName,
+    name: Option<WorkloadName>,
+    partition: Span,
+) -> Result<(CreatedMesh, MeshSigningKeys), Failure> {
     dir.create()?;
     // Check first without the lock, which a running node would hold. Check again with it, in case a mesh was
     // created in between.
@@ -38,16 +60,15 @@ fn create_mesh(dir: &StateDir, args: InitArgs) -> Result<(CreatedMesh, MeshSigni
     let _lock = dir.lock()?;
     ensure_not_member(dir)?;
     let node = dir.key_or_new(KeyFile::Node)?;
-    let name = args.name.unwrap_or_else(|| node_name(node.node_id()));
+    let name = name.unwrap_or_else(|| node_name(node.node_id()));
     let keys = MeshSigningKeys::load_or_generate(dir)?;
     let (mesh, genesis, certificate) =
-        create_genesis(&args.mesh, &name, node.node_id(), &keys, args.partition.millis())?;
+        create_genesis(&mesh_name, &name, node.node_id(), &keys, partition.millis())?;
     dir.write(&dir.certificate(), &certificate)?;
     // Write the genesis document last, because it marks the directory as a member's. An earlier crash leaves
     // no member.
     dir.write_new(&dir.genesis(), &genesis)?;
-    let created =
-        CreatedMesh { mesh, mesh_name: args.mesh, node: node.node_id(), name, dir: dir.path().to_owned() };
+    let created = CreatedMesh { mesh, mesh_name, node: node.node_id(), name, dir: dir.path().to_owned() };
     Ok((created, keys))
 }
 
@@ -143,10 +164,12 @@ mod tests {
             partition: "7d".parse().unwrap(),
             output,
         };
-        create_mesh(&dir, args("fleet")).unwrap();
+        found(&dir, "fleet".parse().unwrap(), "first".parse().ok()).unwrap();
         assert!(dir.is_member());
         let (mesh, genesis) = Genesis::verify(&dir.read(&dir.genesis()).unwrap(), None, &Strict).unwrap();
         assert_eq!(genesis.name, "fleet");
+        let command = <InitArgs as clap::Args>::augment_args(clap::Command::new("init"));
+        assert_eq!(command.get_matches_from(["init", "a"]).get_one("partition"), Some(&PARTITION_DEFAULT));
         let authority = Authority::new(mesh, genesis);
         let bytes = dir.read(&dir.certificate()).unwrap();
         let certificate = Certificate::verify(&bytes, &authority, Wall(output::now_ms()), &Strict).unwrap();

@@ -71,6 +71,19 @@ pub fn move_database_aside(dir: &StateDir) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Removes the index of the blob store if a first start was killed while it created that file. The caller must
+/// hold the lock.
+pub fn remove_unfinished_blob_index(dir: &StateDir) -> Result<(), Failure> {
+    let index = dir.blobs().join("blobs.db");
+    // Every successful start writes the backup of the settings, except in the first release.
+    let has_run = dir.has(&dir.last_settings())?
+        || fs::read_dir(dir.blobs().join("data")).is_ok_and(|mut blobs| blobs.next().is_some());
+    if !has_run && is_database_file_damaged(&index) {
+        fs::remove_file(&index).map_err(io_error("remove", &index))?;
+    }
+    Ok(())
+}
+
 fn is_open_in_other_process(path: &Path) -> bool {
     matches!(Database::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
 }

@@ -1,8 +1,10 @@
 //! The `up` command: runs the node in the foreground. The driver does the work; this module locks the state
 //! directory, announces the node, serves its admin API and stops it.
 
+use super::log::{self, LogFile};
 use super::settings::Settings;
-use super::{options, repair};
+use super::signals::Signals;
+use super::{options, repair, systemd};
 use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output::{self, hints};
 use orbweave_api::Backend;
@@ -12,12 +14,13 @@ use orbweave_host::api::AdminServer;
 use orbweave_host::driver::{self, NodeHandle, Storage};
 use orbweave_host::state_dir::{StateDir, last_words, membership};
 use orbweave_input::manifest::contacts;
+use orbweave_input::manifest::quantity::Span;
 use orbweave_model::Wall;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::io::{IsTerminal, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -62,14 +65,27 @@ pub(crate) async fn run_foreground_with_flags(
         rustix::process::setsid()
             .map_err(|e| Failure::new(format!("cannot detach from the terminal: {e}")))?;
     }
+    run_with_signals(dir, args, flags, Signals::install()?).await
+}
+
+/// Runs the node in this process until it is stopped.
+pub(super) async fn run_with_signals(
+    dir: StateDir,
+    args: UpArgs,
+    flags: &NodeFlags,
+    signals: Signals,
+) -> Result<(), Failure> {
     membership::require_mesh(&dir)?;
     dir.create()?;
     driver::room_to_start(dir.path()).map_err(Failure::new)?;
     let _lock = dir.lock()?;
     let _watch = last_words::Watch::over(&dir);
-    start_tracing();
+    let log_file = args.detached.then(|| LogFile::manage(dir.log()));
+    log::start_tracing(log_file.clone());
     raise_open_file_limit();
-    run_node(&dir, &args, flags).await.inspect_err(|failure| last_words::keep(&dir, failure))
+    let shutdown_delay = flags.shutdown_delay.unwrap_or(Span(Duration::ZERO));
+    let supervisor = Arc::new(Supervisor { signals, log_file, shutdown_delay, is_detached: args.detached });
+    run_node(&dir, &args, flags, &supervisor).await.inspect_err(|failure| last_words::keep(&dir, failure))
 }
 
 /// Raises the open file limit as far as the system allows. Each connection and each file of a guest uses one
@@ -83,13 +99,14 @@ fn raise_open_file_limit() {
     }
 }
 
-/// Repairs the state directory before startup: restores a lost certificate and, with `--fresh-store`, moves
-/// the node database aside. Returns an error if the directory needs manual repair. The caller must hold the
-/// directory's lock.
+/// Repairs the state directory before startup: restores a lost certificate, cleans up after an interrupted
+/// first start and, with `--fresh-store`, moves the node database aside. Returns an error if the directory
+/// needs manual repair. The caller must hold the directory's lock.
 pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if let Some(lack) = membership::mend(dir)? {
         return Err(lack.failure(dir));
     }
+    repair::remove_unfinished_blob_index(dir)?;
     Settings::load(dir)?;
     if Settings::are_restored_from_backup(dir) {
         let path = dir.settings();
@@ -98,13 +115,18 @@ pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if args.fresh_store { repair::move_database_aside(dir) } else { Ok(()) }
 }
 
-async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+async fn run_node(
+    dir: &StateDir,
+    args: &UpArgs,
+    flags: &NodeFlags,
+    supervisor: &Arc<Supervisor>,
+) -> Result<(), Failure> {
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
     let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
     let options = options::build_driver_options(dir, &settings)?;
     let setup = options::build_setup(&settings, &options)?;
-    let admin = options::bind_admin_server(dir, &options).await?;
+    let admin = options::bind_admin_server(dir, &settings, &options).await?;
     let stop = CancellationToken::new();
     let (ready, started) = oneshot::channel();
     let remember = {
@@ -114,11 +136,10 @@ async fn run_node(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<()
             settings.save(&dir)
         }
     };
-    let supervisor =
-        tokio::spawn(serve_admin_until_shutdown(started, admin, remember, stop.clone(), args.detached));
+    let supervising = tokio::spawn(Arc::clone(supervisor).run(started, admin, remember, stop.clone()));
     let result = driver::run_as(setup, dir.clone(), options, ready).await;
     stop.cancel();
-    let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, supervisor).await;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE_PERIOD, supervising).await;
     result.map_err(|error| repair::explain_driver_error(dir, error))
 }
 
@@ -144,59 +165,86 @@ pub(crate) fn check_can_start_with_flags(
     Ok(())
 }
 
-/// Announces the node once it is up, serves its admin API, and stops it on a signal.
-async fn serve_admin_until_shutdown(
-    started: oneshot::Receiver<NodeHandle>,
-    admin: AdminServer,
-    save_settings: impl FnOnce() -> Result<(), Failure> + Send,
-    stop: CancellationToken,
-    detached: bool,
-) {
-    // If the driver fails during startup it drops the sender, and the command reports the driver's error.
-    let Ok(node) = started.await else { return };
-    // Save the flags only after a successful start, so that unusable flags are not persisted.
-    if let Err(error) = save_settings() {
-        tracing::warn!(%error, "cannot save the node's flags to node.yaml");
-    }
-    let status = node.status().await;
-    let serving = tokio::spawn(driver::serve_admin(admin, node.clone(), stop.clone()));
-    announce_ready(&status, detached);
-    tokio::select! {
-        () = wait_for_shutdown_signal() => {
-            tracing::info!("stopping");
-            tokio::spawn(async {
-                wait_for_shutdown_signal().await;
-                std::process::exit(130);
-            });
-            Backend::shutdown(&node).await;
+/// Connects a running node to its process: signals, the log file, and the service manager or parent process.
+struct Supervisor {
+    signals: Signals,
+    log_file: Option<Arc<LogFile>>,
+    shutdown_delay: Span,
+    is_detached: bool,
+}
+
+impl Supervisor {
+    /// Serves the admin API and handles signals from the node's start until `stop` is cancelled.
+    async fn run(
+        self: Arc<Self>,
+        started: oneshot::Receiver<NodeHandle>,
+        admin: AdminServer,
+        save_settings: impl FnOnce() -> Result<(), Failure> + Send,
+        stop: CancellationToken,
+    ) {
+        // If the driver fails during startup it drops the sender, and the command reports the driver's error.
+        let Ok(node) = started.await else { return };
+        // Save the flags only after a successful start, so that unusable flags are not persisted.
+        if let Err(error) = save_settings() {
+            tracing::warn!(%error, "cannot save the node's flags to node.yaml");
         }
-        () = stop.cancelled() => {}
+        let serving = tokio::spawn(driver::serve_admin(admin, node.clone(), stop.clone()));
+        let stop_on_signal = async {
+            self.signals.stop_requested().await;
+            Backend::shutdown(&node).await;
+        };
+        let supervise =
+            async { tokio::join!(stop_on_signal, self.report_state(&node), self.reload_on_signal(&node)) };
+        stop.run_until_cancelled(supervise).await;
+        if let Ok(Err(error)) = serving.await {
+            tracing::warn!(%error, "the admin API stopped");
+        }
     }
-    stop.cancelled().await;
-    match serving.await {
-        Ok(Ok(())) | Err(_) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "the admin API stopped"),
-    }
-}
 
-async fn wait_for_shutdown_signal() {
-    let (Ok(mut interrupt), Ok(mut terminate)) =
-        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
-    else {
-        // Without handlers, the signals keep their default action and terminate the process.
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+    /// Reports when the node is ready, and when it begins to shut down.
+    async fn report_state(&self, node: &NodeHandle) {
+        let become_ready = async {
+            node.wait_until_ready().await;
+            // Set only now, because load balancers send nothing to a node that has never been ready.
+            node.set_shutdown_delay(self.shutdown_delay.0);
+            node.status().await
+        };
+        let was_ready = tokio::select! {
+            biased;
+            () = node.shutdown_requested() => false,
+            () = node.stopped() => return,
+            status = become_ready => {
+                self.announce_ready(&status);
+                true
+            }
+        };
+        node.shutdown_requested().await;
+        systemd::notify_stopping();
+        if was_ready && !self.shutdown_delay.0.is_zero() {
+            tracing::info!("stopping in {} (--shutdown-delay)", self.shutdown_delay);
+        } else {
+            tracing::info!("stopping");
+        }
     }
-}
 
-fn announce_ready(status: &Status, detached: bool) {
-    if detached {
-        super::daemon::notify_parent_of_readiness(status);
-    } else {
-        let _ = std::io::stderr().lock().write_all(told(status).as_bytes());
+    fn announce_ready(&self, status: &Status) {
+        if self.is_detached {
+            super::daemon::notify_parent_of_readiness(status);
+        } else {
+            let _ = std::io::stderr().lock().write_all(told(status).as_bytes());
+        }
+        systemd::notify_ready();
+    }
+
+    async fn reload_on_signal(&self, node: &NodeHandle) {
+        loop {
+            self.signals.reload_requested().await;
+            if let Some(Err(error)) = self.log_file.as_deref().map(LogFile::reopen) {
+                tracing::warn!(%error, "cannot reopen node.log; logging continues in the previous file");
+            }
+            tracing::info!("received SIGHUP: reloading certificates");
+            node.reload_certificates();
+        }
     }
 }
 
@@ -212,10 +260,11 @@ pub fn told(status: &Status) -> String {
     }
     text.push_str(&format!("  mesh          {} (UDP and TCP)\n", ports.mesh));
     if let Some(admin) = ports.admin {
-        text.push_str(&format!(
-            "  admin API     http://{} (token in admin.token)\n",
-            connectable_address(admin)
-        ));
+        let address = connectable_address(admin);
+        text.push_str(&match admin.ip().is_loopback() {
+            true => format!("  admin API     http://{address} (token in admin.token)\n"),
+            false => format!("  metrics       http://{address}/metrics (token in --metrics-token-file)\n"),
+        });
     }
     text.push_str(&format!("  dashboard     {}\n", hints::with_dir_flag("orbweave ui")));
     text
@@ -228,23 +277,6 @@ fn connectable_address(listen_address: SocketAddr) -> SocketAddr {
     let ip =
         if listen_address.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen_address.ip() };
     SocketAddr::new(ip, listen_address.port())
-}
-
-fn start_tracing() {
-    // The clients of Redis and NATS would log every failed attempt. The node reports each outage once.
-    let default =
-        "warn,orbweave=info,orbweave_core=info,orbweave_net=info,orbweave_wasm=info,redis=off,async_nats=off";
-    let filter = tracing_subscriber::EnvFilter::try_from_env("ORBWEAVE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(default));
-    let colour = std::io::stderr().is_terminal() && output::colour_on_stderr();
-    // Fails only if a subscriber is already installed, as in tests.
-    let _ = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(colour)
-        // A logging error would be reported to the stream that just failed, which would crash the node.
-        .log_internal_errors(false)
-        .try_init();
 }
 
 #[cfg(test)]

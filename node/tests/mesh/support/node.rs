@@ -191,11 +191,28 @@ impl Node {
 
     /// Waits until the node exits on its own with status 1, and returns its log.
     pub async fn wait_for_error_exit(&mut self, timeout: Duration) -> String {
+        assert_eq!(self.wait_for_exit(timeout).await, Some(1));
+        self.output()
+    }
+
+    /// Waits until the node exits, and returns its exit code, or `None` if a signal killed it.
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> Option<i32> {
         let child = self.child.as_mut().unwrap();
         let exit_status = wait_for("the node exits", timeout, async || child.try_wait().unwrap()).await;
-        assert_eq!(exit_status.code(), Some(1), "{exit_status}");
         self.child = None;
+        exit_status.code()
+    }
+
+    /// Returns everything that the node's foreground processes have written to standard error.
+    pub fn output(&self) -> String {
         std::fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// Sends a signal to the node, which may run in the foreground or in the background.
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        let pid = self.child.as_ref().map(Child::id).or_else(|| self.dir.running_pid()).unwrap();
+        let pid = rustix::process::Pid::from_raw(pid.try_into().unwrap()).unwrap();
+        rustix::process::kill_process(pid, signal).unwrap();
     }
 
     /// Kills the node with SIGKILL.

@@ -1,0 +1,184 @@
+//! `start`: the one command of a service unit or container. It makes the state directory a member of a mesh on
+//! the first start, and then runs the node like `up`.
+//!
+//! `init` and `join` write the genesis document last and reuse the keys that they find, so an interrupted first
+//! start is simply repeated.
+
+use super::join::{self, AnyTicket, EnrolError};
+use super::signals::Signals;
+use super::{init, systemd, up};
+use crate::args::start::StartArgs;
+use crate::args::ticket::TICKET_VARIABLE;
+use crate::args::{NodeFlags, UpArgs};
+use crate::output;
+use orbweave_dir::membership::{self, Lack};
+use orbweave_dir::{KeyFile, StateDir};
+use orbweave_failure::Failure;
+use orbweave_model::{Backoff, NodeId, WorkloadName};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Exit code for a configuration error, which a restart does not fix (`EX_CONFIG` in sysexits.h).
+const EXIT_CONFIGURATION: u8 = 78;
+/// Delay between attempts to reach the mesh.
+const JOIN_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(10) };
+/// Interval at which a missing or unusable ticket file is read again.
+const TICKET_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Creates or joins a mesh if necessary, and runs the node until it is stopped.
+pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
+    let signals = Signals::install()?;
+    tokio::select! {
+        biased;
+        () = signals.stop_requested() => {
+            systemd::notify_stopping();
+            return Ok(());
+        }
+        result = become_member(&dir, &args, flags) => result?,
+    }
+    let args = UpArgs { detach: false, detached: false, fresh_store: false, node: args.node };
+    up::run_with_signals(dir, args, flags, signals).await
+}
+
+/// Returns once the directory belongs to a mesh. Damaged membership files are left to `up`, which repairs or
+/// explains them.
+async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
+    let (mut failed_attempts, mut last_reported) = (0_u32, None);
+    // The directory is not locked while waiting, so an operator can also run `orbweave init` in it.
+    while membership::lack(dir)? == Some(Lack::Mesh) {
+        let (obstacle, delay) = match try_to_become_member(dir, args, flags).await? {
+            Attempt::Succeeded => break,
+            Attempt::NoTicket(obstacle) => (obstacle, TICKET_POLL_INTERVAL),
+            Attempt::Unreachable(obstacle) => {
+                failed_attempts = failed_attempts.saturating_add(1);
+                (obstacle, JOIN_BACKOFF.delay_after_failures(failed_attempts - 1))
+            }
+        };
+        if last_reported.as_ref() != Some(&obstacle) {
+            output::note(&format!("waiting to join a mesh: {obstacle}"));
+            systemd::notify_status(&format!("waiting to join a mesh: {}", obstacle.message()));
+            last_reported = Some(obstacle);
+        }
+        tokio::time::sleep(delay).await;
+    }
+    Ok(())
+}
+
+/// The outcome of an attempt to create or join a mesh, unless it failed permanently.
+enum Attempt {
+    Succeeded,
+    /// The ticket file is missing or unusable.
+    NoTicket(Failure),
+    /// No node that may admit this one was reached.
+    Unreachable(Failure),
+}
+
+async fn try_to_become_member(
+    dir: &StateDir,
+    args: &StartArgs,
+    flags: &NodeFlags,
+) -> Result<Attempt, Failure> {
+    let ticket = match find_ticket(args).await? {
+        Ok(Some(ticket)) => ticket,
+        Ok(None) => return found_or_wait(dir, args),
+        // The file may be half-written. It shows that a mesh exists, so this node must not create one.
+        Err(unusable) => return Ok(Attempt::NoTicket(unusable)),
+    };
+    let name = args.name.as_ref().map(WorkloadName::as_str);
+    match join::enrol(dir, &ticket, name, &args.node, flags).await {
+        Ok(()) => Ok(Attempt::Succeeded),
+        Err(EnrolError::Unreachable(failure)) => Ok(Attempt::Unreachable(failure)),
+        Err(EnrolError::Refused(failure)) => Err(failure),
+    }
+}
+
+/// Handles a first start without a ticket.
+fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<Attempt, Failure> {
+    // The ID only provides a name if the host name is unusable, and such a name is not the founder's.
+    let name = args.name.clone().unwrap_or_else(|| membership::node_name(NodeId([0; 32])));
+    let other_founder = args.founder.as_ref().filter(|founder| **founder != name);
+    let obstacle = match (trace_of_membership(dir)?, &args.found, other_founder) {
+        (Some(trace), ..) => Failure::new(format!(
+            "{} has no genesis document and no database, but {} shows that it belonged to a mesh",
+            dir.path().display(),
+            trace.display()
+        ))
+        .fix("restore the directory from a backup, or provide a ticket; to start a new mesh, empty the directory"),
+        (None, Some(mesh), None) => {
+            init::found(dir, mesh.clone(), args.name.clone())?;
+            return Ok(Attempt::Succeeded);
+        }
+        (None, Some(_), Some(founder)) => {
+            Failure::new(format!("{name} is not the founder ({founder}), and has no ticket"))
+                .fix(format!("run `orbweave ticket create` on a member, and {}", where_to_put_ticket(args)))
+        }
+        (None, None, _) => {
+            Failure::new(format!("{} belongs to no mesh, and there is no ticket", dir.path().display())).fix(format!(
+                "to join a mesh, run `orbweave ticket create` on a member, and {}; to create a mesh, pass \
+                 --found MESH or set ORBWEAVE_FOUND",
+                where_to_put_ticket(args)
+            ))
+        }
+    };
+    match args.ticket_file {
+        Some(_) => Ok(Attempt::NoTicket(obstacle)),
+        None => Err(obstacle.code(EXIT_CONFIGURATION)),
+    }
+}
+
+fn where_to_put_ticket(args: &StartArgs) -> String {
+    match &args.ticket_file {
+        Some(file) => format!("write the ticket to {}", file.display()),
+        None => "provide the ticket with --ticket-file FILE or in ORBWEAVE_TICKET".to_owned(),
+    }
+}
+
+/// Returns a file that exists only after a node has been admitted or has run. An interrupted `init` leaves none
+/// of them.
+fn trace_of_membership(dir: &StateDir) -> Result<Option<PathBuf>, Failure> {
+    let mut traces =
+        vec![dir.peers(), dir.blobs(), dir.objects(), dir.sealed(), dir.tickets(), dir.last_settings()];
+    // `init` writes the root key before the certificate.
+    if !dir.has(&dir.key(KeyFile::Root))? {
+        traces.push(dir.certificate());
+    }
+    for trace in traces {
+        if dir.has(&trace)? {
+            return Ok(Some(trace));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the configured ticket, if any. The inner error describes a ticket file that may yet be corrected.
+async fn find_ticket(args: &StartArgs) -> Result<Result<Option<AnyTicket>, Failure>, Failure> {
+    let in_file = match args.ticket_file.clone() {
+        // On another thread, so that a hanging file system does not delay SIGTERM.
+        Some(file) => {
+            tokio::task::spawn_blocking(move || read_ticket_file(&file)).await.map_err(Failure::new)?
+        }
+        None => Ok(None),
+    };
+    if args.is_ticket_file_a_flag && !matches!(in_file, Ok(None)) {
+        return Ok(in_file);
+    }
+    let variable = std::env::var_os(TICKET_VARIABLE).unwrap_or_default();
+    match variable.to_string_lossy().trim() {
+        "" => Ok(in_file),
+        text => text.parse::<AnyTicket>().map(|ticket| Ok(Some(ticket))).map_err(|error| {
+            Failure::new(format!("{TICKET_VARIABLE}: {error}"))
+                .fix("set it to the output of `orbweave ticket create`")
+                .code(EXIT_CONFIGURATION)
+        }),
+    }
+}
+
+/// Reads a ticket file. Like an empty variable, an empty file counts as missing.
+fn read_ticket_file(file: &Path) -> Result<Option<AnyTicket>, Failure> {
+    match file.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => Ok(None),
+        _ => AnyTicket::read(file).map(Some),
+    }
+}
