@@ -147,6 +147,8 @@ impl Zones {
     fn become_gateway(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
         self.pending_changes.dial_targets_changed = true;
+        // A gateway routes requests directly to the gateways of other zones.
+        ctx.emit(Output::RoutesChanged);
         let generation = ctx.wall_time().0;
         let mut seed = [0; 32];
         ctx.rng.fill_bytes(&mut seed);
