@@ -1,5 +1,6 @@
 //! Joins a mesh: a node that is not a member yet requests a certificate from the issuer of its ticket. It
-//! connects over UDP or a tunnel, either directly or through a member (`net/introduction.rs`).
+//! connects over UDP or a tunnel, either directly or through a member (`net/introduction.rs`). If the issuer
+//! is unavailable, it sends a request without secrets to another member.
 
 use crate::error::Failure;
 use crate::hello::{self, JoinRelayRequest, close};
@@ -65,7 +66,7 @@ pub async fn join(
     mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
     request: Vec<u8>,
 ) -> Result<Vec<u8>, NetError> {
-    match Joiner::new(secret, issuer, None)?.run(addresses, mesh_check, request).await {
+    match Joiner::new(secret, Some(issuer), None)?.run(addresses, mesh_check, request).await {
         Ok(joined) => Ok(joined.response),
         Err(JoinError::Failed(error)) => Err(error),
         Err(JoinError::Unreachable(attempts)) => {
@@ -88,13 +89,26 @@ pub async fn join_with_ticket(
     mesh_check: impl Fn(&[u8]) -> Result<(), String> + Sync,
     request: Vec<u8>,
 ) -> Result<JoinOutcome, JoinError> {
-    Joiner::new(secret, issuer, Some((token_hash, &mesh_check)))?.run(addresses, &mesh_check, request).await
+    let joiner = Joiner::new(secret, Some(issuer), Some((token_hash, &mesh_check)))?;
+    joiner.run(addresses, &mesh_check, request).await
+}
+
+/// Sends a join request to the node at `address`, whatever its key, and reports that node as the relay. The
+/// request must contain no secret, and the caller must verify the response.
+pub async fn join_at_any_node(
+    secret: &SecretKey,
+    address: SocketAddr,
+    mesh_check: impl FnOnce(&[u8]) -> Result<(), String>,
+    request: Vec<u8>,
+) -> Result<JoinOutcome, JoinError> {
+    Joiner::new(secret, None, None)?.run(&[address], mesh_check, request).await
 }
 
 type MeshIdCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
-    issuer: NodeId,
+    /// The node that must receive the request. `None` if any node may.
+    issuer: Option<NodeId>,
     /// The data needed to join through a relaying member: the hash of the ticket's token, and a check of the
     /// member's hello. The hash is sent only after the check passes. `None` if the join may not be relayed.
     relayed_join_params: Option<(Hash, MeshIdCheck<'a>)>,
@@ -118,7 +132,7 @@ struct IssuerChannel {
 impl<'a> Joiner<'a> {
     fn new(
         secret: &SecretKey,
-        issuer: NodeId,
+        issuer: Option<NodeId>,
         ticket: Option<(Hash, MeshIdCheck<'a>)>,
     ) -> Result<Self, NetError> {
         tls::install_crypto_provider();
@@ -189,7 +203,7 @@ impl<'a> Joiner<'a> {
     /// Returns the node that must be at the other end of the connection: the ticket's issuer, or `None` if
     /// any member is acceptable because it can relay the join request.
     fn expected_node(&self) -> Option<NodeId> {
-        self.relayed_join_params.is_none().then_some(self.issuer)
+        self.issuer.filter(|_| self.relayed_join_params.is_none())
     }
 
     async fn open_issuer_channel(
@@ -209,12 +223,14 @@ impl<'a> Joiner<'a> {
         let greeted = hello::await_greeting(&connection).await;
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
-        let Some((token_hash, mesh_check)) = self.relayed_join_params.filter(|_| node != self.issuer) else {
+        let member = PeerAddress { node, addresses: vec![address] };
+        let other_issuer = self.issuer.filter(|issuer| *issuer != node);
+        let (Some(issuer), Some((token_hash, mesh_check))) = (other_issuer, self.relayed_join_params) else {
             return Ok(IssuerChannel {
                 connection,
                 stream: Box::new(stream),
                 issuer_hello: hello,
-                relay: None,
+                relay: self.issuer.is_none().then_some(member),
                 _tunnel: tunnel,
             });
         };
@@ -226,23 +242,20 @@ impl<'a> Joiner<'a> {
             ));
         }
         let introduced = async {
-            let introduction = JoinRelayRequest { ticket_issuer: self.issuer, token_hash };
+            let introduction = JoinRelayRequest { ticket_issuer: issuer, token_hash };
             hello::request_relay_to_issuer(&connection, &mut stream, introduction).await?;
-            let secured = self.tls.connect(Some(self.issuer), stream).await;
+            let secured = self.tls.connect(Some(issuer), stream).await;
             let mut stream = secured.map_err(|error| NetError::Hello(error.to_string()))?;
             Ok((hello::read_greeting(&mut stream).await?, stream))
         };
         match timeout(3 * HELLO_DEADLINE, introduced).await {
-            Ok(Ok((hello, stream))) => {
-                let relay = Some(PeerAddress { node, addresses: vec![address] });
-                Ok(IssuerChannel {
-                    connection,
-                    stream: Box::new(stream),
-                    issuer_hello: hello,
-                    relay,
-                    _tunnel: tunnel,
-                })
-            }
+            Ok(Ok((hello, stream))) => Ok(IssuerChannel {
+                connection,
+                stream: Box::new(stream),
+                issuer_hello: hello,
+                relay: Some(member),
+                _tunnel: tunnel,
+            }),
             Ok(Err(NetError::Refused(reason))) => {
                 Err(Failure::OtherNodeResponded(reason.trim_start_matches(REFUSED_BY_PEER).to_owned()))
             }

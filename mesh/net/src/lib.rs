@@ -140,7 +140,7 @@ pub trait Gate: Send + Sync + 'static {
         Some(stream)
     }
 
-    /// Returns whether this node issued an unexpired ticket whose token has this hash.
+    /// Returns whether this node knows an unexpired ticket whose token has this hash.
     #[doc(hidden)]
     fn has_ticket(&self, _token_hash: Hash) -> BoxFuture<'static, bool> {
         Box::pin(async { false })

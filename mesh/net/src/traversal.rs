@@ -1,7 +1,9 @@
 //! NAT traversal API for Orbweave's own crates. It is not stable.
 
 pub use crate::error::{Failure, ProxyError};
-pub use crate::join::{FailedJoinAttempt, JoinError, JoinOutcome, join_with_ticket as join};
+pub use crate::join::{
+    FailedJoinAttempt, JoinError, JoinOutcome, join_at_any_node, join_with_ticket as join,
+};
 pub use crate::tunnel::configured_proxy_url;
 pub use orbweave_paths::{NatType, PathKind, PeerPath, Reason};
 

@@ -110,7 +110,12 @@ impl SecretKey {
     /// Signs the response to a path probe.
     #[doc(hidden)]
     pub fn sign_path_probe(&self, message: &[u8]) -> Signature {
-        Signature(self.0.sign(&[PATH_PROBE_SIGNING_PREFIX, message].concat()).to_bytes())
+        self.sign_prefixed(&[PATH_PROBE_SIGNING_PREFIX, message].concat())
+    }
+
+    /// Signs bytes that already start with the prefix for their purpose.
+    pub(crate) fn sign_prefixed(&self, bytes: &[u8]) -> Signature {
+        Signature(self.0.sign(bytes).to_bytes())
     }
 }
 
@@ -118,9 +123,13 @@ impl Strict {
     /// Checks a signature made by [`SecretKey::sign_path_probe`].
     #[doc(hidden)]
     pub fn check_path_probe(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
+        Self::check_prefixed(key, &[PATH_PROBE_SIGNING_PREFIX, message].concat(), signature)
+    }
+
+    /// Checks a signature over bytes that already start with the prefix for their purpose.
+    pub(crate) fn check_prefixed(key: &PublicKey, bytes: &[u8], signature: &Signature) -> bool {
         let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        let message = [PATH_PROBE_SIGNING_PREFIX, message].concat();
-        VerifyingKey::from_bytes(&key.0).is_ok_and(|key| key.verify_strict(&message, &signature).is_ok())
+        VerifyingKey::from_bytes(&key.0).is_ok_and(|key| key.verify_strict(bytes, &signature).is_ok())
     }
 }
 
@@ -136,8 +145,6 @@ pub struct Strict;
 
 impl SignatureCheck for Strict {
     fn check(&self, key: &PublicKey, domain: Domain, message: &[u8], signature: &Signature) -> bool {
-        let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
-        VerifyingKey::from_bytes(&key.0)
-            .is_ok_and(|key| key.verify_strict(&domain.signed_bytes(message), &signature).is_ok())
+        Self::check_prefixed(key, &domain.signed_bytes(message), signature)
     }
 }

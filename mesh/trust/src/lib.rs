@@ -48,6 +48,8 @@ mod document;
 mod envelope;
 mod genesis;
 mod key;
+#[doc(hidden)]
+pub mod ledger;
 mod release;
 mod role;
 mod sealing;

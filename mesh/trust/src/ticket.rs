@@ -19,18 +19,18 @@ const DOCUMENT_NAME_IN_ERRORS: &str = "the ticket";
 ///
 /// The text form is `ow1` followed by the lower-case base32 of the CBOR encoding and a checksum, which
 /// distinguishes a copying error from a rejected ticket. A ticket is not signed: the joining node
-/// authenticates the issuer by its key on the link and the mesh by its ID, and only the issuer accepts the
-/// token.
+/// authenticates the issuer by its key on the link and the mesh by its ID, and reveals the token only to the
+/// issuer. Other nodes receive a proof that it holds the token.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct Ticket {
     /// The ID of the mesh to join.
     #[n(0)]
     pub mesh: MeshId,
-    /// The node that issued the ticket and redeems it.
+    /// The node that issued the ticket.
     #[n(1)]
     pub issuer: NodeId,
-    /// The issuer's addresses.
+    /// The addresses of the issuer, and of some other members.
     #[n(2)]
     pub addresses: Vec<SocketAddr>,
     /// The secret token. Any node that has it may join.

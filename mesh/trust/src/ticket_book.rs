@@ -1,4 +1,5 @@
-//! The issuer's record of join tickets: their token hashes, and the nodes that used them.
+//! One issuer's record of join tickets: their token hashes, and the nodes that used them. Nodes convert this
+//! format to the replicated [`ledger`](crate::ledger).
 
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
@@ -119,10 +120,9 @@ impl TicketBook {
         Ok(())
     }
 
-    /// Returns whether an unexpired ticket has a token with this hash.
-    #[doc(hidden)]
-    pub fn has_token_hash(&self, hash: &Hash, now: Wall) -> bool {
-        self.0.get(hash).is_some_and(|entry| now < entry.expires)
+    /// Returns each ticket's token hash, expiry, limit and joined nodes.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (Hash, Wall, u32, &BTreeSet<NodeId>)> {
+        self.0.iter().map(|(hash, entry)| (*hash, entry.expires, entry.max_uses, &entry.joined_nodes))
     }
 
     /// Removes expired tickets, and returns whether there were any.

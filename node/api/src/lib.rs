@@ -26,9 +26,13 @@ mod node;
 #[doc(hidden)]
 pub mod paths;
 pub mod secret;
+#[doc(hidden)]
+pub mod shutdown;
 pub mod sky;
 #[doc(hidden)]
 pub mod store_data;
+#[doc(hidden)]
+pub mod ticket;
 #[doc(hidden)]
 pub mod trust;
 pub mod types;

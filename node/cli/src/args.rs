@@ -1,6 +1,8 @@
 //! The commands and flags of the command line.
 
 mod compile;
+mod environment;
+pub(crate) mod front;
 mod help;
 mod job;
 pub(crate) mod line;
@@ -12,7 +14,9 @@ mod path_mapping;
 mod quota;
 #[cfg(test)]
 mod reference;
+pub(crate) mod start;
 pub(crate) mod store;
+pub(crate) mod ticket;
 pub(crate) mod trust;
 mod uses;
 mod work;
@@ -116,7 +120,7 @@ pub enum Command {
     Up(UpArgs),
     /// Join a mesh with a ticket, and start the node
     Join(JoinArgs),
-    /// Create tickets that let other nodes join
+    /// Create, list or remove the tickets that let other nodes join
     #[command(subcommand)]
     Ticket(TicketCommand),
     /// Deploy a service or an application from a manifest

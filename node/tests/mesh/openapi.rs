@@ -40,8 +40,9 @@ async fn responses_and_tokens_match_the_openapi_description() {
     assert!(validated >= 30, "only {validated} values were validated");
 }
 
-/// Creates a secret, a service with data in a mesh store, and a finished job.
+/// Creates a ticket, a secret, a service with data in a mesh store, and a finished job.
 async fn populate(node: &Node) {
+    node.run(&["ticket", "create"]).await.ok();
     node.set_secret("token", "battery-staple").await;
     let spec = "uses: { keyvalue: { default: mesh } }\nroute: { host: visits.mesh }\n";
     node.deploy(&manifest(SERVICE, "counter", spec)).await;

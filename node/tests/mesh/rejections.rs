@@ -169,7 +169,7 @@ async fn used_expired_or_modified_tickets_are_rejected() {
     // A token that was never issued.
     ticket.token = [1; 32];
     let error = mesh.nodes[2].run(&["join", &ticket.to_string(), "--port", &port]).await.failed();
-    assert!(error.contains("did not issue this ticket"), "{error}");
+    assert!(error.contains("the ticket is unknown"), "{error}");
     // Another mesh at the same address.
     let other_mesh = Ticket { mesh: MeshId([9; 32]), ..text.parse().unwrap() };
     let error = mesh.nodes[2].run(&["join", &other_mesh.to_string(), "--port", &port]).await.failed();

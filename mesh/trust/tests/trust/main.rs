@@ -7,6 +7,7 @@ mod fuzz;
 mod genesis;
 mod golden;
 mod key;
+mod ledger;
 mod release;
 mod tamper;
 mod ticket;

@@ -1,72 +1,171 @@
-//! `join`: presents a ticket to the node that issued it, saves the returned credentials, and starts the node.
-//! A member that has lost part of its credentials joins in the same way and keeps its identity.
+//! `join`: presents a ticket to the mesh, saves the returned credentials, and starts the node. A member that has
+//! lost part of its credentials joins in the same way and keeps its identity.
 
+pub(crate) use crate::args::ticket::AnyTicket;
+
+use super::join_request::{self, AdmissionError, Applicant, Credentials};
 use super::settings::Settings;
 use super::{daemon, join_failure, rekey, repair, up};
-use crate::args::{JoinArgs, NodeFlags, PeerArg, UpArgs};
+use crate::args::ticket::{JoinCommand, TICKET_VARIABLE, TicketSource};
+use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output;
-use futures::future::join_all;
-use orbweave_api::handshake::{JoinRequest, JoinResponse, mesh_of_hello};
-use orbweave_dir::{KeyFile, StateDir};
+use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_failure::Failure;
-use orbweave_host::driver::network::resolve_host_port;
 use orbweave_host::state_dir::membership::{self, Lack};
 use orbweave_input::manifest::contacts;
-use orbweave_model::{Hash, MeshId, NodeId, Wall};
+use orbweave_model::{MeshId, Wall};
 use orbweave_net::PeerAddress;
-use orbweave_net::traversal::{self, JoinError};
-use orbweave_trust::{Authority, Certificate, Genesis, SecretKey, Strict, Ticket};
-use std::net::SocketAddr;
+use orbweave_trust::{Authority, TICKET_TEXT_BYTES_MAX, Ticket};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// Maximum number of bytes that are read from a ticket file. It allows for addresses and whitespace.
+const TICKET_FILE_BYTES_MAX: u64 = 2 * TICKET_TEXT_BYTES_MAX as u64;
+
+/// The reason why a state directory did not become a member.
+#[derive(Debug)]
+pub(crate) enum EnrolError {
+    /// No node that may admit decided the request. A later attempt may succeed.
+    Unreachable(Failure),
+    /// Retrying with the same ticket and settings does not help.
+    Refused(Failure),
+}
 
 /// Joins the ticket's mesh, unless the state directory already belongs to it, and starts the node.
-pub async fn run(dir: StateDir, args: JoinArgs, flags: &NodeFlags) -> Result<(), Failure> {
-    let JoinArgs { ticket, name, new_key, mut up } = args;
-    dir.create()?;
-    let lock = dir.lock()?;
-    if let Ok(own) = membership::authority(&dir)? {
-        ensure_same_mesh(&dir, &own, ticket.mesh)?;
-    }
-    let missing = if new_key { None } else { membership::mend(&dir)? };
-    if missing.is_none() && !new_key {
-        output::note(
-            "this node is already a member of that mesh, and keeps its name; the ticket was not used",
-        );
-    } else {
-        ensure_ticket_not_expired(&ticket)?;
-        ensure_not_on_scheduled_links(&dir, &up, flags)?;
-        if std::mem::take(&mut up.fresh_store) {
-            repair::move_database_aside(&dir)?;
+pub(crate) async fn run(
+    dir: StateDir,
+    args: impl Into<JoinCommand>,
+    flags: &NodeFlags,
+) -> Result<(), Failure> {
+    let JoinCommand { ticket, name, new_key, mut up } = args.into();
+    let ticket = match ticket {
+        TicketSource::Argument(ticket) => ticket,
+        TicketSource::File(file) => AnyTicket::read(&file)?,
+        TicketSource::Environment => {
+            AnyTicket::parse_from(TICKET_VARIABLE, &std::env::var(TICKET_VARIABLE).unwrap_or_default())?
         }
-        // Check that the node can start before using the ticket, which would be spent and would fix the
-        // node's name.
-        let needs_new_key = new_key || is_key_lost(&dir, missing.as_ref())?;
-        up::check_can_start_with_flags(&dir, &up, flags, needs_new_key)?;
-        // Persist the key before sending it, so that a retry with the same key uses the ticket only once.
-        let node = dir.key_or_new(if needs_new_key { KeyFile::NextNode } else { KeyFile::Node })?;
-        let name = name.unwrap_or_else(|| membership::node_name(node.node_id()));
-        let old_certificate = match missing {
-            Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(&dir, ticket.mesh, &node),
-            _ => None,
-        };
-        let peers = Settings::load(&dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
-        let addresses = resolve_join_addresses(&ticket, &peers).await;
-        let response = request_admission(&node, &ticket, &addresses, old_certificate, name.as_str()).await;
-        let response = response.map_err(|error| join_failure::explain_join_error(&ticket, &error))?;
-        let joined = verify_join_response(&ticket, node.node_id(), &response.response)?;
-        if needs_new_key {
-            if let Some(archive_dir) = rekey::archive_identity(&dir)? {
-                output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
-            }
-            rekey::activate_new_node_key(&dir)?;
-        }
-        save_credentials(&dir, &ticket, response.relay.as_ref(), &joined)?;
-    }
-    // The process that runs the node acquires the lock itself.
-    drop(lock);
+    };
+    let name = name.as_ref().map(|name| name.as_str());
+    become_member(&dir, &ticket, name, new_key, &mut up, flags).await?;
     if up.detach {
         daemon::run(&dir, &up, flags).await
     } else {
         up::run_foreground_with_flags(dir, up, flags).await
+    }
+}
+
+/// Makes the state directory a member of the ticket's mesh, without starting the node.
+pub(crate) async fn enrol(
+    dir: &StateDir,
+    ticket: &AnyTicket,
+    name: Option<&str>,
+    node: &NodeArgs,
+    flags: &NodeFlags,
+) -> Result<(), EnrolError> {
+    let mut up = UpArgs { detach: false, detached: false, fresh_store: false, node: node.clone() };
+    become_member(dir, ticket, name, false, &mut up, flags).await
+}
+
+/// Obtains and saves the credentials that the state directory lacks. Clears `up.fresh_store` once it is applied.
+async fn become_member(
+    dir: &StateDir,
+    AnyTicket { ticket, hosts }: &AnyTicket,
+    name: Option<&str>,
+    new_key: bool,
+    up: &mut UpArgs,
+    flags: &NodeFlags,
+) -> Result<(), EnrolError> {
+    dir.create()?;
+    // The process that runs the node acquires the lock again.
+    let _lock = dir.lock()?;
+    if let Ok(own) = membership::authority(dir)? {
+        ensure_same_mesh(dir, &own, ticket.mesh)?;
+    }
+    let missing = if new_key { None } else { membership::mend(dir)? };
+    if missing.is_none() && !new_key {
+        output::note(
+            "this node is already a member of that mesh, and keeps its name; the ticket was not used",
+        );
+        return Ok(());
+    }
+    ensure_ticket_not_expired(ticket)?;
+    ensure_not_on_scheduled_links(dir, up, flags)?;
+    if std::mem::take(&mut up.fresh_store) {
+        repair::move_database_aside(dir)?;
+    }
+    // Check that the node can start before using the ticket, which would be spent and would fix the node's name.
+    let needs_new_key = new_key || is_key_lost(dir, missing.as_ref())?;
+    up::check_can_start_with_flags(dir, up, flags, needs_new_key)?;
+    // Persist the key before sending it, so that a retry with the same key uses the ticket only once.
+    let key = dir.key_or_new(if needs_new_key { KeyFile::NextNode } else { KeyFile::Node })?;
+    let name = name.map_or_else(|| membership::node_name(key.node_id()).to_string(), str::to_owned);
+    let old_certificate = match missing {
+        Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(dir, ticket.mesh, &key),
+        _ => None,
+    };
+    let peers = Settings::load(dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
+    let ticket = &join_request::with_resolved_hosts(ticket, hosts).await;
+    let admitted = Applicant::new(&key, ticket, &peers).await.request_admission(old_certificate, &name).await;
+    let joined = admitted.map_err(|error| {
+        let failure = join_failure::explain_join_error(ticket, &error);
+        match error {
+            AdmissionError::Refused(_) => EnrolError::Refused(failure),
+            AdmissionError::Unreachable(_) | AdmissionError::Temporary(_) => EnrolError::Unreachable(failure),
+        }
+    })?;
+    if needs_new_key {
+        if let Some(archive_dir) = rekey::archive_identity(dir)? {
+            output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
+        }
+        rekey::activate_new_node_key(dir)?;
+    }
+    Ok(save_credentials(dir, ticket, &joined)?)
+}
+
+impl AnyTicket {
+    /// Reads a ticket from a file, or from standard input if the path is `-`. Errors never show the contents.
+    pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
+        let (source, reader): (String, io::Result<Box<dyn Read>>) = if file == Path::new("-") {
+            ("standard input".to_owned(), Ok(Box::new(io::stdin())))
+        } else {
+            (file.display().to_string(), File::open(file).map(|file| Box::new(file) as _))
+        };
+        let mut bytes = Vec::new();
+        reader.and_then(|reader| reader.take(TICKET_FILE_BYTES_MAX).read_to_end(&mut bytes)).map_err(
+            |error| {
+                Failure::new(format!("cannot read the ticket from {source}: {error}")).fix(
+                    "check the path in --ticket-file or ORBWEAVE_TICKET_FILE, and the file's permissions",
+                )
+            },
+        )?;
+        Self::parse_from(&source, &String::from_utf8_lossy(&bytes))
+    }
+
+    fn parse_from(source: &str, text: &str) -> Result<Self, Failure> {
+        text.parse().map_err(|error| {
+            Failure::new(format!("{source}: {error}"))
+                .fix("supply only the output of `orbweave ticket create`, which you run on a member")
+        })
+    }
+}
+
+impl From<Failure> for EnrolError {
+    fn from(failure: Failure) -> Self {
+        Self::Refused(failure)
+    }
+}
+
+impl From<StateDirError> for EnrolError {
+    fn from(error: StateDirError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+impl From<EnrolError> for Failure {
+    fn from(error: EnrolError) -> Self {
+        let (EnrolError::Unreachable(failure) | EnrolError::Refused(failure)) = error;
+        failure
     }
 }
 
@@ -77,53 +176,6 @@ fn is_key_lost(dir: &StateDir, missing: Option<&Lack>) -> Result<bool, Failure> 
         Some(Lack::Mesh) => Ok(dir.has(&dir.key(KeyFile::NextNode))? && !dir.has(&dir.key(KeyFile::Node))?),
         _ => Ok(false),
     }
-}
-
-/// Returns the addresses to which the join request is sent, from the ticket and from `--peer`. A host name
-/// that does not resolve is reported and skipped.
-async fn resolve_join_addresses(ticket: &Ticket, peers: &[PeerArg]) -> Vec<SocketAddr> {
-    let results = join_all(peers.iter().map(|peer| resolve_host_port(&peer.address))).await;
-    let mut resolved = Vec::new();
-    for (peer, result) in peers.iter().zip(results) {
-        match result {
-            Ok(addresses) => resolved.extend(addresses.into_iter().map(|address| (peer.node, address))),
-            Err(error) => output::warn(&format!("--peer: cannot resolve {}: {error}", peer.address)),
-        }
-    }
-    order_join_addresses(ticket, &resolved)
-}
-
-/// Orders the addresses for a join attempt: first the ticket issuer's addresses from `--peer`, then those in
-/// the ticket, then those of other peers, which may relay the request.
-fn order_join_addresses(ticket: &Ticket, peers: &[(NodeId, SocketAddr)]) -> Vec<SocketAddr> {
-    let peer_addresses = |is_issuer: bool| {
-        peers.iter().filter(move |(node, _)| (*node == ticket.issuer) == is_issuer).map(|(_, at)| *at)
-    };
-    let mut addresses = Vec::new();
-    for address in peer_addresses(true).chain(ticket.addresses.iter().copied()).chain(peer_addresses(false)) {
-        if !addresses.contains(&address) {
-            addresses.push(address);
-        }
-    }
-    addresses
-}
-
-/// Requests admission with the old certificate, so that the node keeps its name. Falls back to the ticket if
-/// there is no certificate or it is rejected.
-async fn request_admission(
-    node: &SecretKey,
-    ticket: &Ticket,
-    addresses: &[SocketAddr],
-    old_certificate: Option<Vec<u8>>,
-    name: &str,
-) -> Result<traversal::JoinOutcome, JoinError> {
-    if let Some(old_certificate) = old_certificate {
-        match send_join_request(node, ticket, addresses, JoinRequest::renewal(old_certificate)).await {
-            Err(JoinError::Failed(_)) => {}
-            result => return result,
-        }
-    }
-    send_join_request(node, ticket, addresses, JoinRequest::with_token(ticket.token, name)).await
 }
 
 /// Fails if the joining node is configured with scheduled links. Such a node waits to be dialled by members
@@ -167,66 +219,13 @@ fn ensure_ticket_not_expired(ticket: &Ticket) -> Result<(), Failure> {
         .fix("create a new ticket with `orbweave ticket create` on a member"))
 }
 
-async fn send_join_request(
-    node: &SecretKey,
-    ticket: &Ticket,
-    addresses: &[SocketAddr],
-    request: JoinRequest,
-) -> Result<traversal::JoinOutcome, JoinError> {
-    let mesh = ticket.mesh;
-    // The link has already authenticated the ticket's issuer. Its hello identifies its mesh.
-    let check = move |hello: &[u8]| match mesh_of_hello(hello) {
-        Ok(found) if found == mesh => Ok(()),
-        Ok(found) => Err(format!(
-            "the node belongs to the mesh {}, not to the ticket's mesh ({})",
-            found.short(),
-            mesh.short()
-        )),
-        Err(error) => Err(error.to_string()),
-    };
-    traversal::join(node, ticket.issuer, addresses, Hash::of(&ticket.token), check, request.encode()).await
-}
-
-/// The verified credentials that make a node a member.
-struct Credentials {
-    genesis: Vec<u8>,
-    certificate: Vec<u8>,
-    node_name: String,
-}
-
-/// Verifies the join response, treating it as untrusted.
-fn verify_join_response(ticket: &Ticket, node: NodeId, response: &[u8]) -> Result<Credentials, Failure> {
-    let invalid = |e: String| {
-        Failure::new(format!("node {} sent an invalid join response: {e}", ticket.issuer.short()))
-    };
-    let JoinResponse { genesis, certificate, documents } =
-        JoinResponse::decode(response).map_err(|e| invalid(e.to_string()))?;
-    let (mesh, document) =
-        Genesis::verify(&genesis, Some(ticket.mesh), &Strict).map_err(|e| invalid(e.to_string()))?;
-    let mut authority = Authority::new(mesh, document);
-    for document in &documents {
-        authority.apply(document, &Strict).map_err(|e| invalid(e.to_string()))?;
-    }
-    let certified = Certificate::verify(&certificate, &authority, Wall(output::now_ms()), &Strict);
-    let certified = certified.map_err(|e| invalid(e.to_string()))?;
-    if certified.node != node {
-        return Err(invalid("the certificate is for another node".to_owned()));
-    }
-    Ok(Credentials { genesis, certificate, node_name: certified.name })
-}
-
-fn save_credentials(
-    dir: &StateDir,
-    ticket: &Ticket,
-    relay: Option<&PeerAddress>,
-    joined: &Credentials,
-) -> Result<(), Failure> {
-    // The ticket does not specify which of its addresses belong to relays.
-    let relay_addresses = relay.map_or(&[][..], |relay| &relay.addresses);
-    let issuer_addresses = ticket.addresses.iter().filter(|address| !relay_addresses.contains(address));
+fn save_credentials(dir: &StateDir, ticket: &Ticket, joined: &Credentials) -> Result<(), Failure> {
+    // The ticket does not specify which of its addresses belong to other members.
+    let member_addresses = joined.member.as_ref().map_or(&[][..], |member| &member.addresses);
+    let issuer_addresses = ticket.addresses.iter().filter(|address| !member_addresses.contains(address));
     let mut peers: String =
         issuer_addresses.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
-    if let Some(PeerAddress { node, addresses }) = relay {
+    if let Some(PeerAddress { node, addresses }) = &joined.member {
         peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
     }
     dir.write(&dir.peers(), peers.as_bytes())?;
@@ -235,25 +234,4 @@ fn save_credentials(
     dir.write(&dir.genesis(), &joined.genesis)?;
     output::note(&format!("joined as {}", joined.node_name));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_issuers_peer_address_is_tried_first_and_other_peers_last() {
-        let (issuer, other) = (NodeId([1; 32]), NodeId([2; 32]));
-        let at = |last: u8| SocketAddr::from(([192, 0, 2, last], 8081));
-        let ticket = |addresses| Ticket {
-            mesh: MeshId([3; 32]),
-            issuer,
-            addresses,
-            token: [4; 32],
-            expires: Wall(0),
-            uses: 1,
-        };
-        let peers = [(other, at(200)), (issuer, at(100))];
-        assert_eq!(order_join_addresses(&ticket(vec![at(1), at(100)]), &peers), [at(100), at(1), at(200)]);
-    }
 }

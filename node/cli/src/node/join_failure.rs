@@ -1,25 +1,28 @@
 //! Explains a failed `join`: each address that was tried, the likely cause, and the fix.
 
+use super::join_request::AdmissionError;
 use crate::output::sanitise_for_terminal;
+use orbweave_api::handshake::TRY_AGAIN;
 use orbweave_failure::Failure;
 use orbweave_input::address::is_private;
-use orbweave_net::traversal::{self, FailedJoinAttempt, JoinError, ProxyError};
+use orbweave_net::traversal::{self, FailedJoinAttempt, ProxyError};
 use orbweave_trust::Ticket;
 
 /// The standard HTTPS port, which restrictive firewalls and proxies usually allow.
 const HTTPS_PORT: u16 = 443;
 
 /// Converts a join error into a message and a fix for the user.
-pub fn explain_join_error(ticket: &Ticket, error: &JoinError) -> Failure {
+pub fn explain_join_error(ticket: &Ticket, error: &AdmissionError) -> Failure {
     let issuer = ticket.issuer.short();
+    let failure = |reason: &str| Failure::new(format!("cannot join: {}", sanitise_for_terminal(reason)));
     let attempts = match error {
-        JoinError::Unreachable(attempts) => attempts,
-        JoinError::Failed(error) => {
-            return Failure::new(format!(
-                "cannot join through node {issuer}: {}",
-                sanitise_for_terminal(&error.to_string())
-            ))
-            .fix("if the ticket is used up or has expired, create a new one with `orbweave ticket create`");
+        AdmissionError::Unreachable(attempts) => attempts,
+        AdmissionError::Temporary(reason) => {
+            return failure(&format!("node {issuer}, which made the ticket: {}", reason.trim_end_matches(TRY_AGAIN)))
+                .fix("run `orbweave doctor` there and try again, or append @HOST:PORT of another member to the ticket");
+        }
+        AdmissionError::Refused(reason) => {
+            return failure(reason).fix("create a new ticket with `orbweave ticket create` on a member");
         }
     };
     let mut text = format!("cannot join: node {issuer}, which made the ticket, was not reached");
@@ -29,6 +32,7 @@ pub fn explain_join_error(ticket: &Ticket, error: &JoinError) -> Failure {
         text.push_str(&format!("\n  {:<width$}  {outcome}", address.to_string()));
     }
     let (cause, fix) = diagnose_join_failure(ticket, attempts);
+    let fix = format!("{fix}; if that node is gone, append @HOST:PORT of another member to the ticket");
     Failure::new(format!("{text}\n  likely cause: {cause}")).fix(fix)
 }
 
@@ -60,15 +64,17 @@ fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (St
         return ("the ticket has no address".to_owned(), public_address);
     }
     if any(|failure| matches!(failure, OtherNodeResponded(_))) {
-        let cause =
-            "another node responded and could not pass the request on, so the issuer is down or has moved";
+        let cause = "another node responded, but reaches no node that may admit and knows the ticket; the \
+                     issuer is down or has moved";
         return (cause.to_owned(), format!("{is_running}, then make a new ticket or add {peer}"));
     }
     if is_loopback_only {
         let cause = "the ticket has only loopback addresses, and the node does not run on this machine";
         return (
             cause.to_owned(),
-            format!("{is_running}; to join from another machine, restart that node with --forget listen"),
+            format!(
+                "{is_running}; to join from another machine, restart that node with --forget listen --forget mesh-address"
+            ),
         );
     }
     // On a shared private network, a refused connection shows that the address is reachable.
@@ -174,7 +180,7 @@ mod tests {
         let (mesh, issuer) = (MeshId([1; 32]), NodeId([2; 32]));
         let ticket =
             Ticket { mesh, issuer, addresses: Vec::new(), token: [3; 32], expires: Wall(0), uses: 1 };
-        explain_join_error(&ticket, &JoinError::Unreachable(tcp.into_iter().map(attempt).collect()))
+        explain_join_error(&ticket, &AdmissionError::Unreachable(tcp.into_iter().map(attempt).collect()))
             .to_string()
     }
 

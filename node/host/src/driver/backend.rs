@@ -2,7 +2,6 @@
 
 use super::NodeHandle;
 use crate::admin::{routes, submission};
-use crate::inbox::Message;
 use crate::peers::network;
 use crate::queries::{self, jobs, logs, migration, replicas};
 use crate::view::{self, explain, queues, sky, uses, zones};
@@ -64,7 +63,7 @@ impl Backend for NodeHandle {
             members,
             ports: parts.ports,
             settings: Some(self.settings().clone()),
-            memory_bytes: resident_memory_bytes(),
+            memory_bytes: crate::platform::resident_bytes(),
             conflicts,
             findings,
             counters,
@@ -84,7 +83,8 @@ impl Backend for NodeHandle {
     }
 
     fn extra_routes(&self) -> orbweave_api::backend::Routes {
-        routes::of(&self.0.drain_queries, &self.0.provider_queries, &self.0.store_driver, &self.0.clock)
+        let (parts, tickets) = (&self.0, self.gate().tickets());
+        routes::of(&parts.drain_queries, &parts.provider_queries, &parts.store_driver, &parts.clock, tickets)
     }
 
     async fn zones(&self) -> Vec<ZoneView> {
@@ -256,11 +256,9 @@ impl Backend for NodeHandle {
     }
 
     async fn create_ticket(&self, uses: u32, ttl: Duration) -> Result<String, ApiError> {
-        let (handle, addresses) = (self.clone(), network::ticket_addresses(&self.0.network).await);
-        let created = tokio::task::spawn_blocking(move || {
-            handle.gate().create_ticket(handle.id(), addresses, uses, ttl)
-        });
-        created.await.map_err(|e| ApiError::internal(e.to_string()))?.map_err(ApiError::refused)
+        let tickets = self.gate().tickets().ok_or_else(|| ApiError::unavailable("the node is starting"))?;
+        let addresses = network::ticket_addresses(&self.0.network).await;
+        Ok(tickets.create(addresses, uses, ttl).await?.to_string())
     }
 
     async fn call(&self, request: CallRequest) -> Result<CallResponse, ApiError> {
@@ -285,8 +283,11 @@ impl Backend for NodeHandle {
     }
 
     async fn shutdown(&self) {
-        let _ = self.inbox().send(Message::Stop).await;
-        self.stopped().await;
+        self.shut_down_after_delay().await;
+    }
+
+    fn shutdown_delay(&self) -> Duration {
+        self.configured_shutdown_delay()
     }
 }
 
@@ -299,11 +300,4 @@ async fn with_write_timeout(write: impl Future<Output = Result<(), ApiError>>) -
         )
         .fix("check the disk with `orbweave doctor`, then see `orbweave get` for the current state"))
     })
-}
-
-/// Returns the resident memory of this process in bytes.
-fn resident_memory_bytes() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix("kB"));
-    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) * 1024
 }

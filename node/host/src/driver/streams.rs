@@ -5,6 +5,7 @@ use super::parts::NodeParts;
 use crate::admin::query_server::{self, QueryServer};
 use crate::peers::gate::{AuthorizerHandles, NodeGate};
 use crate::peers::messages;
+use crate::peers::tickets::Tickets;
 use crate::{secrets, stores};
 use orbweave_ingress::serving;
 use orbweave_net::{IncomingStream, StreamKind};
@@ -15,11 +16,13 @@ impl NodeGate {
     pub fn serve_streams_for(&self, handle: NodeHandle) {
         let NodeHandle(parts) = handle;
         let queries = Arc::new(parts.query_server());
+        let tickets = self.start_tickets(parts.actor.clone(), parts.net.clone(), parts.clock.clone());
         self.attach_node_handles(AuthorizerHandles {
             actor: parts.actor.clone(),
             clock: parts.clock.clone(),
             emulated_links: parts.net.emulated().cloned(),
-            dispatch_stream: Box::new(move |stream| dispatch_stream(&parts, &queries, stream)),
+            tickets: Arc::clone(&tickets),
+            dispatch_stream: Box::new(move |stream| dispatch_stream(&parts, &queries, &tickets, stream)),
         });
     }
 }
@@ -28,6 +31,7 @@ impl NodeGate {
 fn dispatch_stream(
     parts: &NodeParts,
     queries: &Arc<QueryServer>,
+    tickets: &Arc<Tickets>,
     stream: IncomingStream,
 ) -> Option<IncomingStream> {
     let IncomingStream { peer, kind, .. } = stream;
@@ -36,7 +40,8 @@ fn dispatch_stream(
             tokio::spawn(serving::serve_stream(parts.ingress.clone(), peer, kind, stream.send, stream.recv))
         }
         StreamKind::Admin => {
-            tokio::spawn(query_server::serve(Arc::clone(queries), peer, stream.send, stream.recv))
+            let (queries, tickets) = (Arc::clone(queries), Arc::clone(tickets));
+            tokio::spawn(query_server::serve(queries, tickets, peer, stream.send, stream.recv))
         }
         StreamKind::Letter => tokio::spawn(messages::receive(parts.actor.inbox().clone(), peer, stream.recv)),
         StreamKind::Secret => tokio::spawn(secrets::serve(parts.secrets.clone(), stream)),

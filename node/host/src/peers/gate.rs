@@ -2,16 +2,17 @@
 //! layer.
 
 use super::network::OTHER_MESH_REFUSAL_PREFIX;
+use super::tickets::Tickets;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::{ActorHandle, Message, Report};
 use arc_swap::ArcSwap;
-use orbweave_api::handshake::{Hello, JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse};
+use orbweave_api::handshake::{Hello, JoinRequest, JoinResponse, TRY_AGAIN};
 use orbweave_core::Input;
-use orbweave_dir::{KeyFile, StateDir, random_bytes};
+use orbweave_dir::{KeyFile, StateDir};
 use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Hash, MeshId, NodeId, PublicKey, Wall};
-use orbweave_net::{BoxFuture, EmulatedLinks, Gate, IncomingStream};
-use orbweave_trust::{Authority, Certificate, Roles, SecretKey, Strict, Ticket, TicketBook};
+use orbweave_net::{BoxFuture, EmulatedLinks, Gate, IncomingStream, Net};
+use orbweave_trust::{Authority, Certificate, Roles, Strict, Ticket};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -29,15 +30,10 @@ pub struct NodeGate {
     mesh_id: MeshId,
     genesis: Vec<u8>,
     certificate: ArcSwap<Vec<u8>>,
-    authority: ArcSwap<Authority>,
+    authority: Arc<ArcSwap<Authority>>,
     fetchable_components: ArcSwap<BTreeSet<Hash>>,
     /// The hashes of the job blobs that members may fetch from this node.
     fetchable_job_blobs: Mutex<BTreeSet<Hash>>,
-    /// A lock that is held while the ticket file is updated, so that no use of a ticket is lost or counted
-    /// twice.
-    ticket_file_lock: Arc<Mutex<()>>,
-    /// An in-memory copy of the ticket file, kept so that unauthenticated peers cannot cause disk reads.
-    issued_tickets: ArcSwap<TicketBook>,
     /// Peers that have presented a valid certificate since the node started.
     authenticated_peers: Mutex<BTreeSet<NodeId>>,
     node_handles: OnceLock<AuthorizerHandles>,
@@ -49,12 +45,13 @@ pub struct AuthorizerHandles {
     pub actor: ActorHandle,
     pub clock: MeshClock,
     pub emulated_links: Option<EmulatedLinks>,
+    pub tickets: Arc<Tickets>,
     /// A callback that serves an incoming stream, or returns the stream if the actor has to handle it.
     pub dispatch_stream: Box<dyn Fn(IncomingStream) -> Option<IncomingStream> + Send + Sync>,
 }
 
 impl NodeGate {
-    /// Creates a node's authorizer, and loads the issued tickets from the state directory.
+    /// Creates a node's authorizer.
     pub fn new(
         dir: StateDir,
         mesh: MeshId,
@@ -63,16 +60,14 @@ impl NodeGate {
         authority: Authority,
     ) -> Arc<Self> {
         Arc::new(Self {
-            issued_tickets: ArcSwap::from_pointee(TicketFile::new(&dir).read().unwrap_or_default()),
             authenticated_peers: Mutex::default(),
             dir,
             mesh_id: mesh,
             genesis,
             certificate: ArcSwap::from_pointee(certificate),
-            authority: ArcSwap::from_pointee(authority),
+            authority: Arc::new(ArcSwap::from_pointee(authority)),
             fetchable_components: ArcSwap::default(),
             fetchable_job_blobs: Mutex::default(),
-            ticket_file_lock: Arc::default(),
             node_handles: OnceLock::new(),
         })
     }
@@ -80,6 +75,21 @@ impl NodeGate {
     /// Connects the authorizer to the running node. Later calls have no effect.
     pub(crate) fn attach_node_handles(&self, attachment: AuthorizerHandles) {
         let _ = self.node_handles.set(attachment);
+    }
+
+    /// Starts the node's ticket service, which shares this authorizer's trust state.
+    pub(crate) fn start_tickets(&self, actor: ActorHandle, net: Net, clock: MeshClock) -> Arc<Tickets> {
+        Tickets::start(
+            self.dir.clone(),
+            self.genesis.clone(),
+            Arc::clone(&self.authority),
+            (actor, net, clock),
+        )
+    }
+
+    /// Returns the ticket service, once the authorizer is connected to the running node.
+    pub(crate) fn tickets(&self) -> Option<Arc<Tickets>> {
+        self.node_handles.get().map(|handles| Arc::clone(&handles.tickets))
     }
 
     /// Returns a directory on the same disk as the node's blobs, for files that are too large for memory.
@@ -148,7 +158,8 @@ impl NodeGate {
         }
     }
 
-    /// Creates a join ticket. Persists the hash of the ticket's token before returning the ticket.
+    /// Creates a join ticket. Persists it before returning. Other admitting nodes receive it with the
+    /// next exchange.
     pub fn create_ticket(
         &self,
         issuer: NodeId,
@@ -156,22 +167,9 @@ impl NodeGate {
         uses: u32,
         ttl: Duration,
     ) -> Result<String, String> {
-        self.dir.read_key(KeyFile::Admission).map_err(|e| {
-            format!(
-                "this node cannot admit new members ({e}); create the ticket on the node that holds \
-                 admission.key"
-            )
-        })?;
-        let token = random_bytes().map_err(|e| e.to_string())?;
-        let expires = wall_now() + ttl;
-        let file = TicketFile::new(&self.dir);
-        let _guard = self.ticket_file_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tickets = file.read()?;
-        tickets.prune(wall_now());
-        tickets.issue(token, uses, expires).map_err(|e| e.to_string())?;
-        file.write(&tickets)?;
-        self.issued_tickets.store(Arc::new(tickets));
-        Ok(Ticket { mesh: self.mesh_id, issuer, addresses, token, expires, uses }.to_string())
+        let tickets = self.tickets().ok_or("the node is starting")?;
+        let ticket = tickets.issue(addresses, uses, ttl).map_err(|e| e.to_string())?;
+        Ok(Ticket { issuer, ..ticket }.to_string())
     }
 }
 
@@ -200,9 +198,11 @@ impl Gate for NodeGate {
         if certificate.node != peer {
             return Err("the presented certificate belongs to another node".to_owned());
         }
-        if let Some(links) = self.node_handles.get().and_then(|attachment| attachment.emulated_links.as_ref())
-        {
-            links.know(peer, Some(&certificate.name), &[]);
+        if let Some(handles) = self.node_handles.get() {
+            if let Some(links) = &handles.emulated_links {
+                links.know(peer, Some(&certificate.name), &[]);
+            }
+            handles.tickets.handle_new_link();
         }
         let mut admitted = self.authenticated_peers.lock().unwrap_or_else(PoisonError::into_inner);
         if admitted.len() >= MEMBERS_MAX {
@@ -213,9 +213,13 @@ impl Gate for NodeGate {
     }
 
     fn has_ticket(&self, token_hash: Hash) -> BoxFuture<'static, bool> {
-        Box::pin(std::future::ready(
-            self.issued_tickets.load().has_token_hash(&token_hash, self.corrected_wall_time()),
-        ))
+        let tickets = self.tickets();
+        Box::pin(async move {
+            match tickets {
+                Some(tickets) => tickets.knows(token_hash).await,
+                None => false,
+            }
+        })
     }
 
     fn handle_peer_alive_without_link(&self, peer: NodeId) {
@@ -226,15 +230,10 @@ impl Gate for NodeGate {
     }
 
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>> {
-        let request = JoinRequest::decode(request);
-        let (dir, genesis) = (self.dir.clone(), self.genesis.clone());
-        let (authority, ticket_lock, now) =
-            (self.authority.load_full(), Arc::clone(&self.ticket_file_lock), self.corrected_wall_time());
+        let (tickets, request) = (self.tickets(), request.to_vec());
         Box::pin(async move {
-            let request = request.map_err(|e| e.to_string())?;
-            let work =
-                move || handle_join_request(&dir, genesis, &authority, &ticket_lock, peer, &request, now);
-            tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())?
+            let tickets = tickets.ok_or_else(|| format!("the node is starting{TRY_AGAIN}"))?;
+            tickets.handle_join(peer, &request).await
         })
     }
 
@@ -275,74 +274,5 @@ impl NodeGate {
 
     fn corrected_wall_time(&self) -> Wall {
         self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall_time())
-    }
-}
-
-/// Handles a join request by issuing a certificate. For a new node, the use of its ticket is persisted first.
-/// A member whose certificate expired while it was offline presents that certificate and gets a replacement.
-fn handle_join_request(
-    dir: &StateDir,
-    genesis: Vec<u8>,
-    authority: &Authority,
-    ticket_lock: &Mutex<()>,
-    peer: NodeId,
-    request: &JoinRequest,
-    now: Wall,
-) -> Result<Vec<u8>, String> {
-    let key: SecretKey = dir.read_key(KeyFile::Admission).map_err(|_| {
-        "this node cannot admit new members; contact the node that created the ticket".to_owned()
-    })?;
-    let issuer = key.public();
-    let certificate = match &request.certificate {
-        Some(old) => {
-            let old = Certificate::verify_for_renewal(old, authority, now, &Strict);
-            old.and_then(|old| old.successor(authority, issuer, now))
-        }
-        None => Certificate::draft(authority, peer, &request.name, issuer, now, None, now.0),
-    };
-    let certificate = certificate.map_err(|e| e.to_string())?;
-    if certificate.node != peer {
-        return Err("the certificate belongs to another node".to_owned());
-    }
-    if authority.is_revoked(&peer.into()) {
-        return Err("this node's key was revoked".to_owned());
-    }
-    if request.certificate.is_none() {
-        let file = TicketFile::new(dir);
-        let _guard = ticket_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut tickets = file.read()?;
-        tickets.redeem(&request.token, peer, now).map_err(|e| e.to_string())?;
-        file.write(&tickets)?;
-    }
-    let documents = authority.documents().take(JOIN_DOCUMENTS_MAX).map(|d| d.to_vec().into()).collect();
-    Ok(JoinResponse { genesis, certificate: certificate.issue(&key), documents }.encode())
-}
-
-/// The file that stores the tickets issued by this node.
-struct TicketFile<'a> {
-    dir: &'a StateDir,
-    path: PathBuf,
-}
-
-impl<'a> TicketFile<'a> {
-    fn new(dir: &'a StateDir) -> Self {
-        Self { dir, path: dir.tickets() }
-    }
-
-    fn read(&self) -> Result<TicketBook, String> {
-        match std::fs::read(&self.path) {
-            // Unknown tokens are refused, so losing the file cannot admit any node.
-            Ok(bytes) => Ok(TicketBook::decode(&bytes).unwrap_or_else(|error| {
-                let path = self.path.display();
-                tracing::warn!(%error, "{path} is damaged: existing tickets will be refused; create new ones");
-                TicketBook::new()
-            })),
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(TicketBook::new()),
-            Err(e) => Err(format!("cannot read {}: {e}", self.path.display())),
-        }
-    }
-
-    fn write(&self, tickets: &TicketBook) -> Result<(), String> {
-        self.dir.write(&self.path, &tickets.encode()).map_err(|e| e.to_string())
     }
 }

@@ -8,3 +8,4 @@ pub mod network;
 pub mod peer_limits;
 pub mod query;
 pub mod sync;
+pub mod tickets;

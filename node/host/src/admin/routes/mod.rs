@@ -2,11 +2,13 @@
 
 pub mod drain;
 mod store_data;
+mod tickets;
 mod trust;
 mod voters;
 
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
+use crate::peers::tickets::Tickets;
 use crate::queries::{ProviderQueries, outages};
 use crate::view;
 use axum::Json;
@@ -19,6 +21,7 @@ use orbweave_api::uses::OutageView;
 use orbweave_data::StoreDriver;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use store_data::StoreRoutesState;
 
 /// Builds the admin API routes that are not part of the `Backend` trait.
@@ -27,9 +30,10 @@ pub fn of(
     providers: &ProviderQueries,
     stores: &StoreDriver,
     clock: &MeshClock,
+    tickets: Option<Arc<Tickets>>,
 ) -> Routes {
     let actor = &drain.actor;
-    let reading = voters::read_routes()
+    let mut reading = voters::read_routes()
         .route("/v1/versions", get(list_node_versions))
         .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())
@@ -37,7 +41,12 @@ pub fn of(
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
     let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
-    Routes { read_only: reading, full_access: store_data::write_routes().with_state(access) }
+    let mut writing = store_data::write_routes().with_state(access);
+    if let Some(tickets) = tickets {
+        reading = reading.merge(tickets::read_routes().with_state(Arc::clone(&tickets)));
+        writing = writing.merge(tickets::write_routes().with_state(tickets));
+    }
+    Routes { read_only: reading, full_access: writing }
 }
 
 async fn list_provider_outages(
@@ -53,8 +62,9 @@ async fn list_provider_outages(
 }
 
 async fn list_node_versions(State(actor): State<ActorHandle>) -> Json<BTreeMap<NodeId, String>> {
-    let versions = actor
-        .query_node(|node| node.members().into_iter().map(|member| (member.node, member.info.version)).collect());
+    let versions = actor.query_node(|node| {
+        node.members().into_iter().map(|member| (member.node, member.info.version)).collect()
+    });
     Json(versions.await.unwrap_or_default())
 }
 

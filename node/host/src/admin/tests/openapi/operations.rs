@@ -15,8 +15,10 @@ use orbweave_api::log::LogEntry;
 use orbweave_api::message::QueueView;
 use orbweave_api::paths::Paths;
 use orbweave_api::secret::{SecretCopies, SecretView};
+use orbweave_api::shutdown::ShutdownResponse;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_api::store_data::{KeyPage, StoreInfo};
+use orbweave_api::ticket::{TicketList, TicketRemoval, TicketRemovalRequest};
 use orbweave_api::trust::KeyReport;
 use orbweave_api::types::{
     BlobResponse, CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, Status,
@@ -62,7 +64,12 @@ fn nodes() -> Vec<Operation> {
         post("/v1/tickets", Admin, "Create a join ticket")
             .takes_json::<TicketRequest>()
             .json::<TicketResponse>(),
-        post("/v1/shutdown", Admin, "Stop this node").status(202),
+        get("/v1/tickets", Read, "List the unexpired join tickets, without their tokens")
+            .json::<TicketList>(),
+        post("/v1/tickets/removals", Admin, "Remove a join ticket on all admitting nodes")
+            .takes_json::<TicketRemovalRequest>()
+            .json::<TicketRemoval>(),
+        post("/v1/shutdown", Admin, "Stop this node").status(202).json::<ShutdownResponse>(),
     ]
 }
 

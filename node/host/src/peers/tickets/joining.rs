@@ -1,0 +1,191 @@
+//! Serves join requests: issues a certificate if this node may admit, and otherwise forwards the request.
+
+use super::transport::{self, ForwardedJoin, JOIN_QUERY, JoinVerdict};
+use super::{LedgerError, Tickets};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use orbweave_api::handshake::{
+    JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse, TRY_AGAIN, is_temporary_refusal,
+};
+use orbweave_model::{Hash, NodeId};
+use orbweave_trust::ledger::{Admitter, TicketClaim, TicketProof, TicketRefusal};
+use orbweave_trust::{Certificate, CertificateError, Strict};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time after startup during which a join waits for the ticket's other holders. This node may have missed a
+/// removal or a use, and needs that long to establish its links.
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
+const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Age up to which an exchange shows that a ticket is unknown. It limits the exchanges that unauthenticated peers
+/// can cause.
+const UNKNOWN_TICKET_CACHE_TIME: Duration = Duration::from_secs(1);
+/// Number of admitting nodes to which a join request is forwarded concurrently. It takes only one use.
+const FORWARDING_FAN_OUT: usize = 3;
+
+/// A joining node's evidence that it holds a ticket.
+#[derive(Clone)]
+enum Evidence {
+    Token([u8; 32]),
+    Proof(TicketProof),
+}
+
+impl Evidence {
+    fn claim(&self) -> TicketClaim<'_> {
+        match self {
+            Self::Token(token) => TicketClaim::Token(token),
+            Self::Proof(proof) => TicketClaim::Proof(proof),
+        }
+    }
+}
+
+/// The outcome of a join request that this node was able to decide: the response, or the reason for refusing.
+type Verdict = Result<Vec<u8>, String>;
+
+impl Tickets {
+    /// Handles the join request of `peer`, whose key the connection has authenticated.
+    pub async fn handle_join(self: &Arc<Self>, peer: NodeId, bytes: &[u8]) -> Verdict {
+        let request = JoinRequest::decode(bytes).map_err(|e| e.to_string())?;
+        let decided = match (request.certificate, TicketProof::decode(bytes)) {
+            (Some(old), _) => self.as_admitter(move |this, me| this.renew(me, peer, &old)).await,
+            (None, Ok(proof)) => match self.redeem(peer, request.name, Evidence::Proof(proof)).await {
+                Err(LedgerError::MayNotAdmit(_)) => return self.forward_join(peer, bytes).await,
+                decided => decided,
+            },
+            (None, Err(_)) => self.redeem(peer, request.name, Evidence::Token(request.token)).await,
+        };
+        decided.unwrap_or_else(refuse_undecided)
+    }
+
+    /// Handles a join request that a member has forwarded. Only a proof is accepted, because it names `node`.
+    pub(super) async fn handle_forwarded_join(self: &Arc<Self>, node: NodeId, bytes: &[u8]) -> Verdict {
+        let proof = TicketProof::decode(bytes).map_err(|e| e.to_string())?;
+        self.redeem(node, proof.name.clone(), Evidence::Proof(proof)).await.unwrap_or_else(refuse_undecided)
+    }
+
+    /// Replaces the certificate of a member that was offline when it expired.
+    fn renew(&self, me: &Admitter<'_>, node: NodeId, old: &[u8]) -> Verdict {
+        let old = Certificate::verify_for_renewal(old, me.authority, me.now, &Strict);
+        self.certify(me, node, old.and_then(|old| old.successor(me.authority, me.key.public(), me.now)))
+    }
+
+    /// Admits a new node. The response is returned only after the ticket's use is persisted and confirmed.
+    async fn redeem(
+        self: &Arc<Self>,
+        node: NodeId,
+        name: String,
+        evidence: Evidence,
+    ) -> Result<Verdict, LedgerError> {
+        // Validate the name and the key first, so that an invalid request takes no use.
+        let draft = move |this: &Self, me: &Admitter<'_>| {
+            let draft =
+                Certificate::draft(me.authority, node, &name, me.key.public(), me.now, None, me.now.0);
+            this.certify(me, node, draft)
+        };
+        let verdict = self.as_admitter(draft).await?;
+        if verdict.is_err() {
+            return Ok(verdict);
+        }
+        let id = evidence.claim().ticket();
+        let reserve = || {
+            let evidence = evidence.clone();
+            self.update(move |ledger, me| ledger.reserve(me, evidence.claim(), node))
+        };
+        let mut reserved = reserve().await?;
+        if reserved == Err(TicketRefusal::Unknown) {
+            let now = Instant::now();
+            let exchange = self.exchange(now.checked_sub(UNKNOWN_TICKET_CACHE_TIME).unwrap_or(now)).await?;
+            reserved = reserve().await?;
+            if reserved == Err(TicketRefusal::Unknown) && !exchange.silent.is_empty() {
+                return Ok(Err(format!(
+                    "no admitting node that could be reached knows the ticket{TRY_AGAIN}"
+                )));
+            }
+        }
+        if reserved.is_ok() {
+            self.publish_reservation(id).await?;
+            reserved = self.update(move |ledger, me| ledger.confirm(me, &id, node)).await?;
+        }
+        Ok(match reserved {
+            Ok(()) => verdict,
+            Err(refusal @ TicketRefusal::NeedsToken) => Err(format!("{refusal}{TRY_AGAIN}")),
+            Err(refusal) => Err(refusal.to_string()),
+        })
+    }
+
+    /// Exchanges ledgers after a reservation. Nodes that cannot be reached are skipped, except during startup.
+    async fn publish_reservation(self: &Arc<Self>, id: Hash) -> Result<(), LedgerError> {
+        loop {
+            let exchange = self.exchange(Instant::now()).await?;
+            if exchange.started_at >= self.started_at + STARTUP_GRACE {
+                return Ok(());
+            }
+            let tickets = self.find(&id.to_string()).await?;
+            if tickets.iter().flat_map(|ticket| &ticket.holders).all(|id| exchange.confirmed.contains(id)) {
+                return Ok(());
+            }
+            sleep(STARTUP_RETRY_INTERVAL).await;
+        }
+    }
+
+    fn certify(
+        &self,
+        me: &Admitter<'_>,
+        node: NodeId,
+        draft: Result<Certificate, CertificateError>,
+    ) -> Verdict {
+        let certificate = draft.map_err(|e| e.to_string())?;
+        if certificate.node != node {
+            return Err("the certificate belongs to another node".to_owned());
+        }
+        if me.authority.is_revoked(&node.into()) {
+            return Err("this node's key was revoked".to_owned());
+        }
+        let documents =
+            me.authority.documents().take(JOIN_DOCUMENTS_MAX).map(|d| d.to_vec().into()).collect();
+        Ok(JoinResponse { genesis: self.genesis.clone(), certificate: certificate.issue(me.key), documents }
+            .encode())
+    }
+
+    /// Forwards a request with a proof to admitting nodes of this zone, and returns the first final verdict.
+    async fn forward_join(&self, node: NodeId, request: &[u8]) -> Verdict {
+        let _permit =
+            self.forwarding_permits.try_acquire().map_err(|_| format!("the member is busy{TRY_AGAIN}"))?;
+        let net = self.net.clone();
+        let routes =
+            self.actor.query_node(move |node| transport::routes_within_zone(node, &net, &BTreeSet::new()));
+        let admitters = routes.await.unwrap_or_default().into_iter().filter_map(|route| route.via);
+        let message = ForwardedJoin { node, request: request.to_vec().into() };
+        let mut calls = FuturesUnordered::new();
+        for admitter in admitters.take(FORWARDING_FAN_OUT) {
+            calls.push(transport::call::<JoinVerdict>(&self.net, admitter, JOIN_QUERY, &message));
+        }
+        let mut reason =
+            format!("the member may not admit nodes, and reaches none in its zone that may{TRY_AGAIN}");
+        while let Some(outcome) = calls.next().await {
+            match outcome {
+                Ok(Some(JoinVerdict { refusal: None, response })) => return Ok(response.into()),
+                Ok(Some(JoinVerdict { refusal: Some(why), .. })) if is_temporary_refusal(&why) => {
+                    reason = why
+                }
+                Ok(Some(JoinVerdict { refusal: Some(why), .. })) => return Err(why),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        Err(reason)
+    }
+}
+
+/// Refuses a request that another node, or this node later, may accept. The peer is not authenticated, so paths and
+/// other details go only to the log.
+fn refuse_undecided(error: LedgerError) -> Verdict {
+    Err(match error {
+        LedgerError::MayNotAdmit(_) => format!("the node has no valid admission key{TRY_AGAIN}"),
+        LedgerError::Failed(error) => {
+            tracing::warn!(%error, "cannot record the use of a ticket");
+            format!("the node cannot record the use of the ticket on its disk{TRY_AGAIN}")
+        }
+    })
+}

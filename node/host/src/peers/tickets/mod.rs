@@ -1,0 +1,424 @@
+//! Join tickets on a running node: drives the [ticket ledger](orbweave_trust::ledger) with the disk and the network.
+//!
+//! A node that may admit exchanges its ledger with all others for every change, listing and join, and
+//! periodically. Other members store nothing, and only forward.
+
+mod file;
+mod joining;
+mod transport;
+
+pub use transport::{JOIN_QUERY, OFFER_QUERY};
+
+use super::peer_limits::PeerSemaphores;
+use super::query::QUERY_STEP_TIMEOUT;
+use crate::clock::{MeshClock, wall_now};
+use crate::inbox::ActorHandle;
+use arc_swap::ArcSwap;
+use file::LedgerFile;
+use orbweave_api::ApiError;
+use orbweave_api::ticket::{TicketList, TicketRemoval, TicketState, TicketView, UnreachedAdmitter};
+use orbweave_core::Node;
+use orbweave_dir::{KeyFile, StateDir, random_bytes};
+use orbweave_ingress::frame;
+use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_model::{Hash, NodeId};
+use orbweave_net::{Net, RecvStream, SendStream};
+use orbweave_trust::ledger::{Admitter, TicketLedger, TicketProof, TicketRefusal, TicketSummary};
+use orbweave_trust::{Authority, Roles, Ticket, TicketError};
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+use transport::{ForwardedJoin, JoinVerdict, MESSAGE_BYTES_MAX, Offer, Replies, Scope};
+
+/// Limits of the interval between periodic exchanges. It doubles from the minimum after every new link.
+const EXCHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
+/// Maximum number of offers that are served concurrently, in total and for one peer.
+const OFFERS_MAX: usize = 8;
+const OFFERS_PER_PEER_MAX: usize = 3;
+/// Maximum number of join requests that this node forwards concurrently, and that it serves for one peer.
+const FORWARDED_JOINS_MAX: usize = 32;
+/// Maximum number of addresses of each other admitting node in a ticket.
+const ADDRESSES_PER_ADMITTER_MAX: usize = 2;
+/// Minimum number of digits that identify a ticket. `ticket ls` shows this many.
+const ID_DIGITS_MIN: usize = 10;
+
+/// A node's ticket service.
+pub struct Tickets {
+    dir: StateDir,
+    genesis: Vec<u8>,
+    authority: Arc<ArcSwap<Authority>>,
+    actor: ActorHandle,
+    net: Net,
+    clock: MeshClock,
+    file: LedgerFile,
+    started_at: Instant,
+    /// The latest exchange. It is locked during an exchange, so that concurrent callers share the next one.
+    last_exchange: Mutex<Option<Arc<Exchange>>>,
+    link_established: Notify,
+    offer_permits: (PeerSemaphores, Semaphore),
+    forwarded_join_permits: PeerSemaphores,
+    forwarding_permits: Semaphore,
+}
+
+/// The outcome of an exchange with all other admitting nodes.
+struct Exchange {
+    started_at: Instant,
+    /// This node, and the nodes whose reply was verified.
+    confirmed: BTreeSet<NodeId>,
+    /// The nodes and zones that were addressed, and did not reply.
+    silent: Vec<UnreachedAdmitter>,
+}
+
+/// The reason why this node cannot use its ledger. The ledger is unchanged.
+#[derive(Debug, thiserror::Error)]
+enum LedgerError {
+    #[error("this node cannot admit new members ({0})")]
+    MayNotAdmit(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<LedgerError> for ApiError {
+    fn from(error: LedgerError) -> Self {
+        match error {
+            LedgerError::MayNotAdmit(_) => Self::refused(error.to_string())
+                .fix("run this command on a node that holds a valid admission.key"),
+            LedgerError::Failed(why) => Self::internal(why).fix("check the disk with `orbweave doctor`"),
+        }
+    }
+}
+
+impl Tickets {
+    /// Creates the service, and starts its periodic exchanges, which end with the node.
+    pub fn start(
+        dir: StateDir,
+        genesis: Vec<u8>,
+        authority: Arc<ArcSwap<Authority>>,
+        (actor, net, clock): (ActorHandle, Net, MeshClock),
+    ) -> Arc<Self> {
+        let stopped = actor.stopped();
+        let tickets = Arc::new(Self {
+            file: LedgerFile::new(dir.clone()),
+            dir,
+            genesis,
+            authority,
+            actor,
+            net,
+            clock,
+            started_at: Instant::now(),
+            last_exchange: Mutex::default(),
+            link_established: Notify::new(),
+            offer_permits: (PeerSemaphores::new(OFFERS_PER_PEER_MAX), Semaphore::new(OFFERS_MAX)),
+            forwarded_join_permits: PeerSemaphores::new(FORWARDED_JOINS_MAX),
+            forwarding_permits: Semaphore::new(FORWARDED_JOINS_MAX),
+        });
+        let exchanging = Arc::clone(&tickets).exchange_periodically();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = exchanging => {}
+                () = stopped => {}
+            }
+        });
+        tickets
+    }
+
+    /// Schedules an exchange, because the new link may lead to an admitting node that has missed changes.
+    pub fn handle_new_link(&self) {
+        self.link_established.notify_one();
+    }
+
+    /// Creates a ticket, and copies it to the admitting nodes that can be reached. The addresses of those in this
+    /// zone are appended to `addresses`.
+    pub async fn create(
+        self: &Arc<Self>,
+        mut addresses: Vec<SocketAddr>,
+        uses: u32,
+        ttl: Duration,
+    ) -> Result<Ticket, ApiError> {
+        for address in self.actor.query_node(other_admitters_addresses).await.unwrap_or_default() {
+            if addresses.len() < ADDRESSES_MAX && !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        let this = Arc::clone(self);
+        let issued = tokio::task::spawn_blocking(move || this.issue(addresses, uses, ttl)).await;
+        let ticket = issued.map_err(|e| ApiError::internal(e.to_string()))??;
+        // The ticket already works here, and periodic exchanges make up for a failure.
+        let _ = self.exchange(Instant::now()).await;
+        Ok(ticket)
+    }
+
+    /// Creates a ticket and persists it on this node. Blocks on the disk.
+    pub fn issue(&self, addresses: Vec<SocketAddr>, uses: u32, ttl: Duration) -> Result<Ticket, ApiError> {
+        let token = random_bytes().map_err(|e| ApiError::internal(e.to_string()))?;
+        let expires = wall_now() + ttl;
+        let issue =
+            |me: &Admitter<'_>| self.file.update(me, |ledger| ledger.issue(me, &token, uses, expires));
+        match self.with_admission_key(issue)?.map_err(LedgerError::Failed)? {
+            Ok(()) => Ok(Ticket {
+                mesh: self.actor.mesh(),
+                issuer: self.actor.id(),
+                addresses,
+                token,
+                expires,
+                uses,
+            }),
+            Err(TicketError::TooMany) => Err(ApiError::refused("the mesh has too many unexpired tickets")
+                .fix("remove some with `orbweave ticket rm`, or wait until some expire")),
+            Err(error) => Err(ApiError::refused(error.to_string())),
+        }
+    }
+
+    /// Lists the unexpired tickets of all admitting nodes that can be reached.
+    pub async fn list(self: &Arc<Self>) -> Result<TicketList, ApiError> {
+        let exchange = self.exchange(Instant::now()).await?;
+        let mut tickets = self.unexpired().await?;
+        tickets.sort_by_key(|ticket| ticket.expires);
+        let unreached = self.unreached(&exchange, &tickets).await;
+        let views = move |node: &Node| tickets.into_iter().map(|ticket| ticket_view(node, ticket)).collect();
+        let tickets = self.actor.query_node(views).await;
+        Ok(TicketList {
+            tickets: tickets.ok_or_else(|| ApiError::unavailable("the node is stopping"))?,
+            unreached,
+        })
+    }
+
+    /// Removes the ticket whose ID starts with `prefix`, here and on the admitting nodes that can be reached.
+    /// Removing a ticket again is not an error.
+    pub async fn remove(self: &Arc<Self>, prefix: &str) -> Result<TicketRemoval, ApiError> {
+        const SEE_LIST: &str = "see `orbweave ticket ls`";
+        if prefix.len() < ID_DIGITS_MIN || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            let error = format!("a ticket's ID has at least {ID_DIGITS_MIN} hexadecimal digits");
+            return Err(ApiError::bad_request(error).fix(SEE_LIST));
+        }
+        let prefix = prefix.to_ascii_lowercase();
+        let mut matching = self.find(&prefix).await?;
+        if matching.is_empty() {
+            let exchange = self.exchange(Instant::now()).await?;
+            matching = self.find(&prefix).await?;
+            if matching.is_empty() && !exchange.silent.is_empty() {
+                let error = format!("no admitting node that could be reached knows the ticket {prefix}");
+                return Err(ApiError::unavailable(error).fix(SEE_LIST));
+            }
+        }
+        let id = match matching.as_slice() {
+            [ticket] => ticket.id,
+            [] => {
+                return Err(
+                    ApiError::not_found(format!("no unexpired ticket has the ID {prefix}")).fix(SEE_LIST)
+                );
+            }
+            _ => {
+                return Err(ApiError::bad_request(format!("the IDs of several tickets start with {prefix}"))
+                    .fix("pass the full ID, from `orbweave ticket ls -o json`"));
+            }
+        };
+        self.update(move |ledger, _| ledger.remove(&id)).await?;
+        let exchange = self.exchange(Instant::now()).await?;
+        let unreached = self.unreached(&exchange, &self.find(&id.to_string()).await?).await;
+        Ok(TicketRemoval { id, unreached })
+    }
+
+    /// Returns whether this node may admit, and knows an unexpired ticket with this ID.
+    pub async fn knows(self: &Arc<Self>, id: Hash) -> bool {
+        self.unexpired().await.is_ok_and(|tickets| tickets.iter().any(|ticket| ticket.id == id))
+    }
+
+    /// Serves a member's query of the kind [`OFFER_QUERY`] or [`JOIN_QUERY`].
+    pub async fn serve(
+        self: &Arc<Self>,
+        peer: NodeId,
+        kind: u8,
+        send: &mut SendStream,
+        recv: &mut RecvStream,
+    ) -> io::Result<()> {
+        let response = if kind == JOIN_QUERY {
+            let _permit =
+                self.forwarded_join_permits.for_peer(peer).try_acquire_owned().map_err(io::Error::other)?;
+            let read = frame::read_head("a forwarded join", recv, 2 * TicketProof::BYTES_MAX);
+            let ForwardedJoin { node, request } = timeout(QUERY_STEP_TIMEOUT, read).await??;
+            let verdict = match self.handle_forwarded_join(node, &request).await {
+                Ok(response) => JoinVerdict { response: response.into(), refusal: None },
+                Err(reason) => JoinVerdict { response: Vec::new().into(), refusal: Some(reason) },
+            };
+            frame::head_bytes(&verdict, MESSAGE_BYTES_MAX)
+        } else {
+            let (per_peer, total) = &self.offer_permits;
+            let acquire = async { (per_peer.for_peer(peer).acquire_owned().await, total.acquire().await) };
+            let _permits = timeout(QUERY_STEP_TIMEOUT, acquire).await?;
+            let read = frame::read_head("a ticket offer", recv, MESSAGE_BYTES_MAX);
+            let offer = timeout(QUERY_STEP_TIMEOUT, read).await??;
+            frame::head_bytes(&self.handle_offer(offer).await, MESSAGE_BYTES_MAX)
+        };
+        let response = response.ok_or_else(|| io::Error::other("the response is too long"))?;
+        timeout(QUERY_STEP_TIMEOUT, send.write_all(&response)).await??;
+        send.finish()
+    }
+
+    /// Passes an offer on within its scope, and merges it if this node is an addressee that may admit.
+    async fn handle_offer(self: &Arc<Self>, Offer { scope, signed }: Offer) -> Replies {
+        let (net, signed) = (self.net.clone(), Arc::new(signed));
+        let plan = self.actor.query_node(move |node| {
+            let routes = match scope {
+                Scope::Nobody => Vec::new(),
+                Scope::Zone => transport::routes_within_zone(node, &net, &BTreeSet::new()),
+                Scope::OtherZones => transport::routes_to_other_zones(node, &net, false),
+            };
+            (routes, node.has_admission_key(node.id()) == Some(true), node.name(node.id()))
+        });
+        let (routes, should_admit, name) = plan.await.unwrap_or_default();
+        let forwarding = transport::send_offer(&self.net, routes, &signed);
+        if scope == Scope::OtherZones {
+            return forwarding.await;
+        }
+        let offer = Arc::clone(&signed);
+        let (mut replies, own) =
+            tokio::join!(forwarding, self.update(move |ledger, me| ledger.reply(me, &offer)));
+        match own {
+            Ok(Ok(reply)) => replies.signed.push(reply.into()),
+            Err(LedgerError::MayNotAdmit(_)) if !should_admit => {}
+            failed => {
+                tracing::debug!(
+                    "cannot merge the tickets of another node: {:?}",
+                    failed.map(|reply| reply.err())
+                );
+                replies.unreached.push(transport::Unreached { node: Some(self.actor.id()), name });
+            }
+        }
+        replies
+    }
+
+    async fn exchange_periodically(self: Arc<Self>) {
+        let mut interval = EXCHANGE_INTERVAL_MIN;
+        loop {
+            sleep(EXCHANGE_INTERVAL_MIN).await;
+            if let Err(LedgerError::Failed(error)) = self.exchange(Instant::now()).await {
+                tracing::warn!(%error, "cannot store the tickets of other admitting nodes");
+            }
+            interval = match timeout(interval, self.link_established.notified()).await {
+                Ok(()) => EXCHANGE_INTERVAL_MIN,
+                Err(_) => EXCHANGE_INTERVAL_MAX.min(2 * interval),
+            };
+        }
+    }
+
+    /// Exchanges ledgers with all other admitting nodes, unless an exchange has started after `since`.
+    async fn exchange(self: &Arc<Self>, since: Instant) -> Result<Arc<Exchange>, LedgerError> {
+        let mut last = self.last_exchange.lock().await;
+        if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
+            return Ok(Arc::clone(exchange));
+        }
+        let started_at = Instant::now();
+        let nonce = random_bytes().map_err(|e| LedgerError::Failed(e.to_string()))?;
+        let (offer, tickets) =
+            self.update(move |ledger, me| (ledger.offer(me, nonce), ledger.tickets(me))).await?;
+        let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.holders).collect();
+        let net = self.net.clone();
+        let routes = self.actor.query_node(move |node| {
+            let mut routes = transport::routes_within_zone(node, &net, &holders);
+            routes.extend(transport::routes_to_other_zones(node, &net, true));
+            routes
+        });
+        let routes = routes.await.ok_or_else(|| LedgerError::Failed("the node is stopping".to_owned()))?;
+        let Replies { signed, unreached } = transport::send_offer(&self.net, routes, &offer).await;
+        let offer = Hash::of(&offer);
+        let merge = move |ledger: &mut TicketLedger, me: &Admitter<'_>| {
+            let senders = signed.iter().filter_map(|reply| ledger.merge_reply(me, offer, reply).ok());
+            senders.chain([me.node]).collect()
+        };
+        let confirmed = self.update(merge).await?;
+        let silent =
+            unreached.into_iter().map(|u| UnreachedAdmitter { node: u.node, name: u.name }).collect();
+        Ok(Arc::clone(last.insert(Arc::new(Exchange { started_at, confirmed, silent }))))
+    }
+
+    /// Returns the nodes and zones that may have missed an exchange. Each holder of `tickets` counts unless its
+    /// signed reply has arrived, so a forwarding node cannot hide it.
+    async fn unreached(&self, exchange: &Exchange, tickets: &[TicketSummary]) -> Vec<UnreachedAdmitter> {
+        let mut unreached = exchange.silent.clone();
+        let holders = tickets.iter().flat_map(|ticket| ticket.holders.iter().copied());
+        let unlisted: BTreeSet<NodeId> =
+            holders.filter(|id| !unreached.iter().any(|u| u.node == Some(*id))).collect();
+        for id in unlisted.difference(&exchange.confirmed).copied() {
+            let name = self.actor.query_node(move |node| node.name(id)).await.unwrap_or_else(|| id.short());
+            unreached.push(UnreachedAdmitter { node: Some(id), name });
+        }
+        unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed.contains(&id)));
+        unreached.sort();
+        unreached.dedup();
+        unreached
+    }
+
+    async fn find(self: &Arc<Self>, prefix: &str) -> Result<Vec<TicketSummary>, LedgerError> {
+        let mut tickets = self.unexpired().await?;
+        tickets.retain(|ticket| ticket.id.to_string().starts_with(prefix));
+        Ok(tickets)
+    }
+
+    async fn unexpired(self: &Arc<Self>) -> Result<Vec<TicketSummary>, LedgerError> {
+        self.update(|ledger, me| ledger.tickets(me).into_iter().filter(|t| me.now < t.expires).collect())
+            .await
+    }
+
+    /// Runs `change` on the ledger and persists the result, if this node may admit.
+    async fn update<T: Send + 'static>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut TicketLedger, &Admitter<'_>) -> T + Send + 'static,
+    ) -> Result<T, LedgerError> {
+        self.as_admitter(|this, me| this.file.update(me, |ledger| change(ledger, me)))
+            .await?
+            .map_err(LedgerError::Failed)
+    }
+
+    /// Runs `work` on a thread that may block, if this node may admit.
+    async fn as_admitter<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self, &Admitter<'_>) -> T + Send + 'static,
+    ) -> Result<T, LedgerError> {
+        let this = Arc::clone(self);
+        let task = tokio::task::spawn_blocking(move || this.with_admission_key(|me| work(&this, me)));
+        task.await.map_err(|e| LedgerError::Failed(e.to_string()))?
+    }
+
+    /// Runs `work` if this node may admit. The key is read every time, so that it can be added or removed while
+    /// the node runs.
+    fn with_admission_key<T>(&self, work: impl FnOnce(&Admitter<'_>) -> T) -> Result<T, LedgerError> {
+        let key =
+            self.dir.read_key(KeyFile::Admission).map_err(|e| LedgerError::MayNotAdmit(e.to_string()))?;
+        let (node, authority, now) =
+            (self.actor.id(), self.authority.load_full(), self.clock.corrected_wall_time());
+        if authority.is_revoked(&node.into()) {
+            return Err(LedgerError::MayNotAdmit("it was revoked".to_owned()));
+        }
+        if !authority.may(&key.public(), Roles::ADMIT, now) {
+            let why = "its admission.key was revoked, has expired or never had the role `admit`";
+            return Err(LedgerError::MayNotAdmit(why.to_owned()));
+        }
+        Ok(work(&Admitter { node, key: &key, authority: &authority, now }))
+    }
+}
+
+fn other_admitters_addresses(node: &Node) -> Vec<SocketAddr> {
+    let admits = |id: NodeId| id != node.id() && node.has_admission_key(id) == Some(true);
+    let admitters =
+        node.members().into_iter().filter(|member| admits(member.node) && !member.info.is_scheduled());
+    admitters
+        .flat_map(|member| member.info.socket_addresses().into_iter().take(ADDRESSES_PER_ADMITTER_MAX))
+        .collect()
+}
+
+fn ticket_view(node: &Node, ticket: TicketSummary) -> TicketView {
+    let TicketSummary { id, issuer, expires, uses, joined, refusal, .. } = ticket;
+    let state = match refusal {
+        None => TicketState::Valid,
+        Some(TicketRefusal::UsedUp(_)) => TicketState::UsedUp,
+        Some(TicketRefusal::Removed) => TicketState::Removed,
+        Some(_) => TicketState::Untrusted,
+    };
+    TicketView { id, state, issuer, issuer_name: node.name(issuer), expires_ms: expires.0, uses, joined }
+}

@@ -1,0 +1,212 @@
+//! Carries ledger offers and forwarded join requests to the admitting nodes, over `Admin` streams.
+//!
+//! Admitting nodes of different zones usually have no link, so gateways forward offers. A forwarding node needs no
+//! trust: it can withhold an offer or a reply, but cannot alter or forge one.
+
+use crate::peers::query::{self, Request};
+use futures::future::join_all;
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+use orbweave_core::Node;
+use orbweave_ingress::frame;
+use orbweave_model::NodeId;
+use orbweave_net::{Net, StreamKind};
+use orbweave_trust::ledger::LEDGER_BYTES_MAX;
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
+
+/// The kinds of [`Request`] that are followed by an [`Offer`] and by a [`ForwardedJoin`].
+pub const OFFER_QUERY: u8 = 14;
+pub const JOIN_QUERY: u8 = 15;
+/// Maximum size of a message.
+pub const MESSAGE_BYTES_MAX: usize = LEDGER_BYTES_MAX + 1_024;
+/// Time for one node to store an offer and reply. Each forwarding step adds [`FORWARDING_TIMEOUT`].
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const FORWARDING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of unreached nodes and zones that are taken from one response.
+const UNREACHED_MAX: usize = 1_024;
+
+/// The nodes to which the recipient of an offer passes it on. Each step narrows the scope, so offers cannot loop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum Scope {
+    #[n(0)]
+    Nobody,
+    /// The admitting nodes of the recipient's zone.
+    #[n(1)]
+    Zone,
+    /// A gateway of every other zone.
+    #[n(2)]
+    OtherZones,
+}
+
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub struct Offer {
+    #[n(0)]
+    pub scope: Scope,
+    #[n(1)]
+    pub signed: ByteVec,
+}
+
+/// The response to an [`Offer`].
+#[derive(Default, Encode, Decode)]
+#[cbor(map)]
+pub struct Replies {
+    #[n(0)]
+    pub signed: Vec<ByteVec>,
+    #[n(1)]
+    pub unreached: Vec<Unreached>,
+}
+
+/// An admitting node, or a zone if `node` is `None`.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Unreached {
+    #[n(0)]
+    pub node: Option<NodeId>,
+    #[n(1)]
+    pub name: String,
+}
+
+/// A join request with a ticket proof, which a member that may not admit passes on.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub struct ForwardedJoin {
+    #[n(0)]
+    pub node: NodeId,
+    #[n(1)]
+    pub request: ByteVec,
+}
+
+/// The response to a [`ForwardedJoin`]. `response` is empty if the request was refused.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+pub struct JoinVerdict {
+    #[n(0)]
+    pub response: ByteVec,
+    #[n(1)]
+    pub refusal: Option<String>,
+}
+
+/// One recipient of an offer.
+pub struct Route {
+    /// The node to send to. `None` if there is no working link.
+    pub via: Option<NodeId>,
+    scope: Scope,
+    /// The nodes or zones that depend on this route.
+    covers: Vec<Unreached>,
+}
+
+/// Returns the routes to the other admitting nodes of this zone. A node that has received its key since it
+/// started does not publish that yet, but appears in `holders`.
+pub fn routes_within_zone(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) -> Vec<Route> {
+    let down = node.down();
+    let admits = |id: &NodeId| node.has_admission_key(*id) == Some(true) || holders.contains(id);
+    let is_other = |id: &NodeId| *id != node.id() && !node.authority().is_revoked(&(*id).into());
+    let route = |id: NodeId| Route {
+        via: (net.is_up(id) && !down.contains(&id)).then_some(id),
+        scope: Scope::Nobody,
+        covers: vec![Unreached { node: Some(id), name: node.name(id) }],
+    };
+    node.known().filter(admits).filter(is_other).map(route).collect()
+}
+
+/// Returns the routes to the other zones. If `may_delegate` is set and this node is not a gateway, the only route
+/// is through a gateway of its own zone.
+pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<Route> {
+    let (own, others): (Vec<_>, Vec<_>) = node.zones().into_iter().partition(|zone| zone.own);
+    let down = node.down();
+    let linked =
+        |gateways: &[NodeId]| gateways.iter().copied().find(|id| net.is_up(*id) && !down.contains(id));
+    let routes = others.into_iter().map(|zone| Route {
+        via: linked(&zone.gateways),
+        scope: Scope::Zone,
+        covers: vec![Unreached { node: None, name: zone.name }],
+    });
+    let routes: Vec<Route> = routes.collect();
+    let own_gateways = own.first().map_or(&[][..], |zone| &zone.gateways);
+    if !may_delegate || routes.is_empty() || own_gateways.contains(&node.id()) {
+        return routes;
+    }
+    let covers = routes.into_iter().flat_map(|route| route.covers).collect();
+    vec![Route { via: linked(own_gateways), scope: Scope::OtherZones, covers }]
+}
+
+/// Sends an offer along all routes concurrently, and collects the replies, which are not verified yet.
+pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> Replies {
+    let send = |Route { via, scope, covers }: Route| async move {
+        let offer = Offer { scope, signed: signed.to_vec().into() };
+        let deadline = REPLY_TIMEOUT + FORWARDING_TIMEOUT * scope as u32;
+        let response = match via {
+            Some(via) => timeout(deadline, call::<Replies>(net, via, OFFER_QUERY, &offer)).await.ok(),
+            None => None,
+        };
+        match response {
+            Some(Ok(Some(replies))) if scope != Scope::Nobody || !replies.signed.is_empty() => replies,
+            // An older version accepts only its own tickets.
+            Some(Ok(None)) if scope == Scope::Nobody => Replies::default(),
+            _ => Replies { signed: Vec::new(), unreached: covers },
+        }
+    };
+    let mut all = Replies::default();
+    for replies in join_all(routes.into_iter().map(send)).await {
+        all.signed.extend(replies.signed);
+        all.unreached.extend(replies.unreached.into_iter().take(UNREACHED_MAX));
+    }
+    all
+}
+
+/// Sends a message and reads the response. Returns `None` if the peer's version does not know the query.
+pub async fn call<T: for<'b> Decode<'b, ()>>(
+    net: &Net,
+    peer: NodeId,
+    kind: u8,
+    message: &impl Encode<()>,
+) -> io::Result<Option<T>> {
+    let request =
+        Request { kind, workload: "all".parse().map_err(io::Error::other)?, follow: false, node: None };
+    let frames = [
+        frame::head_bytes(&request, query::REQUEST_BYTES_MAX),
+        frame::head_bytes(message, MESSAGE_BYTES_MAX),
+    ];
+    let (mut send, mut recv) = net.open(peer, StreamKind::Admin).await.map_err(io::Error::other)?;
+    for bytes in frames {
+        // An older version stops the stream after the first frame. Its response shows that.
+        let _ = send.write_all(&bytes.ok_or_else(|| io::Error::other("the message is too long"))?).await;
+    }
+    let _ = send.finish();
+    let mut length = [0; 4];
+    AsyncReadExt::read_exact(&mut recv, &mut length).await?;
+    // The marker of an aborted body, with which a node refuses a query.
+    if length == [u8::MAX; 4] {
+        return Ok(None);
+    }
+    let mut response = AsyncReadExt::chain(&length[..], recv);
+    frame::read_head("a response about tickets", &mut response, MESSAGE_BYTES_MAX).await.map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use orbweave_golden::pinned;
+    use orbweave_model::wire;
+
+    #[test]
+    fn message_encodings_are_stable() {
+        let (node, bytes) = (NodeId([1; 32]), || ByteVec::from(vec![2, 3]));
+        let unreached = [Some(node), None].map(|node| Unreached { node, name: "north".to_owned() }).to_vec();
+        let offers =
+            [Scope::Nobody, Scope::Zone, Scope::OtherZones].map(|scope| Offer { scope, signed: bytes() });
+        let messages = (
+            offers,
+            Replies { signed: vec![bytes()], unreached },
+            ForwardedJoin { node, request: bytes() },
+            JoinVerdict { response: bytes(), refusal: Some("no".to_owned()) },
+        );
+        pinned!("ticket-messages", &wire::encode(&messages));
+    }
+}
