@@ -187,7 +187,9 @@ class Pod:
             command = ["runc", "run", "--bundle", self.dir, self.id]
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         # Containers share the root file system, in which runc creates the mount points.
-        self.wait_for("the container", lambda: '"running"' in run("runc", "state", self.id))
+        wait_for(
+            self.id, lambda: self.process.poll() is not None or "running" in run("runc", "state", self.id)
+        )
 
     def runtime_configuration(self):
         variables = {"PATH": "/usr/bin", "ORBWEAVE_DIR": "/var/lib/orbweave"}

@@ -96,8 +96,10 @@ class Containers(unittest.TestCase):
         self.assertEqual(self.wait_for_mesh(), members)
         self.assertGreater(self.visit(2), visits)
 
-        # The ticket has one use left, and its addresses are out of date.
+        # The ticket's addresses are out of date, so a new pod needs a new ticket.
         self.kubelet.start(3)
+        self.wait_for_log(3, "waiting to join")
+        self.kubelet.shell(self.ticket_command.replace("--uses 3", "--uses 1"))
         self.assertLess(members, self.wait_for_mesh())
         self.pods[0].orbweave("drain", "orbweave-3", "--wait", "--timeout=150s")
         self.kubelet.delete(3)
@@ -167,8 +169,19 @@ class Containers(unittest.TestCase):
 
         # The admin API, from the pod's loopback interface like `kubectl port-forward`.
         pod.orbweave("ui", "--no-open")
-        admin = ["--admin", "127.0.0.1:8082", "--dir", self.state_dir(0)]
-        run("nsenter", f"--net=/run/netns/{pod.address}", PROGRAM, *admin, "nodes")
+        keys = Path(tempfile.mkdtemp())
+        for name in [*MESH_KEYS, "admin.token"]:
+            shutil.copy(self.state_dir(0) / name, keys)
+        deploy = [
+            "--dir",
+            keys,
+            "--admin",
+            "127.0.0.1:8082",
+            "deploy",
+            "-f",
+            REPOSITORY / "examples/hello.yaml",
+        ]
+        run("nsenter", f"--net=/run/netns/{pod.address}", PROGRAM, *deploy)
 
         pod.terminate()
         pod.wait_for("the end of readiness", lambda: pod.probe("readiness") == 503)
@@ -181,6 +194,19 @@ class Containers(unittest.TestCase):
         self.kubelet.start(0)
         self.wait_for_mesh()
         self.assertEqual(self.pods[0].get("http", "/", Host="a.mesh"), 404)
+
+    def test_a_node_resumes_after_its_modes_are_repaired(self):
+        self.install("modes", MODES["found"])
+        self.kubelet.start(0)
+        members, volume = self.wait_for_mesh(), self.pods[0].volumes["state"]
+        self.kubelet.delete(0)
+        os.chown(volume, 0, 0)
+        self.kubelet.start(0)
+        self.assertNotEqual(self.pods[0].process.wait(120), 0)
+        self.assertIn("can be read by other users", self.pods[0].log())
+        run("chmod", "-R", "go=", volume / "node", volume / "compiled")
+        self.pods[0].start()
+        self.assertEqual(self.wait_for_mesh(), members)
 
     def test_pods_without_state_join_a_machine_outside(self):
         self.install("outside", MODES["daemon-stateless"])
