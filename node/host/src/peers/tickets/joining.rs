@@ -156,7 +156,7 @@ impl Tickets {
         let net = self.net.clone();
         let routes =
             self.actor.query_node(move |node| transport::routes_within_zone(node, &net, &BTreeSet::new()));
-        let admitters = routes.await.unwrap_or_default().into_iter().filter_map(|route| route.via);
+        let admitters = routes.await.unwrap_or_default().into_iter().flat_map(|route| route.via);
         let message = ForwardedJoin { node, request: request.to_vec().into() };
         let mut calls = FuturesUnordered::new();
         for admitter in admitters.take(FORWARDING_FAN_OUT) {

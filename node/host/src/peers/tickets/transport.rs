@@ -4,7 +4,9 @@
 //! trust: it can withhold an offer or a reply, but cannot alter or forge one.
 
 use crate::peers::query::{self, Request};
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_core::Node;
@@ -16,7 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The kinds of [`Request`] that are followed by an [`Offer`] and by a [`ForwardedJoin`].
 pub const OFFER_QUERY: u8 = 14;
@@ -25,7 +27,9 @@ pub const JOIN_QUERY: u8 = 15;
 pub const MESSAGE_BYTES_MAX: usize = LEDGER_BYTES_MAX + 1_024;
 /// Time for one node to store an offer and reply. Each forwarding step adds [`FORWARDING_TIMEOUT`].
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-const FORWARDING_TIMEOUT: Duration = Duration::from_secs(1);
+const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before an offer also goes to a zone's next gateway. The link to a failed gateway stays up for a while.
+const NEXT_GATEWAY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of unreached nodes and zones that are taken from one response.
 const UNREACHED_MAX: usize = 1_024;
 
@@ -94,8 +98,8 @@ pub struct JoinVerdict {
 
 /// One recipient of an offer.
 pub struct Route {
-    /// The node to send to. `None` if there is no working link.
-    pub via: Option<NodeId>,
+    /// The linked nodes to send to, of which one must respond.
+    pub via: Vec<NodeId>,
     scope: Scope,
     /// The nodes or zones that depend on this route.
     covers: Vec<Unreached>,
@@ -108,7 +112,7 @@ pub fn routes_within_zone(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) ->
     let admits = |id: &NodeId| node.has_admission_key(*id) == Some(true) || holders.contains(id);
     let is_other = |id: &NodeId| *id != node.id() && !node.authority().is_revoked(&(*id).into());
     let route = |id: NodeId| Route {
-        via: (net.is_up(id) && !down.contains(&id)).then_some(id),
+        via: (net.is_up(id) && !down.contains(&id)).then_some(id).into_iter().collect(),
         scope: Scope::Nobody,
         covers: vec![Unreached { node: Some(id), name: node.name(id) }],
     };
@@ -120,8 +124,9 @@ pub fn routes_within_zone(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) ->
 pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<Route> {
     let (own, others): (Vec<_>, Vec<_>) = node.zones().into_iter().partition(|zone| zone.own);
     let down = node.down();
-    let linked =
-        |gateways: &[NodeId]| gateways.iter().copied().find(|id| net.is_up(*id) && !down.contains(id));
+    let linked = |gateways: &[NodeId]| {
+        gateways.iter().copied().filter(|id| net.is_up(*id) && !down.contains(id)).collect()
+    };
     let routes = others.into_iter().map(|zone| Route {
         via: linked(&zone.gateways),
         scope: Scope::Zone,
@@ -139,18 +144,19 @@ pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<
 /// Sends an offer along all routes concurrently, and collects the replies, which are not verified yet.
 pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> Replies {
     let send = |Route { via, scope, covers }: Route| async move {
-        let offer = Offer { scope, signed: signed.to_vec().into() };
-        let deadline = REPLY_TIMEOUT + FORWARDING_TIMEOUT * scope as u32;
-        let response = match via {
-            Some(via) => timeout(deadline, call::<Replies>(net, via, OFFER_QUERY, &offer)).await.ok(),
-            None => None,
+        let offer = &Offer { scope, signed: signed.to_vec().into() };
+        let attempt = |(index, peer): (u32, NodeId)| async move {
+            sleep(NEXT_GATEWAY_DELAY * index).await;
+            match call::<Replies>(net, peer, OFFER_QUERY, offer).await.ok()? {
+                Some(replies) => (scope != Scope::Nobody || !replies.signed.is_empty()).then_some(replies),
+                // An older version accepts only its own tickets, and does not forward.
+                None => (scope == Scope::Nobody).then(Replies::default),
+            }
         };
-        match response {
-            Some(Ok(Some(replies))) if scope != Scope::Nobody || !replies.signed.is_empty() => replies,
-            // An older version accepts only its own tickets.
-            Some(Ok(None)) if scope == Scope::Nobody => Replies::default(),
-            _ => Replies { signed: Vec::new(), unreached: covers },
-        }
+        let attempts: FuturesUnordered<_> = (0..).zip(via).map(attempt).collect();
+        let mut responses = attempts.filter_map(std::future::ready);
+        let first = timeout(REPLY_TIMEOUT + FORWARDING_TIMEOUT * scope as u32, responses.next()).await;
+        first.ok().flatten().unwrap_or(Replies { signed: Vec::new(), unreached: covers })
     };
     let mut all = Replies::default();
     for replies in join_all(routes.into_iter().map(send)).await {
