@@ -59,7 +59,9 @@ pub fn list_command_for_resource_kind(word: &str) -> Option<&'static str> {
 /// Parses the arguments and the environment. An empty environment variable counts as unset.
 pub fn parse_args(argv: &[OsString]) -> Result<CommandLine, clap::Error> {
     let is_set = |name: &OsStr| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    parse_with_env(argv, is_set).map_err(|error| {
+    // An unset variable stays in the definition, so that the help names it.
+    let is_usable = |name: &OsStr| std::env::var_os(name).is_none_or(|value| !value.is_empty());
+    parse_with_env(argv, is_usable).map_err(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
             return error;
         }
@@ -205,6 +207,7 @@ mod tests {
             message.contains("Usage: orbweave [OPTIONS] <COMMAND>") && message.contains("deploy"),
             "{message}"
         );
+        assert!(parse_error("orbweave start --help").contains("ORBWEAVE_FOUNDER"));
         assert!(parse_error("orbweave describe").contains("Usage: orbweave describe <NAME>"));
     }
 }

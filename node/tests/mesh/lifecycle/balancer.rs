@@ -74,7 +74,7 @@ async fn wait_until_settled(mesh: &Mesh) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_behind_haproxy_fails_no_request() {
     let _permit = acquire_all_permits().await;
-    let flags: &[&str] = &["--shutdown-delay=3s"];
+    let flags: &[&str] = &["--shutdown-delay=5s"];
     let mut mesh = Mesh::start(&[("a", flags), ("b", flags), ("c", flags)]).await;
     let Some(balancer) = HaProxy::start(&mesh.nodes, Some(READY_PATH)) else { return };
     let clients = deploy_and_start_clients(&mesh, &balancer).await;

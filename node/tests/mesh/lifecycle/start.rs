@@ -107,7 +107,8 @@ async fn start_waits_for_a_ticket_and_for_the_mesh() {
     // The ticket appears neither in help nor in the environment of a background node.
     for subcommand in ["start", "join"] {
         let help = c.command(&[], &[subcommand, "--help"]).env("ORBWEAVE_TICKET", &ticket).output().unwrap();
-        assert!(help.status.success() && !String::from_utf8_lossy(&help.stdout).contains(half));
+        let help = String::from_utf8_lossy(&help.stdout);
+        assert!(help.contains("ORBWEAVE_TICKET_FILE") && !help.contains(half), "{help}");
     }
     let mut join = c.command(&[], &["join", "-d", "--name", "c"]);
     join.env("ORBWEAVE_TICKET", &ticket);

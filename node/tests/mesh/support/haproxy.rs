@@ -36,8 +36,9 @@ impl HaProxy {
         if let Some(path) = check_path {
             writeln!(config, "  option httpchk GET {path}").unwrap();
         }
+        // A failure takes 3 s to notice, which is longer than a node without a shutdown delay takes to exit.
         for node in nodes {
-            writeln!(config, "  server {} {} check inter 200ms fall 1 rise 1", node.name, node.ingress())
+            writeln!(config, "  server {} {} check inter 250ms fall 12 rise 1", node.name, node.ingress())
                 .unwrap();
         }
         let file = dir.path().join("haproxy.cfg");
