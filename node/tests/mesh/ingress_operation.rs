@@ -99,6 +99,15 @@ async fn a_node_is_ready_only_while_it_can_serve_the_services_of_its_peers() {
     mesh.nodes[0].run(&["uncordon", "c"]).await.ok();
     wait_for_readiness(&mesh.nodes[2], "ready").await;
 
+    // As the only node of its zone, c must become a gateway first.
+    mesh.nodes[2].flags.push("--zone=far".to_owned());
+    for _ in 0..2 {
+        mesh.nodes[2].run(&["down"]).await.ok();
+        mesh.nodes[2].kill();
+        mesh.nodes[2].spawn(&["up"]);
+        assert_serves_once_ready(&mesh.nodes[2]).await;
+    }
+
     mesh.nodes.iter_mut().for_each(Node::kill);
     mesh.nodes[0].spawn(&["up"]);
     wait_for_readiness(&mesh.nodes[0], "ready").await;
@@ -108,9 +117,9 @@ async fn a_node_is_ready_only_while_it_can_serve_the_services_of_its_peers() {
 async fn each_listener_has_its_own_address_and_the_metrics_token_reads_only_metrics() {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[])]);
-    // The node's own four ports, in reverse order.
+    // The node's own four ports, in another order.
     let at = |ip: [u8; 4], offset| SocketAddr::from((ip, mesh.nodes[0].port + offset));
-    let [http, https, peers] = [at([127, 0, 0, 1], 3), at([127, 0, 0, 1], 2), at([127, 0, 0, 3], 1)];
+    let [http, https, peers] = [at([127, 0, 0, 1], 3), at([127, 0, 0, 1], 1), at([127, 0, 0, 3], 2)];
     let [admin, local_admin] = [at([0, 0, 0, 0], 0), at([127, 0, 0, 1], 0)];
     let (token_file, token) = (mesh.root.path().join("token"), "0123456789abcdef");
     std::fs::write(&token_file, format!("{token}\n")).unwrap();
@@ -147,7 +156,7 @@ async fn each_listener_has_its_own_address_and_the_metrics_token_reads_only_metr
     assert_eq!((ports.http, ports.https, ports.mesh, ports.admin), (http, Some(https), peers, Some(admin)));
     assert_eq!(http_request(http, "a", READY_PATH, "").await.unwrap().status, 200);
     assert_eq!(presented_certificate(https, "localhost").await, "service.pem");
-    assert!(node.run(&["ui", "--no-open"]).await.ok().starts_with("http://127.0.0.1:"));
+    assert!(node.run(&["ui", "--no-open"]).await.ok().starts_with("http://127.0.0.3:"));
     let full_access = std::fs::read_to_string(node.dir.token()).unwrap();
     for (request, token, expected) in [
         ("GET /metrics", token, "200"),

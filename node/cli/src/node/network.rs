@@ -71,7 +71,7 @@ fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
 fn check_fallback_port(port: u16, ports: &Ports) -> Result<(), Failure> {
     const OTHER_PORT_HINT: &str = "choose another --fallback-port, or remove it with --forget fallback-port";
     let address = SocketAddr::new(ports.mesh.ip(), port);
-    let dashboard = SocketAddr::new(ports.http.ip(), ports.http.port().saturating_add(2));
+    let dashboard = SocketAddr::new(ports.mesh.ip(), ports.mesh.port().saturating_add(1));
     let used = [
         (Some(ports.http), "HTTP ingress"),
         (ports.admin.or(Some(dashboard)), "dashboard"),

@@ -72,10 +72,10 @@ pub(super) async fn open_dashboard<B: Backend>(
     request: Result<Json<DashboardRequest>, JsonRejection>,
 ) -> Result<Json<DashboardResponse>, ApiError> {
     let Json(request) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let http = api.backend.status().await.ports.http;
-    let ip = if http.ip().is_loopback() { http.ip() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
-    // The port that `--admin-tcp` would use, unless the HTTP ingress has its own address.
-    let preferred = SocketAddr::new(ip, http.port().saturating_add(2));
+    let mesh = api.backend.status().await.ports.mesh;
+    let ip = if mesh.ip().is_loopback() { mesh.ip() } else { IpAddr::V4(Ipv4Addr::LOCALHOST) };
+    // The port that `--admin-tcp` would use, unless the mesh has its own address.
+    let preferred = SocketAddr::new(ip, mesh.port().saturating_add(1));
     let LoopbackEndpoint { address, tokens } = door.open_listener(preferred).await?;
     let access = if request.may_change { AccessLevel::Full } else { AccessLevel::ReadOnly };
     let code =

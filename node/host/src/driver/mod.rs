@@ -120,12 +120,12 @@ impl From<ActorError> for DriverError {
 fn advice_for_listen_error(error: &std::io::Error) -> &'static str {
     match error.kind() {
         std::io::ErrorKind::AddrNotAvailable => {
-            "this machine has no such address: correct --listen, or the --…-address flag that names it"
+            "this machine has no such address: correct --listen, or the flag that sets this address"
         }
         std::io::ErrorKind::PermissionDenied => {
             "ports below 1024 need a privilege: sudo setcap cap_net_bind_service=+ep \"$(command -v orbweave)\""
         }
-        _ => "choose another --port or --…-address, or stop the process that uses the port",
+        _ => "choose another --port (or --http-address and the like), or stop the process that uses the port",
     }
 }
 

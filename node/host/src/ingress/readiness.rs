@@ -19,6 +19,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Time without a new link after which a starting node stops waiting for its peers.
 const NEXT_LINK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same time while a service may run in another zone. It is longer, because the zones may first have to
+/// choose their gateways.
+const REMOTE_ZONE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Maximum time for which a starting node waits, even if it is still receiving records or opening links.
 const STARTUP_TIME_MAX: Duration = Duration::from_secs(15);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -67,8 +70,7 @@ async fn wait_for_peers(handle: &IngressHandle) {
         if outstanding.link_count > link_count {
             (link_count, last_link_at) = (outstanding.link_count, Instant::now());
         }
-        let is_receiving_records = outstanding.lacks_workloads && outstanding.link_count > 0;
-        if !is_receiving_records && last_link_at.elapsed() >= NEXT_LINK_TIMEOUT {
+        if last_link_at.elapsed() >= outstanding.timeout {
             return tracing::info!("ready, although some peers or services cannot be reached yet");
         }
         sleep(STARTUP_POLL_INTERVAL).await;
@@ -77,7 +79,8 @@ async fn wait_for_peers(handle: &IngressHandle) {
 
 /// What a starting node is still waiting for.
 struct Outstanding {
-    lacks_workloads: bool,
+    /// How long to wait for it after the latest new link.
+    timeout: Duration,
     /// The awaited peers that this node can dial.
     peers: Vec<PeerAddress>,
     /// Number of links to peers that are not on scheduled links.
@@ -101,16 +104,20 @@ impl Outstanding {
             node.known().filter(is_expected).filter(|peer| !is_reached(peer)).collect();
         let lacks_workloads = !published.is_complete();
         let (mut is_waiting, mut awaited) = (lacks_workloads, BTreeSet::new());
+        let mut lacks_gateway = false;
         if lacks_workloads {
             awaited.extend(unreached.iter().copied().take(SYNC_SOURCES_MAX));
         } else {
-            let has_other_zones = node.zones().len() > 1;
+            // The first node of a second zone links to a peer before any zone has a gateway that describes it.
+            let members: BTreeSet<NodeId> = node.known().collect();
+            let has_other_zones =
+                node.zones().len() > 1 || net.peers().iter().any(|peer| !members.contains(peer));
             for route in node.routes().iter().filter(|route| route.route.is_some()) {
                 if route.replicas.is_empty() && route.beyond.is_empty() {
                     awaited.extend(
                         unreached.iter().copied().filter(|peer| node.held_of(&route.name, *peer) > 0),
                     );
-                    is_waiting |= has_other_zones
+                    lacks_gateway |= has_other_zones
                         && node.slots_wanted(&route.name) > 0
                         && node.holders(&route.name).is_empty();
                 } else {
@@ -122,10 +129,16 @@ impl Outstanding {
                 }
             }
         }
-        (is_waiting || !awaited.is_empty()).then(|| Self {
-            lacks_workloads,
+        let link_count = net.peers().into_iter().filter(|peer| !node.is_scheduled(*peer)).count();
+        let timeout = match link_count {
+            1.. if lacks_workloads => STARTUP_TIME_MAX,
+            1.. if lacks_gateway => REMOTE_ZONE_TIMEOUT,
+            _ => NEXT_LINK_TIMEOUT,
+        };
+        (is_waiting || lacks_gateway || !awaited.is_empty()).then(|| Self {
+            timeout,
             peers: addresses_to_dial(node, &awaited),
-            link_count: net.peers().into_iter().filter(|peer| !node.is_scheduled(*peer)).count(),
+            link_count,
         })
     }
 }
