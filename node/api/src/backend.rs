@@ -233,6 +233,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Elsewhere> + Send;
     /// Shuts the node down gracefully.
     fn shutdown(&self) -> impl Future<Output = ()> + Send;
+    /// Returns how long the node keeps serving after [`shutdown`](Self::shutdown) is called.
+    #[doc(hidden)]
+    fn shutdown_delay(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Returns a receiver that yields the values of `from`, converted by `map`.
