@@ -258,7 +258,14 @@ impl Fleet {
             .open(&node.log_path)
             .map_err(DemoError::io(what.clone()))?;
         let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
-        let child = Command::new(executable)
+        let mut command = Command::new(executable);
+        // Variables of node flags are meant for the user's own node.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("ORBWEAVE_") && name != "ORBWEAVE_LOG" {
+                command.env_remove(name);
+            }
+        }
+        let child = command
             .arg("--dir")
             .arg(node.state_dir.path())
             .args(args)

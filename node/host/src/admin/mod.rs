@@ -6,6 +6,7 @@ mod codes;
 pub mod dashboard;
 mod live;
 mod metrics;
+mod metrics_access;
 pub mod page;
 pub mod query_server;
 pub mod routes;

@@ -6,6 +6,7 @@ use crate::diagnostics;
 use crate::diagnostics::diagnosis::{self, LINK_LIST_BYTES_MAX};
 use crate::journal::{self, EventLog, GuestLogBuffer};
 use crate::peers::network::NetworkHandle;
+use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, Tickets};
 use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
@@ -43,8 +44,8 @@ pub struct QueryServer {
 }
 
 /// Serves one query from a member.
-pub async fn serve(handle: Arc<QueryServer>, peer: NodeId, mut send: SendStream, mut recv: RecvStream) {
-    if let Err(e) = handle_request(&handle, peer, &mut send, &mut recv).await {
+pub async fn serve(handle: Arc<QueryServer>, tickets: Arc<Tickets>, peer: NodeId, mut send: SendStream, mut recv: RecvStream) {
+    if let Err(e) = handle_request(&handle, &tickets, peer, &mut send, &mut recv).await {
         tracing::debug!("the query from node {} was aborted: {e}", peer.short());
         send.reset(0);
     }
@@ -52,12 +53,16 @@ pub async fn serve(handle: Arc<QueryServer>, peer: NodeId, mut send: SendStream,
 
 async fn handle_request(
     handle: &QueryServer,
+    tickets: &Arc<Tickets>,
     peer: NodeId,
     send: &mut SendStream,
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
     let Request { kind: what, workload, follow, node } = timeout(QUERY_STEP_TIMEOUT, request).await??;
+    if matches!(what, OFFER_QUERY | JOIN_QUERY) {
+        return tickets.serve(peer, what, send, recv).await;
+    }
     // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {
         let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;

@@ -11,7 +11,7 @@ use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use crate::executor::compiling;
 use crate::inbox::ActorHandle;
-use crate::ingress::SharedRouteTable;
+use crate::ingress::{IngressHandle, SharedRouteTable};
 use crate::journal::{EventLog, SharedFailureReason};
 use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
@@ -65,6 +65,7 @@ pub struct Diagnostics {
     pub providers: ProviderQueries,
     pub events: EventLog,
     pub routes: SharedRouteTable,
+    pub ingress: IngressHandle,
     pub clock: MeshClock,
     /// The state directory.
     pub state_dir: PathBuf,
@@ -256,6 +257,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(links::down(&facts.describe_peers(down)));
     found.extend(links::advertised(&handle.net.watch_addresses().borrow(), &facts.member_addresses));
     found.extend(disk_finding);
+    found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;
     found.extend(platform::memory().map(|memory| disk::judge_memory(memory, offered)));
     let wanted = compiling::concurrent_instances_wanted(&handle.settings.capacity);

@@ -1,4 +1,5 @@
-//! The request format of `Admin` streams, on which members query each other. A query changes nothing.
+//! The request format of `Admin` streams, on which members query each other. Only those about tickets
+//! change anything.
 
 use minicbor::{Decode, Encode};
 use orbweave_ingress::frame;
@@ -32,6 +33,8 @@ pub struct Request {
     /// - 11: the node's report on the drain of `node`
     /// - 12: the failing providers of this workload
     /// - 13: the failing providers of all workloads
+    /// - 14: an offer of the [ticket ledger](super::tickets), in a second frame
+    /// - 15: a forwarded join request, in a second frame
     #[n(0)]
     pub kind: u8,
     #[n(1)]
