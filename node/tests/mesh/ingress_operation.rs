@@ -16,6 +16,22 @@ use tokio_rustls::TlsConnector;
 
 const LIVE_PATH: &str = "/.well-known/orbweave/live";
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_node_of_a_mesh_serves_as_soon_as_it_is_ready_after_a_restart() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::start(&[("n1", &[])]).await;
+    let node = &mut mesh.nodes[0];
+    node.deploy(&manifest("web", "hello-http", "replicas: 1\nroute: { host: web }\n")).await;
+    node.run(&["down"]).await.ok();
+    node.kill();
+    node.up().await;
+    wait_for("readiness", secs(30), async || {
+        http_request(node.ingress(), "web", READY_PATH, "").await.ok().filter(|response| response.status == 200)
+    })
+    .await;
+    assert_eq!(http_request(node.ingress(), "web", "/", "").await.unwrap().status, 200);
+}
+
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates").join(name)
 }

@@ -1,7 +1,7 @@
 //! Determines the state that the ingress's health endpoints report.
 //!
-//! A starting node is ready once it has the mesh's workloads, and can reach each routed service that runs on
-//! another node. It does not wait indefinitely: its peers may be down, and it may be the only node left to
+//! A starting node is ready once it has the mesh's workloads, and can reach each routed service.
+//! It does not wait indefinitely: its peers may be down, and it may be the only node left to
 //! serve.
 
 use super::IngressHandle;
@@ -112,11 +112,15 @@ impl Outstanding {
             let members: BTreeSet<NodeId> = node.known().collect();
             let has_other_zones =
                 node.zones().len() > 1 || net.peers().iter().any(|peer| !members.contains(peer));
+            let is_alone = !members.iter().any(is_expected);
             for route in node.routes().iter().filter(|route| route.route.is_some()) {
                 if route.replicas.is_empty() && route.beyond.is_empty() {
                     awaited.extend(
                         unreached.iter().copied().filter(|peer| node.held_of(&route.name, *peer) > 0),
                     );
+                    // The service's first replica is about to start on this node.
+                    is_waiting |= node.held_of(&route.name, node.id()) > 0
+                        || (is_alone && node.slots_wanted(&route.name) > 0);
                     lacks_gateway |= has_other_zones
                         && node.slots_wanted(&route.name) > 0
                         && node.holders(&route.name).is_empty();
