@@ -5,6 +5,9 @@ use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_engines_serve_more_requests_than_fit_a_short_address_space() {
+    if !orbweave_golden::require_program("prlimit") {
+        return;
+    }
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mut mesh.nodes[0];

@@ -147,16 +147,19 @@ async fn a_node_keeps_serving_during_its_shutdown_delay() {
     node.deploy(&manifest("hello", "hello-http", "route: { host: hello.mesh }\n")).await;
     assert_eq!(readiness(node).await, Some(200));
 
-    let interrupt = async {
-        wait_for("not ready", CHANGE_TIMEOUT, async || (readiness(node).await? == 503).then_some(())).await;
-        assert_eq!(http_request(node.ingress(), "hello.mesh", "/", "").await.unwrap().status, 200);
-        // The second signal ends the process immediately. These two cannot be merged into one.
-        node.signal(Signal::TERM);
-        node.signal(Signal::INT);
-    };
-    let (down, ()) = tokio::join!(node.run(&["down"]), interrupt);
-    assert!(down.stderr.contains("keeps serving for 1h"), "{}", down.stderr);
-    down.ok();
+    let mut down = Command::new(&node.program);
+    down.arg("--dir").arg(node.dir.path()).arg("down");
+    let pid = rustix::process::Pid::from_raw(node.dir.running_pid().unwrap().try_into().unwrap()).unwrap();
+    node.spawn_command(down);
+    wait_for_output(node, "keeps serving for 1h").await;
+    wait_for("not ready", CHANGE_TIMEOUT, async || (readiness(node).await? == 503).then_some(())).await;
+    assert_eq!(http_request(node.ingress(), "hello.mesh", "/", "").await.unwrap().status, 200);
+
+    // The second signal ends the process immediately. Two different signals cannot be merged into one.
+    for signal in [Signal::TERM, Signal::INT] {
+        rustix::process::kill_process(pid, signal).unwrap();
+    }
+    assert_eq!(node.wait_for_exit(CHANGE_TIMEOUT).await, Some(0));
 }
 
 #[tokio::test]

@@ -45,9 +45,22 @@ pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Re
 /// explains them.
 async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
     let (mut failed_attempts, mut last_reported) = (0_u32, None);
+    let mut has_seen_ticket = false;
     // The directory is not locked while waiting, so an operator can also run `orbweave init` in it.
     while membership::lack(dir)? == Some(Lack::Mesh) {
-        let (obstacle, delay) = match try_to_become_member(dir, args, flags).await? {
+        let ticket = find_ticket(args).await?;
+        has_seen_ticket |= !matches!(ticket, Ok(None));
+        let attempt = match ticket {
+            Ok(Some(ticket)) => try_to_join(dir, &ticket, args, flags).await?,
+            Ok(None) if !has_seen_ticket => found_or_wait(dir, args)?,
+            // A ticket shows that a mesh exists. This node must not create another while the file is being
+            // replaced, and is missing, empty or half-written.
+            Ok(None) => Attempt::NoTicket(
+                Failure::new("the ticket file is now missing or empty").fix(where_to_put_ticket(args)),
+            ),
+            Err(unusable) => Attempt::NoTicket(unusable),
+        };
+        let (obstacle, delay) = match attempt {
             Attempt::Succeeded => break,
             Attempt::NoTicket(obstacle) => (obstacle, TICKET_POLL_INTERVAL),
             Attempt::Unreachable(obstacle) => {
@@ -74,19 +87,14 @@ enum Attempt {
     Unreachable(Failure),
 }
 
-async fn try_to_become_member(
+async fn try_to_join(
     dir: &StateDir,
+    ticket: &AnyTicket,
     args: &StartArgs,
     flags: &NodeFlags,
 ) -> Result<Attempt, Failure> {
-    let ticket = match find_ticket(args).await? {
-        Ok(Some(ticket)) => ticket,
-        Ok(None) => return found_or_wait(dir, args),
-        // The file may be half-written. It shows that a mesh exists, so this node must not create one.
-        Err(unusable) => return Ok(Attempt::NoTicket(unusable)),
-    };
     let name = args.name.as_ref().map(WorkloadName::as_str);
-    match join::enrol(dir, &ticket, name, &args.node, flags).await {
+    match join::enrol(dir, ticket, name, &args.node, flags).await {
         Ok(()) => Ok(Attempt::Succeeded),
         Err(EnrolError::Unreachable(failure)) => Ok(Attempt::Unreachable(failure)),
         Err(EnrolError::Refused(failure)) => Err(failure),

@@ -86,7 +86,7 @@ async fn start_waits_for_a_ticket_and_for_the_mesh() {
     wait_for_output(b, "write the ticket to").await;
     terminate(b).await;
 
-    // A half-written ticket must not make the founder create a mesh.
+    // A ticket file that is half-written or being replaced must not make the founder create a mesh.
     let half = &ticket[..ticket.len() / 2];
     fs::write(&file, half).unwrap();
     let reported = b.output().matches("waiting to join").count();
@@ -95,6 +95,8 @@ async fn start_waits_for_a_ticket_and_for_the_mesh() {
         (b.output().matches("waiting to join").count() > reported).then_some(())
     })
     .await;
+    fs::write(&file, "").unwrap();
+    wait_for_output(b, "now missing or empty").await;
     fs::write(&file, format!("{ticket}\n")).unwrap();
     wait_for_output(b, "cannot join").await;
     let founder = a.up().await;

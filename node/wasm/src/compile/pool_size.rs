@@ -5,6 +5,7 @@
 
 use crate::limit::{INSTANCES_MAX, MEMORIES_PER_COMPONENT_MAX};
 use rustix::process::{Resource, getrlimit};
+use std::sync::LazyLock;
 
 /// The address space for one linear memory, with its guard region and an instance's tables and stacks.
 const BYTES_PER_MEMORY: u64 = (4 << 30) + (64 << 20);
@@ -50,10 +51,13 @@ pub fn instances_that_fit(instances: u32) -> u32 {
 }
 
 fn address_space_bytes() -> u64 {
-    // Kernels place stacks in the upper half of the address space.
-    let on_stack = 0u8;
-    let size = ((&raw const on_stack).addr() as u64).checked_next_power_of_two().unwrap_or(u64::MAX);
-    size.min(getrlimit(Resource::As).current.unwrap_or(u64::MAX))
+    // Kernels place stacks in the upper half of the address space, until the pools have filled it. The size is
+    // therefore measured only once.
+    static SIZE: LazyLock<u64> = LazyLock::new(|| {
+        let on_stack = 0u8;
+        ((&raw const on_stack).addr() as u64).checked_next_power_of_two().unwrap_or(u64::MAX)
+    });
+    (*SIZE).min(getrlimit(Resource::As).current.unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

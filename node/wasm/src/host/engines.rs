@@ -68,9 +68,13 @@ impl EngineWithLinker {
             match engine::create_execution_engine(pool_size, concurrent) {
                 Ok(engine) => break engine,
                 Err(error) => {
-                    let advice = "cannot reserve the address space for instances: raise `ulimit -v` to 64 GiB";
+                    let advice =
+                        "cannot reserve the address space for instances: raise `ulimit -v` to 64 GiB";
                     pool_size = pool_size.halved().ok_or_else(|| error.context(advice))?;
-                    tracing::warn!("address space is short: trying a pool of {} instances", pool_size.instances);
+                    tracing::warn!(
+                        "address space is short: trying a pool of {} instances",
+                        pool_size.instances
+                    );
                 }
             }
         };
