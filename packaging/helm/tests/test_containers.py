@@ -96,10 +96,8 @@ class Containers(unittest.TestCase):
         self.assertEqual(self.wait_for_mesh(), members)
         self.assertGreater(self.visit(2), visits)
 
-        # The ticket's addresses are out of date, so a new pod needs a new ticket.
+        # The ticket has one use left. Its addresses are out of date, so a new pod needs the names after it.
         self.kubelet.start(3)
-        self.wait_for_log(3, "waiting to join")
-        self.kubelet.shell(self.ticket_command.replace("--uses 3", "--uses 1"))
         self.assertLess(members, self.wait_for_mesh())
         self.pods[0].orbweave("drain", "orbweave-3", "--wait", "--timeout=150s")
         self.kubelet.delete(3)

@@ -65,6 +65,16 @@ class Render(unittest.TestCase):
         self.assertEqual(workload(objects("found"))["spec"]["serviceName"], name)
         self.assertEqual(flags("found")["--advertise"], f"$(POD_NAME).{name}.edge.svc.cluster.local")
 
+    def test_the_ticket_names_the_pods_only_if_they_found_the_mesh(self):
+        def hosts(values):
+            notes = helm("install", "orbweave", "--namespace=edge", "--dry-run=client", values=values)
+            return re.search(r'printf %s "\$ticket(.*?)"', notes)[1]
+
+        names = [f"orbweave-{index}.orbweave-nodes.edge.svc.cluster.local" for index in range(3)]
+        self.assertEqual(hosts(MODES["everything"]), "@" + ",".join(f"{name}:9001" for name in names))
+        self.assertEqual(hosts({**MODES["found"], "replicas": 1}), f"@{names[0]}:8081")
+        self.assertEqual((hosts(MODES["join"]), hosts(MODES["daemon-found"])), ("", ""))
+
     def test_the_environment_and_saved_flags_do_not_override_the_release(self):
         for mode in MODES:
             self.assertIs(pod(mode)["enableServiceLinks"], False)

@@ -8,6 +8,18 @@
 {{ include "orbweave.fullname" . }}-nodes
 {{- end }}
 
+{{/* The domain under which each pod of the StatefulSet has its name. */}}
+{{- define "orbweave.podDomain" -}}
+{{ include "orbweave.headlessService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The first three pods, as HOST:PORT. A ticket itself lists only IP addresses, which change with the pods. */}}
+{{- define "orbweave.ticketHosts" -}}
+{{- range $index := until (max .Values.replicas 1 | min 3 | int) -}}
+{{ if $index }},{{ end }}{{ include "orbweave.fullname" $ }}-{{ $index }}.{{ include "orbweave.podDomain" $ }}:{{ add $.Values.port 1 }}
+{{- end -}}
+{{- end }}
+
 {{- define "orbweave.ticketSecret" -}}
 {{ .Values.ticket.secretName | default (printf "%s-ticket" (include "orbweave.fullname" .)) }}
 {{- end }}

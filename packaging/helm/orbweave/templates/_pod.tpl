@@ -12,7 +12,7 @@
 {{- if $isStatefulSet }}
 - --name=$(POD_NAME)
 {{- /* Peers store this name, and resolve it again when the pod's address has changed. */}}
-- --advertise=$(POD_NAME).{{ include "orbweave.headlessService" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+- --advertise=$(POD_NAME).{{ include "orbweave.podDomain" . }}
 {{- end }}
 {{- with .Values.mesh.found }}
 - --found={{ . }}
