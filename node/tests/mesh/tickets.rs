@@ -112,8 +112,12 @@ async fn a_ticket_in_a_released_file_works_from_standard_input_and_errors_hide_t
     assert!(node.run(&["join"]).await.failed().contains("--ticket-file"));
     assert!(node.run(&["join", &ticket, "--ticket-file", path]).await.failed().contains("either"));
     std::fs::write(&file, damaged).unwrap();
-    for args in [&["join", "--ticket-file", path][..], &["join", damaged], &["join", &format!("{ticket}@x")]]
-    {
+    for args in [
+        &["join", "--ticket-file", path][..],
+        &["join", "--ticket-file", &ticket],
+        &["join", damaged],
+        &["join", &format!("{ticket}@x")],
+    ] {
         let error = node.run(args).await.failed();
         assert!(error.contains("the ticket") && !error.contains(&ticket[3..40]), "{error}");
     }

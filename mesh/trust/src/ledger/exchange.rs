@@ -2,13 +2,16 @@
 //!
 //! Both messages are signed with an admission key, so any member may carry them. Replaying an offer is harmless,
 //! because merging is idempotent. A reply is valid only for its offer.
+//!
+//! A probe is an offer that has a digest in place of the entries. It shows cheaply whether an exchange is needed.
 
 use super::signed::{Signed, UPDATE_PREFIX};
 use super::{Admitter, Entry, LEDGER_BYTES_MAX, TicketLedger};
+use crate::authority::Authority;
 use crate::role::Roles;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId};
+use orbweave_model::{Hash, NodeId, Wall};
 use std::collections::BTreeMap;
 
 /// The reason why an offer or a reply was rejected. The ledger is unchanged.
@@ -23,6 +26,9 @@ pub enum LedgerUpdateError {
     /// The reply belongs to another offer.
     #[error("the ticket update responds to another request")]
     Stale,
+    /// The reply belongs to a probe, and its sender has a different ledger.
+    #[error("the ticket ledgers differ")]
+    Differs,
 }
 
 #[derive(Encode, Decode)]
@@ -35,22 +41,34 @@ struct Update {
     nonce: Hash,
     #[n(2)]
     entries: Vec<Entry>,
+    /// The digest of the sender's ledger: in a probe, and in the reply to a probe that does not match.
+    #[n(3)]
+    digest: Option<Hash>,
 }
 
 impl TicketLedger {
     /// Returns the whole ledger as an offer. `nonce` must be random.
     pub fn offer(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
-        sign_update(me, Hash(nonce), self.0.values().cloned().collect())
+        sign_update(me, Hash(nonce), self.0.values().cloned().collect(), None)
+    }
+
+    /// Returns a probe, which only nodes with an equal ledger acknowledge. `nonce` must be random.
+    pub fn probe(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
+        sign_update(me, Hash(nonce), Vec::new(), Some(self.digest()))
     }
 
     /// Merges an offer, and returns a reply with the entries that differ from it. Persist the ledger before
     /// sending the reply, which acknowledges everything in the offer.
     pub fn reply(&mut self, me: &Admitter<'_>, offer: &[u8]) -> Result<Vec<u8>, LedgerUpdateError> {
-        let offered = verify_update(me, offer)?.entries;
+        let Update { entries: offered, digest, .. } = verify_update(me.authority, me.now, offer)?;
+        if let Some(theirs) = digest {
+            let differing = Some(self.digest()).filter(|own| *own != theirs);
+            return Ok(sign_update(me, Hash::of(offer), Vec::new(), differing));
+        }
         self.merge(me, &offered);
         let offered: BTreeMap<Hash, &Entry> = offered.iter().map(|entry| (entry.id(), entry)).collect();
         let differing = self.0.values().filter(|entry| offered.get(&entry.id()) != Some(entry));
-        Ok(sign_update(me, Hash::of(offer), differing.cloned().collect()))
+        Ok(sign_update(me, Hash::of(offer), differing.cloned().collect(), None))
     }
 
     /// Merges the reply to the offer whose hash is `offer`, and returns the node that sent it.
@@ -60,24 +78,36 @@ impl TicketLedger {
         offer: Hash,
         reply: &[u8],
     ) -> Result<NodeId, LedgerUpdateError> {
-        let update = verify_update(me, reply)?;
+        let update = verify_update(me.authority, me.now, reply)?;
         if update.nonce != offer {
             return Err(LedgerUpdateError::Stale);
+        }
+        if update.digest.is_some() {
+            return Err(LedgerUpdateError::Differs);
         }
         self.merge(me, &update.entries);
         Ok(update.sender)
     }
+
+    fn digest(&self) -> Hash {
+        Hash::of(&self.encode())
+    }
 }
 
-fn sign_update(me: &Admitter<'_>, nonce: Hash, entries: Vec<Entry>) -> Vec<u8> {
-    let update = Update { sender: me.node, nonce, entries };
+/// Returns whether an offer or a reply comes from a node that may admit. Any member can check this.
+pub fn is_authorised_update(authority: &Authority, now: Wall, bytes: &[u8]) -> bool {
+    verify_update(authority, now, bytes).is_ok()
+}
+
+fn sign_update(me: &Admitter<'_>, nonce: Hash, entries: Vec<Entry>, digest: Option<Hash>) -> Vec<u8> {
+    let update = Update { sender: me.node, nonce, entries, digest };
     wire::encode(&Signed::new(UPDATE_PREFIX, me.authority.mesh(), me.key, update))
 }
 
-fn verify_update(me: &Admitter<'_>, bytes: &[u8]) -> Result<Update, LedgerUpdateError> {
+fn verify_update(authority: &Authority, now: Wall, bytes: &[u8]) -> Result<Update, LedgerUpdateError> {
     let update: Signed<Update> = wire::decode_open("a ticket update", bytes, LEDGER_BYTES_MAX)?;
-    let is_authorised = me.authority.may(&update.signer, Roles::ADMIT, me.now)
-        && !me.authority.is_revoked(&update.value.sender.into())
-        && update.is_authentic(UPDATE_PREFIX, me.authority.mesh());
+    let is_authorised = authority.may(&update.signer, Roles::ADMIT, now)
+        && !authority.is_revoked(&update.value.sender.into())
+        && update.is_authentic(UPDATE_PREFIX, authority.mesh());
     if is_authorised { Ok(update.value) } else { Err(LedgerUpdateError::Unauthorised) }
 }

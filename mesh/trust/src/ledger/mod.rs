@@ -5,12 +5,13 @@
 //!
 //! To admit a node, [`reserve`](TicketLedger::reserve) a use, exchange ledgers with the other admitting nodes,
 //! and then [`confirm`](TicketLedger::confirm) the use. As in Lamport's mutual exclusion, each reservation is
-//! ordered after all that its node knows, so nodes that reach each other never exceed the limit together.
+//! ordered after all that its node knows, so nodes that reach each other never exceed the limit together. A
+//! confirmed use moves to the front of the queue, so a node that missed it cannot displace it.
 
 mod exchange;
 mod signed;
 
-pub use exchange::LedgerUpdateError;
+pub use exchange::{LedgerUpdateError, is_authorised_update};
 pub use signed::TicketProof;
 
 use crate::authority::Authority;
@@ -33,6 +34,8 @@ pub const LEDGER_BYTES_MAX: usize = 24 * 1024 * 1024;
 pub const EXPIRED_TICKET_RETENTION: Duration = Duration::from_secs(3_600);
 /// Maximum number of holders that are recorded for a ticket.
 const HOLDERS_MAX: usize = 64;
+/// The timestamp of a confirmed use. It precedes that of every other reservation.
+const CONFIRMED: u32 = 0;
 
 /// One admitting node's copy of the mesh's tickets, by ID. A ticket's ID is the hash of its token.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -120,7 +123,7 @@ struct Entry {
     terms: Signed<Terms>,
     #[n(1)]
     is_removed: bool,
-    /// The nodes that have reserved a use, each with its Lamport timestamp.
+    /// The nodes that have reserved a use, each with its Lamport timestamp or [`CONFIRMED`].
     #[n(2)]
     reservations: BTreeMap<NodeId, u32>,
     /// The nodes that store the ticket. A removal must reach them, even after their node records have expired.
@@ -205,18 +208,20 @@ impl TicketLedger {
         entry.check_validity(me)?;
         if !entry.reservations.contains_key(&node) {
             entry.check_capacity()?;
-            let timestamp = entry.reservations.values().max().map_or(0, |last| last.saturating_add(1));
-            entry.reservations.insert(node, timestamp);
+            let last = entry.reservations.values().copied().max().unwrap_or(CONFIRMED);
+            entry.reservations.insert(node, last.saturating_add(1));
         }
         Ok(())
     }
 
-    /// Checks that the reservation of `node` still stands, after an exchange with the other admitting nodes.
-    pub fn confirm(&self, me: &Admitter<'_>, id: &Hash, node: NodeId) -> Result<(), TicketRefusal> {
-        let entry = self.0.get(id).ok_or(TicketRefusal::Unknown)?;
+    /// Confirms the reservation of `node` if it still stands, after an exchange with the other admitting nodes.
+    /// Persist the ledger before admitting the node.
+    pub fn confirm(&mut self, me: &Admitter<'_>, id: &Hash, node: NodeId) -> Result<(), TicketRefusal> {
+        let entry = self.0.get_mut(id).ok_or(TicketRefusal::Unknown)?;
         entry.check_validity(me)?;
         let used_up = TicketRefusal::UsedUp(entry.terms.value.uses);
-        if entry.reservations.contains_key(&node) { Ok(()) } else { Err(used_up) }
+        *entry.reservations.get_mut(&node).ok_or(used_up)? = CONFIRMED;
+        Ok(())
     }
 
     /// Returns all tickets, ordered by ID.
@@ -263,7 +268,7 @@ impl TicketLedger {
         let entries = match TicketBook::decode(bytes) {
             Ok(book) => {
                 let convert = |(id, expires, uses, joined): (Hash, Wall, u32, &BTreeSet<NodeId>)| Entry {
-                    reservations: joined.iter().map(|node| (*node, 0)).collect(),
+                    reservations: joined.iter().map(|node| (*node, CONFIRMED)).collect(),
                     ..Entry::new(me, Terms { id, issuer: me.node, expires, uses, proof_key: None })
                 };
                 book.entries().map(convert).collect()

@@ -5,7 +5,7 @@ use orbweave_golden::pinned;
 use orbweave_model::{Hash, NodeId, Wall};
 use orbweave_trust::ledger::{
     Admitter, EXPIRED_TICKET_RETENTION, LEDGER_ENTRIES_MAX, LedgerUpdateError, TicketClaim, TicketLedger,
-    TicketProof, TicketRefusal,
+    TicketProof, TicketRefusal, is_authorised_update,
 };
 use orbweave_trust::{Roles, Strict, TICKETS_MAX, TicketBook, TicketError};
 use proptest::prelude::*;
@@ -184,6 +184,36 @@ proptest! {
 }
 
 #[test]
+fn a_node_that_missed_the_uses_of_a_ticket_cannot_displace_them() {
+    let (world, id) = (Fixture::new(), Hash::of(&TOKEN));
+    let (present, absent) = (admitter(&world, 0), admitter(&world, 1));
+    let mut ledgers = ledgers_with_ticket(&world, 2);
+    for joiner in [8, 9] {
+        reserve(&mut ledgers[0], &present, joiner).unwrap();
+        ledgers[0].confirm(&present, &id, NodeId([joiner; 32])).unwrap();
+    }
+    // The lowest ID wins among equal timestamps.
+    reserve(&mut ledgers[1], &absent, 7).unwrap();
+    exchange_between(&world, &mut ledgers, 1, 0);
+    assert_eq!(ledgers[1].confirm(&absent, &id, NodeId([7; 32])), Err(TicketRefusal::UsedUp(2)));
+}
+
+#[test]
+fn a_probe_is_small_and_only_an_equal_ledger_acknowledges_it() {
+    let world = Fixture::new();
+    let (me, other) = (admitter(&world, 0), admitter(&world, 1));
+    let mut ledgers = ledgers_with_ticket(&world, 100);
+    (0..100).for_each(|joiner| reserve(&mut ledgers[0], &me, joiner).unwrap());
+    for expected in [Err(LedgerUpdateError::Differs), Ok(other.node)] {
+        let probe = ledgers[0].probe(&me, [0; 32]);
+        let reply = ledgers[1].reply(&other, &probe).unwrap();
+        assert!(probe.len() < 256 && reply.len() < 256);
+        assert_eq!(ledgers[0].merge_reply(&me, Hash::of(&probe), &reply), expected);
+        converge(&world, &mut ledgers);
+    }
+}
+
+#[test]
 fn a_key_that_may_not_admit_cannot_add_a_ticket_or_acknowledge_an_offer() {
     let world = Fixture::new();
     let (me, mut ledger) = (admitter(&world, 0), TicketLedger::default());
@@ -191,6 +221,8 @@ fn a_key_that_may_not_admit_cannot_add_a_ticket_or_acknowledge_an_offer() {
     let mut forged = TicketLedger::default();
     forged.issue(&member, &TOKEN, 1, NOW + HOUR).unwrap();
     assert_eq!(ledger.reply(&me, &forged.offer(&member, [0; 32])), Err(LedgerUpdateError::Unauthorised));
+    assert!(!is_authorised_update(&world.authority, NOW, &forged.offer(&member, [0; 32])));
+    assert!(is_authorised_update(&world.authority, NOW, &ledger.offer(&me, [0; 32])));
     // A valid signature on the offer does not validate the tickets in it.
     ledger.reply(&me, &forged.offer(&admitter(&world, 1), [0; 32])).unwrap();
     assert_eq!(ledger, TicketLedger::default());
@@ -289,8 +321,10 @@ fn ledger_encodings_are_stable() {
     let world = Fixture::new();
     let (me, mut ledger) = (admitter(&world, 0), ledgers_with_ticket(&world, 2).remove(0));
     reserve(&mut ledger, &me, 9).unwrap();
+    ledger.confirm(&me, &Hash::of(&TOKEN), NodeId([9; 32])).unwrap();
     assert_eq!(TicketLedger::decode(&me, &pinned!("ticket-ledger", &ledger.encode())).as_ref(), Ok(&ledger));
     pinned!("ticket-offer", &ledger.offer(&me, [1; 32]));
+    pinned!("ticket-probe", &ledger.probe(&me, [1; 32]));
     let proof = TicketProof::new(&TOKEN, world.mesh(), node(1), "a");
     assert_eq!(TicketProof::decode(&pinned!("ticket-proof", &proof.encode())), Ok(proof));
 }

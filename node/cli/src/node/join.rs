@@ -126,6 +126,12 @@ async fn become_member(
 impl AnyTicket {
     /// Reads a ticket from a file, or from standard input if the path is `-`. Errors never show the contents.
     pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
+        if file.to_string_lossy().parse::<Self>().is_ok() {
+            return Err(Failure::new(
+                "--ticket-file or ORBWEAVE_TICKET_FILE has the ticket in place of a path",
+            )
+            .fix(format!("write the ticket to a file, or set {TICKET_VARIABLE}")));
+        }
         let (source, reader): (String, io::Result<Box<dyn Read>>) = if file == Path::new("-") {
             ("standard input".to_owned(), Ok(Box::new(io::stdin())))
         } else {

@@ -96,7 +96,8 @@ impl Tickets {
         let mut reserved = reserve().await?;
         if reserved == Err(TicketRefusal::Unknown) {
             let now = Instant::now();
-            let exchange = self.exchange(now.checked_sub(UNKNOWN_TICKET_CACHE_TIME).unwrap_or(now)).await?;
+            let since = now.checked_sub(UNKNOWN_TICKET_CACHE_TIME).unwrap_or(now);
+            let exchange = self.exchange_if_different(since).await?;
             reserved = reserve().await?;
             if reserved == Err(TicketRefusal::Unknown) && !exchange.silent.is_empty() {
                 return Ok(Err(format!(
@@ -107,6 +108,7 @@ impl Tickets {
         if reserved.is_ok() {
             self.publish_reservation(id).await?;
             reserved = self.update(move |ledger, me| ledger.confirm(me, &id, node)).await?;
+            self.exchange_wanted.notify_one();
         }
         Ok(match reserved {
             Ok(()) => verdict,

@@ -1,8 +1,9 @@
 //! Join tickets on a running node: drives the [ticket ledger](orbweave_trust::ledger) with the disk and the network.
 //!
-//! A node that may admit exchanges its ledger with all others for every change, listing and join, and
-//! periodically. Other members store nothing, and only forward.
+//! A node that may admit exchanges its ledger with all others for every change and join. Periodically and
+//! for a listing, it compares digests first. Other members store nothing, and only forward.
 
+mod exchange;
 mod file;
 mod joining;
 mod transport;
@@ -14,16 +15,17 @@ use super::query::QUERY_STEP_TIMEOUT;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::ActorHandle;
 use arc_swap::ArcSwap;
+use exchange::Exchange;
 use file::LedgerFile;
 use orbweave_api::ApiError;
-use orbweave_api::ticket::{TicketList, TicketRemoval, TicketState, TicketView, UnreachedAdmitter};
+use orbweave_api::ticket::{TicketList, TicketRemoval, TicketState, TicketView};
 use orbweave_core::Node;
 use orbweave_dir::{KeyFile, StateDir, random_bytes};
 use orbweave_ingress::frame;
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_model::{Hash, NodeId};
 use orbweave_net::{Net, RecvStream, SendStream};
-use orbweave_trust::ledger::{Admitter, TicketLedger, TicketProof, TicketRefusal, TicketSummary};
+use orbweave_trust::ledger::{self, Admitter, TicketLedger, TicketProof, TicketRefusal, TicketSummary};
 use orbweave_trust::{Authority, Roles, Ticket, TicketError};
 use std::collections::BTreeSet;
 use std::io;
@@ -31,12 +33,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use transport::{ForwardedJoin, JoinVerdict, MESSAGE_BYTES_MAX, Offer, Replies, Scope};
 
-/// Limits of the interval between periodic exchanges. It doubles from the minimum after every new link.
-const EXCHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
-const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
 /// Maximum number of offers that are served concurrently, in total and for one peer.
 const OFFERS_MAX: usize = 8;
 const OFFERS_PER_PEER_MAX: usize = 3;
@@ -59,19 +58,12 @@ pub struct Tickets {
     started_at: Instant,
     /// The latest exchange. It is locked during an exchange, so that concurrent callers share the next one.
     last_exchange: Mutex<Option<Arc<Exchange>>>,
-    link_established: Notify,
+    /// The same for exchanges that start with a probe.
+    last_probe: Mutex<Option<Arc<Exchange>>>,
+    exchange_wanted: Notify,
     offer_permits: (PeerSemaphores, Semaphore),
     forwarded_join_permits: PeerSemaphores,
     forwarding_permits: Semaphore,
-}
-
-/// The outcome of an exchange with all other admitting nodes.
-struct Exchange {
-    started_at: Instant,
-    /// This node, and the nodes whose reply was verified.
-    confirmed: BTreeSet<NodeId>,
-    /// The nodes and zones that were addressed, and did not reply.
-    silent: Vec<UnreachedAdmitter>,
 }
 
 /// The reason why this node cannot use its ledger. The ledger is unchanged.
@@ -112,7 +104,8 @@ impl Tickets {
             clock,
             started_at: Instant::now(),
             last_exchange: Mutex::default(),
-            link_established: Notify::new(),
+            last_probe: Mutex::default(),
+            exchange_wanted: Notify::new(),
             offer_permits: (PeerSemaphores::new(OFFERS_PER_PEER_MAX), Semaphore::new(OFFERS_MAX)),
             forwarded_join_permits: PeerSemaphores::new(FORWARDED_JOINS_MAX),
             forwarding_permits: Semaphore::new(FORWARDED_JOINS_MAX),
@@ -129,7 +122,7 @@ impl Tickets {
 
     /// Schedules an exchange, because the new link may lead to an admitting node that has missed changes.
     pub fn handle_new_link(&self) {
-        self.link_established.notify_one();
+        self.exchange_wanted.notify_one();
     }
 
     /// Creates a ticket, and copies it to the admitting nodes that can be reached. The addresses of those in this
@@ -176,7 +169,7 @@ impl Tickets {
 
     /// Lists the unexpired tickets of all admitting nodes that can be reached.
     pub async fn list(self: &Arc<Self>) -> Result<TicketList, ApiError> {
-        let exchange = self.exchange(Instant::now()).await?;
+        let exchange = self.exchange_if_different(Instant::now()).await?;
         let mut tickets = self.unexpired().await?;
         tickets.sort_by_key(|ticket| ticket.expires);
         let unreached = self.unreached(&exchange, &tickets).await;
@@ -252,12 +245,24 @@ impl Tickets {
             let acquire = async { (per_peer.for_peer(peer).acquire_owned().await, total.acquire().await) };
             let _permits = timeout(QUERY_STEP_TIMEOUT, acquire).await?;
             let read = frame::read_head("a ticket offer", recv, MESSAGE_BYTES_MAX);
-            let offer = timeout(QUERY_STEP_TIMEOUT, read).await??;
+            let offer = self.check_before_forwarding(timeout(QUERY_STEP_TIMEOUT, read).await??).await?;
             frame::head_bytes(&self.handle_offer(offer).await, MESSAGE_BYTES_MAX)
         };
         let response = response.ok_or_else(|| io::Error::other("the response is too long"))?;
         timeout(QUERY_STEP_TIMEOUT, send.write_all(&response)).await??;
         send.finish()
+    }
+
+    /// Rejects an offer that is to be passed on unless an admitting node signed it. Otherwise, any member could
+    /// have its data copied to every zone.
+    async fn check_before_forwarding(&self, offer: Offer) -> io::Result<Offer> {
+        if offer.scope == Scope::Nobody {
+            return Ok(offer);
+        }
+        let (authority, now) = (self.authority.load_full(), self.clock.corrected_wall_time());
+        let check = move || ledger::is_authorised_update(&authority, now, &offer.signed).then_some(offer);
+        let checked = tokio::task::spawn_blocking(check).await?;
+        checked.ok_or_else(|| io::Error::other(ledger::LedgerUpdateError::Unauthorised))
     }
 
     /// Passes an offer on within its scope, and merges it if this node is an addressee that may admit.
@@ -291,67 +296,6 @@ impl Tickets {
             }
         }
         replies
-    }
-
-    async fn exchange_periodically(self: Arc<Self>) {
-        let mut interval = EXCHANGE_INTERVAL_MIN;
-        loop {
-            sleep(EXCHANGE_INTERVAL_MIN).await;
-            if let Err(LedgerError::Failed(error)) = self.exchange(Instant::now()).await {
-                tracing::warn!(%error, "cannot store the tickets of other admitting nodes");
-            }
-            interval = match timeout(interval, self.link_established.notified()).await {
-                Ok(()) => EXCHANGE_INTERVAL_MIN,
-                Err(_) => EXCHANGE_INTERVAL_MAX.min(2 * interval),
-            };
-        }
-    }
-
-    /// Exchanges ledgers with all other admitting nodes, unless an exchange has started after `since`.
-    async fn exchange(self: &Arc<Self>, since: Instant) -> Result<Arc<Exchange>, LedgerError> {
-        let mut last = self.last_exchange.lock().await;
-        if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
-            return Ok(Arc::clone(exchange));
-        }
-        let started_at = Instant::now();
-        let nonce = random_bytes().map_err(|e| LedgerError::Failed(e.to_string()))?;
-        let (offer, tickets) =
-            self.update(move |ledger, me| (ledger.offer(me, nonce), ledger.tickets(me))).await?;
-        let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.holders).collect();
-        let net = self.net.clone();
-        let routes = self.actor.query_node(move |node| {
-            let mut routes = transport::routes_within_zone(node, &net, &holders);
-            routes.extend(transport::routes_to_other_zones(node, &net, true));
-            routes
-        });
-        let routes = routes.await.ok_or_else(|| LedgerError::Failed("the node is stopping".to_owned()))?;
-        let Replies { signed, unreached } = transport::send_offer(&self.net, routes, &offer).await;
-        let offer = Hash::of(&offer);
-        let merge = move |ledger: &mut TicketLedger, me: &Admitter<'_>| {
-            let senders = signed.iter().filter_map(|reply| ledger.merge_reply(me, offer, reply).ok());
-            senders.chain([me.node]).collect()
-        };
-        let confirmed = self.update(merge).await?;
-        let silent =
-            unreached.into_iter().map(|u| UnreachedAdmitter { node: u.node, name: u.name }).collect();
-        Ok(Arc::clone(last.insert(Arc::new(Exchange { started_at, confirmed, silent }))))
-    }
-
-    /// Returns the nodes and zones that may have missed an exchange. Each holder of `tickets` counts unless its
-    /// signed reply has arrived, so a forwarding node cannot hide it.
-    async fn unreached(&self, exchange: &Exchange, tickets: &[TicketSummary]) -> Vec<UnreachedAdmitter> {
-        let mut unreached = exchange.silent.clone();
-        let holders = tickets.iter().flat_map(|ticket| ticket.holders.iter().copied());
-        let unlisted: BTreeSet<NodeId> =
-            holders.filter(|id| !unreached.iter().any(|u| u.node == Some(*id))).collect();
-        for id in unlisted.difference(&exchange.confirmed).copied() {
-            let name = self.actor.query_node(move |node| node.name(id)).await.unwrap_or_else(|| id.short());
-            unreached.push(UnreachedAdmitter { node: Some(id), name });
-        }
-        unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed.contains(&id)));
-        unreached.sort();
-        unreached.dedup();
-        unreached
     }
 
     async fn find(self: &Arc<Self>, prefix: &str) -> Result<Vec<TicketSummary>, LedgerError> {

@@ -1,0 +1,119 @@
+//! Keeps this node's ledger equal to those of the other admitting nodes.
+
+use super::transport::{self, Replies};
+use super::{LedgerError, Tickets};
+use orbweave_api::ticket::UnreachedAdmitter;
+use orbweave_dir::random_bytes;
+use orbweave_model::{Hash, NodeId};
+use orbweave_trust::ledger::{Admitter, LedgerUpdateError, TicketLedger, TicketSummary};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Limits of the interval between periodic exchanges. It doubles from the minimum after every new link or join.
+const EXCHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
+
+/// The outcome of an exchange with all other admitting nodes.
+pub struct Exchange {
+    pub started_at: Instant,
+    /// This node, and the nodes whose reply was verified.
+    pub confirmed: BTreeSet<NodeId>,
+    /// The nodes and zones that were addressed, and did not reply.
+    pub silent: Vec<UnreachedAdmitter>,
+    /// Whether a node replied to a probe that its ledger differs.
+    has_difference: bool,
+}
+
+impl Tickets {
+    pub(super) async fn exchange_periodically(self: Arc<Self>) {
+        let mut interval = EXCHANGE_INTERVAL_MIN;
+        loop {
+            sleep(EXCHANGE_INTERVAL_MIN).await;
+            if let Err(LedgerError::Failed(error)) = self.exchange_if_different(Instant::now()).await {
+                tracing::warn!(%error, "cannot store the tickets of other admitting nodes");
+            }
+            interval = match timeout(interval, self.exchange_wanted.notified()).await {
+                Ok(()) => EXCHANGE_INTERVAL_MIN,
+                Err(_) => EXCHANGE_INTERVAL_MAX.min(2 * interval),
+            };
+        }
+    }
+
+    /// Exchanges ledgers with all other admitting nodes, unless an exchange has started after `since`.
+    pub(super) async fn exchange(self: &Arc<Self>, since: Instant) -> Result<Arc<Exchange>, LedgerError> {
+        let mut last = self.last_exchange.lock().await;
+        if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
+            return Ok(Arc::clone(exchange));
+        }
+        let exchange = self.send_and_merge(TicketLedger::offer).await?;
+        Ok(Arc::clone(last.insert(exchange)))
+    }
+
+    /// Like [`Self::exchange`], but sends a probe first, and the ledger only if another node's differs.
+    pub(super) async fn exchange_if_different(
+        self: &Arc<Self>,
+        since: Instant,
+    ) -> Result<Arc<Exchange>, LedgerError> {
+        let mut last = self.last_probe.lock().await;
+        if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
+            return Ok(Arc::clone(exchange));
+        }
+        let mut exchange = self.send_and_merge(TicketLedger::probe).await?;
+        if exchange.has_difference {
+            exchange = self.exchange(Instant::now()).await?;
+        }
+        Ok(Arc::clone(last.insert(exchange)))
+    }
+
+    async fn send_and_merge(
+        self: &Arc<Self>,
+        create_offer: fn(&TicketLedger, &Admitter<'_>, [u8; 32]) -> Vec<u8>,
+    ) -> Result<Arc<Exchange>, LedgerError> {
+        let started_at = Instant::now();
+        let nonce = random_bytes().map_err(|e| LedgerError::Failed(e.to_string()))?;
+        let (offer, tickets) =
+            self.update(move |ledger, me| (create_offer(ledger, me, nonce), ledger.tickets(me))).await?;
+        let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.holders).collect();
+        let net = self.net.clone();
+        let routes = self.actor.query_node(move |node| {
+            let mut routes = transport::routes_within_zone(node, &net, &holders);
+            routes.extend(transport::routes_to_other_zones(node, &net, true));
+            routes
+        });
+        let routes = routes.await.ok_or_else(|| LedgerError::Failed("the node is stopping".to_owned()))?;
+        let Replies { signed, unreached } = transport::send_offer(&self.net, routes, &offer).await;
+        let offer = Hash::of(&offer);
+        let merge = move |ledger: &mut TicketLedger, me: &Admitter<'_>| {
+            signed.iter().map(|reply| ledger.merge_reply(me, offer, reply)).collect::<Vec<_>>()
+        };
+        let senders = self.update(merge).await?;
+        let has_difference = senders.contains(&Err(LedgerUpdateError::Differs));
+        let confirmed = senders.into_iter().flatten().chain([self.actor.id()]).collect();
+        let silent =
+            unreached.into_iter().map(|u| UnreachedAdmitter { node: u.node, name: u.name }).collect();
+        Ok(Arc::new(Exchange { started_at, confirmed, silent, has_difference }))
+    }
+
+    /// Returns the nodes and zones that may have missed an exchange. Each holder of `tickets` counts unless its
+    /// signed reply has arrived, so a forwarding node cannot hide it.
+    pub(super) async fn unreached(
+        &self,
+        exchange: &Exchange,
+        tickets: &[TicketSummary],
+    ) -> Vec<UnreachedAdmitter> {
+        let mut unreached = exchange.silent.clone();
+        let holders = tickets.iter().flat_map(|ticket| ticket.holders.iter().copied());
+        let unlisted: BTreeSet<NodeId> =
+            holders.filter(|id| !unreached.iter().any(|u| u.node == Some(*id))).collect();
+        for id in unlisted.difference(&exchange.confirmed).copied() {
+            let name = self.actor.query_node(move |node| node.name(id)).await.unwrap_or_else(|| id.short());
+            unreached.push(UnreachedAdmitter { node: Some(id), name });
+        }
+        unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed.contains(&id)));
+        unreached.sort();
+        unreached.dedup();
+        unreached
+    }
+}
