@@ -32,7 +32,7 @@ pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Re
     tokio::select! {
         biased;
         () = signals.stop_requested() => {
-            systemd::notify_stopping();
+            systemd::notify_stopping(Duration::ZERO);
             return Ok(());
         }
         result = become_member(&dir, &args, flags) => result?,

@@ -7,15 +7,21 @@ use std::time::Duration;
 
 /// Maximum time to wait while the service manager's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+use std::time::Duration;
+
+/// Time that the node may need to stop after its shutdown delay.
+const STOP_TIME_AFTER_DELAY: Duration = Duration::from_secs(90);
 
 /// Reports that the node serves requests.
 pub(super) fn notify_ready() {
     notify("READY=1\nSTATUS=ready");
 }
 
-/// Reports that the node has begun to shut down.
-pub(super) fn notify_stopping() {
-    notify("STOPPING=1\nSTATUS=stopping");
+/// Reports that the node has begun to shut down, and that it will first keep serving for `delay`. systemd
+/// would otherwise kill a node whose delay exceeds the unit's stop timeout.
+pub(super) fn notify_stopping(delay: Duration) {
+    let timeout_us = (delay + STOP_TIME_AFTER_DELAY).as_micros();
+    notify(&format!("STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC={timeout_us}"));
 }
 
 /// Sets the text that `systemctl status` shows to the first line of `text`.

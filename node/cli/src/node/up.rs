@@ -219,7 +219,7 @@ impl Supervisor {
             }
         };
         node.shutdown_requested().await;
-        systemd::notify_stopping();
+        systemd::notify_stopping(self.shutdown_delay.0);
         if was_ready && !self.shutdown_delay.0.is_zero() {
             tracing::info!("stopping in {} (--shutdown-delay)", self.shutdown_delay);
         } else {
