@@ -16,7 +16,7 @@ const EXCHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
 
 /// The outcome of an exchange with all other admitting nodes.
-pub struct Exchange {
+pub struct LedgerExchange {
     pub started_at: Instant,
     /// This node, and the nodes whose reply was verified.
     pub confirmed: BTreeSet<NodeId>,
@@ -42,7 +42,10 @@ impl Tickets {
     }
 
     /// Exchanges ledgers with all other admitting nodes, unless an exchange has started after `since`.
-    pub(super) async fn exchange(self: &Arc<Self>, since: Instant) -> Result<Arc<Exchange>, LedgerError> {
+    pub(super) async fn exchange(
+        self: &Arc<Self>,
+        since: Instant,
+    ) -> Result<Arc<LedgerExchange>, LedgerError> {
         let mut last = self.last_exchange.lock().await;
         if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
             return Ok(Arc::clone(exchange));
@@ -55,7 +58,7 @@ impl Tickets {
     pub(super) async fn exchange_if_different(
         self: &Arc<Self>,
         since: Instant,
-    ) -> Result<Arc<Exchange>, LedgerError> {
+    ) -> Result<Arc<LedgerExchange>, LedgerError> {
         let mut last = self.last_probe.lock().await;
         if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
             return Ok(Arc::clone(exchange));
@@ -70,7 +73,7 @@ impl Tickets {
     async fn send_and_merge(
         self: &Arc<Self>,
         create_offer: fn(&TicketLedger, &Admitter<'_>, [u8; 32]) -> Vec<u8>,
-    ) -> Result<Arc<Exchange>, LedgerError> {
+    ) -> Result<Arc<LedgerExchange>, LedgerError> {
         let started_at = Instant::now();
         let nonce = random_bytes().map_err(|e| LedgerError::Failed(e.to_string()))?;
         let (offer, tickets) =
@@ -93,14 +96,14 @@ impl Tickets {
         let confirmed = senders.into_iter().flatten().chain([self.actor.id()]).collect();
         let silent =
             unreached.into_iter().map(|u| UnreachedAdmitter { node: u.node, name: u.name }).collect();
-        Ok(Arc::new(Exchange { started_at, confirmed, silent, has_difference }))
+        Ok(Arc::new(LedgerExchange { started_at, confirmed, silent, has_difference }))
     }
 
     /// Returns the nodes and zones that may have missed an exchange. Each holder of `tickets` counts unless its
     /// signed reply has arrived, so a forwarding node cannot hide it.
     pub(super) async fn unreached(
         &self,
-        exchange: &Exchange,
+        exchange: &LedgerExchange,
         tickets: &[TicketSummary],
     ) -> Vec<UnreachedAdmitter> {
         let mut unreached = exchange.silent.clone();

@@ -15,7 +15,7 @@ use super::query::QUERY_STEP_TIMEOUT;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::ActorHandle;
 use arc_swap::ArcSwap;
-use exchange::Exchange;
+use exchange::LedgerExchange;
 use file::LedgerFile;
 use orbweave_api::ApiError;
 use orbweave_api::ticket::{TicketList, TicketRemoval, TicketState, TicketView};
@@ -57,9 +57,9 @@ pub struct Tickets {
     file: LedgerFile,
     started_at: Instant,
     /// The latest exchange. It is locked during an exchange, so that concurrent callers share the next one.
-    last_exchange: Mutex<Option<Arc<Exchange>>>,
+    last_exchange: Mutex<Option<Arc<LedgerExchange>>>,
     /// The same for exchanges that start with a probe.
-    last_probe: Mutex<Option<Arc<Exchange>>>,
+    last_probe: Mutex<Option<Arc<LedgerExchange>>>,
     exchange_wanted: Notify,
     offer_permits: (PeerSemaphores, Semaphore),
     forwarded_join_permits: PeerSemaphores,
