@@ -278,8 +278,7 @@ impl Actor {
     /// Reports disk failures and newly durable write batches to the node. Batches have consecutive numbers
     /// and are written in order.
     fn report_write_progress_to_node(&mut self) {
-        let Progress { durable: BatchId(durable), refusal } =
-            self.write_progress.borrow_and_update().clone();
+        let Progress { durable: BatchId(durable), refusal } = self.write_progress.borrow_and_update().clone();
         if refusal != self.last_reported_disk_failure {
             self.last_reported_disk_failure = refusal;
             self.context

@@ -26,7 +26,10 @@ async fn the_only_node_of_a_mesh_serves_as_soon_as_it_is_ready_after_a_restart()
     node.kill();
     node.up().await;
     wait_for("readiness", secs(30), async || {
-        http_request(node.ingress(), "web", READY_PATH, "").await.ok().filter(|response| response.status == 200)
+        http_request(node.ingress(), "web", READY_PATH, "")
+            .await
+            .ok()
+            .filter(|response| response.status == 200)
     })
     .await;
     assert_eq!(http_request(node.ingress(), "web", "/", "").await.unwrap().status, 200);

@@ -5,6 +5,6 @@ pub(crate) mod engine;
 pub(crate) mod loaded;
 pub(crate) mod loader;
 pub(crate) mod parent;
+pub(crate) mod pool_size;
 pub(crate) mod progress;
 pub(crate) mod request;
-pub(crate) mod pool_size;

@@ -121,7 +121,7 @@ pub(crate) fn parse_join(matches: &ArgMatches) -> Result<(JoinCommand, NodeFlags
         (Some(text), _) if is_typed("ticket") => TicketSource::Argument(text.parse().map_err(|error| {
             clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value for TICKET: {error}"))
         })?),
-        (Some(_), _) if !is_typed("ticket_file") => TicketSource::Environment,
+        (Some(text), _) if !text.is_empty() && !is_typed("ticket_file") => TicketSource::Environment,
         (_, Some(file)) => TicketSource::File(file.clone()),
         (_, None) => {
             let message = format!(

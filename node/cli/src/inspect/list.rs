@@ -19,8 +19,8 @@ use orbweave_api::voters::GroupView;
 use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Cpu;
-use orbweave_model::{NodeId, WorkloadName};
 use orbweave_model::uses::SharedStoreName;
+use orbweave_model::{NodeId, WorkloadName};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -249,7 +249,8 @@ pub async fn list_nodes(client: &Client, args: ListArgs) -> Result<(), Failure> 
     let with_path = |node| NodeWithPath::new(node, paths.as_ref());
     let versions: BTreeMap<NodeId, String> = fetch_or_default(client, "/v1/versions").await?;
     if args.output.format == Format::Json {
-        let rows = nodes.iter().map(|node| NodeRow { node: with_path(node), version: versions.get(&node.id) });
+        let rows =
+            nodes.iter().map(|node| NodeRow { node: with_path(node), version: versions.get(&node.id) });
         return output::print_json(&rows.collect::<Vec<_>>());
     }
     let rows = nodes.iter().map(|n| {

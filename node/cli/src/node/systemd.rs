@@ -7,8 +7,6 @@ use std::time::Duration;
 
 /// Maximum time to wait while the service manager's queue is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
-use std::time::Duration;
-
 /// Time that the node may need to stop after its shutdown delay.
 const STOP_TIME_AFTER_DELAY: Duration = Duration::from_secs(90);
 

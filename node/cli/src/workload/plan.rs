@@ -78,8 +78,7 @@ pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &Work
 }
 
 async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ManifestPlan, Failure> {
-    let Source { application, workloads, dropped } =
-        prepare_manifest(client, dir, &args.source).await?;
+    let Source { application, workloads, dropped } = prepare_manifest(client, dir, &args.source).await?;
     let mut owners = shared::prepare_shared_stores(client, &workloads, &dropped).await?;
     references::warn_of_missing_workloads(client, &workloads).await;
     let mut plans = Vec::new();

@@ -167,11 +167,8 @@ impl Download {
             let reading = reading.ok_or(DownloadSourceError::UploadNotFound)?;
             (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
-            let request = Request {
-                place,
-                upload,
-                ask: RequestKind::Get(chunk_range.start, chunk_range.end),
-            };
+            let request =
+                Request { place, upload, ask: RequestKind::Get(chunk_range.start, chunk_range.end) };
             let net = self.driver.net();
             let exchange = async {
                 let (_, mut recv) = send_request(net, node, &request).await?;

@@ -47,8 +47,7 @@ async fn handle_request(
     mut recv: RecvStream,
 ) -> io::Result<()> {
     let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { place, upload, ask: kind } =
-        timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
+    let Request { place, upload, ask: kind } = timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
     else {

@@ -90,12 +90,9 @@ pub async fn send_request(
 /// Returns whether `node` confirms that it has an upload.
 pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
     let exchange = async {
-        let (_, mut recv) = send_request(
-            net,
-            node,
-            &Request { place: place.clone(), upload, ask: RequestKind::Exists },
-        )
-        .await?;
+        let (_, mut recv) =
+            send_request(net, node, &Request { place: place.clone(), upload, ask: RequestKind::Exists })
+                .await?;
         frame::read_sole_head::<Answer, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
     matches!(timeout(TRANSFER_STALL_TIMEOUT, exchange).await, Ok(Ok(Answer { failure: None, .. })))

@@ -6,8 +6,8 @@ use crate::diagnostics;
 use crate::diagnostics::diagnosis::{self, LINK_LIST_BYTES_MAX};
 use crate::journal::{self, EventLog, GuestLogBuffer};
 use crate::peers::network::NetworkHandle;
-use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, Tickets};
 use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
+use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, Tickets};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
@@ -44,7 +44,13 @@ pub struct QueryServer {
 }
 
 /// Serves one query from a member.
-pub async fn serve(handle: Arc<QueryServer>, tickets: Arc<Tickets>, peer: NodeId, mut send: SendStream, mut recv: RecvStream) {
+pub async fn serve(
+    handle: Arc<QueryServer>,
+    tickets: Arc<Tickets>,
+    peer: NodeId,
+    mut send: SendStream,
+    mut recv: RecvStream,
+) {
     if let Err(e) = handle_request(&handle, &tickets, peer, &mut send, &mut recv).await {
         tracing::debug!("the query from node {} was aborted: {e}", peer.short());
         send.reset(0);

@@ -102,7 +102,9 @@ pub fn judge_memory(memory: Memory, offered: u64) -> Finding {
         let offered = words::bytes(offered);
         Finding::warning(
             "memory",
-            format!("the node offers {offered} of memory, but the machine or container has only {total_text}"),
+            format!(
+                "the node offers {offered} of memory, but the machine or container has only {total_text}"
+            ),
             fix,
         )
     } else if available < total / 20 {

@@ -173,8 +173,7 @@ async fn run_writer<P: DatabaseLocation>(
             (store, pending, result)
         });
         let report_refusal = |reason: String, attempts| {
-            progress_tx
-                .send_modify(|progress| progress.refusal = Some(Refusal { why: reason, attempts }));
+            progress_tx.send_modify(|progress| progress.refusal = Some(Refusal { why: reason, attempts }));
         };
         let joined = tokio::select! {
             biased;
