@@ -121,7 +121,7 @@ impl ReplicaCount {
     }
 
     /// Returns the number of replicas that are not terminating.
-    pub fn active(&self) -> u32 {
+    pub fn non_terminating_count(&self) -> u32 {
         self.total.saturating_sub(self.terminating)
     }
 }

@@ -33,7 +33,7 @@ const COORDINATE_COMPONENT_MAX: i32 = 60_000;
 const ROUND_TRIP_MAX_US: u32 = 10_000_000;
 /// Minimum height of a network coordinate. The height models the latency of the node's access link. The
 /// minimum is above zero because a height of zero could never grow again.
-const HEIGHT_MIN: u32 = 1;
+const COORDINATE_HEIGHT_MIN: u32 = 1;
 /// Minimum relative error estimate of a coordinate, in thousandths.
 const ERROR_MIN_MILLI: u16 = 50;
 /// Maximum relative error estimate of a coordinate, in thousandths. A node whose position is unknown has this
@@ -66,7 +66,7 @@ pub struct Coordinate {
 
 impl Default for Coordinate {
     fn default() -> Self {
-        Self { position: [0; 3], height: HEIGHT_MIN, error_milli: ERROR_MAX_MILLI }
+        Self { position: [0; 3], height: COORDINATE_HEIGHT_MIN, error_milli: ERROR_MAX_MILLI }
     }
 }
 
@@ -78,7 +78,7 @@ impl Coordinate {
 
     /// Returns the estimated round-trip time to `other`, in microseconds.
     pub fn distance_us(&self, other: &Coordinate) -> u32 {
-        HeightVector::between(
+        HeightVector::between_coordinates(
             &FloatCoordinate::from_coordinate(self),
             &FloatCoordinate::from_coordinate(other),
         )
@@ -90,7 +90,7 @@ impl Coordinate {
     /// this node and the peer, which determine the direction to move in if both are at the same position.
     pub fn observe(&mut self, peer: &Coordinate, rtt_us: u32, ends: [NodeId; 2]) {
         let (here, there) = (FloatCoordinate::from_coordinate(self), FloatCoordinate::from_coordinate(peer));
-        let displacement = HeightVector::between(&here, &there);
+        let displacement = HeightVector::between_coordinates(&here, &there);
         let rtt = f64::from(rtt_us.clamp(1, ROUND_TRIP_MAX_US));
         let weight = here.relative_error / (here.relative_error + there.relative_error);
         let sample_error = ((displacement.length() - rtt).abs() / rtt).min(1.0);
@@ -104,7 +104,7 @@ impl Coordinate {
                 .clamp(-COORDINATE_COMPONENT_MAX, COORDINATE_COMPONENT_MAX);
         }
         let height = ((here.height_us + force * up) / COORDINATE_UNIT_US).round() as u32;
-        self.height = height.clamp(HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs());
+        self.height = height.clamp(COORDINATE_HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs());
         self.error_milli = ((error * 1_000.0).round() as u16).clamp(ERROR_MIN_MILLI, ERROR_MAX_MILLI);
     }
 }
@@ -125,7 +125,7 @@ impl FloatCoordinate {
                     * COORDINATE_UNIT_US
             }),
             height_us: f64::from(
-                coordinate.height.clamp(HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs()),
+                coordinate.height.clamp(COORDINATE_HEIGHT_MIN, COORDINATE_COMPONENT_MAX.unsigned_abs()),
             ) * COORDINATE_UNIT_US,
             relative_error: f64::from(coordinate.error_milli.clamp(ERROR_MIN_MILLI, ERROR_MAX_MILLI))
                 / 1_000.0,
@@ -137,31 +137,31 @@ impl FloatCoordinate {
 /// access link, across the network core, and over the other node's access link.
 struct HeightVector {
     /// The position of the first coordinate minus the position of the second.
-    offset: [f64; 3],
+    offset_us: [f64; 3],
     /// Sum of the heights (access link latencies) of the two coordinates.
-    height_sum: f64,
+    height_sum_us: f64,
 }
 
 impl HeightVector {
-    fn between(one: &FloatCoordinate, other: &FloatCoordinate) -> Self {
+    fn between_coordinates(one: &FloatCoordinate, other: &FloatCoordinate) -> Self {
         let [x, y, z] = one.position_us;
         let [a, b, c] = other.position_us;
-        Self { offset: [x - a, y - b, z - c], height_sum: one.height_us + other.height_us }
+        Self { offset_us: [x - a, y - b, z - c], height_sum_us: one.height_us + other.height_us }
     }
 
     /// Returns the length, which is never zero because heights are positive.
     fn length(&self) -> f64 {
-        euclidean_length(self.offset) + self.height_sum
+        euclidean_length(self.offset_us) + self.height_sum_us
     }
 
     /// Returns the unit vector that points away from the second of the two coordinates, as position and
     /// height components.
     fn direction(&self, force: f64, ends: [NodeId; 2]) -> ([f64; 3], f64) {
-        if force > 0.0 && self.offset == [0.0; 3] {
+        if force > 0.0 && self.offset_us == [0.0; 3] {
             return (separation_direction(ends), 0.0);
         }
         let length = self.length();
-        (self.offset.map(|part| part / length), self.height_sum / length)
+        (self.offset_us.map(|part| part / length), self.height_sum_us / length)
     }
 }
 

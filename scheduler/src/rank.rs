@@ -5,14 +5,14 @@ use orbweave_model::NodeId;
 
 /// Returns how many of `nodes` rank before `me` as placers of this slot. Rank 0 acts immediately.
 pub fn rank_of(me: NodeId, workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>) -> usize {
-    let key = slot_key(workload, slot);
+    let key = slot_ranking_key(workload, slot);
     let mine = (rendezvous_weight(key, me), me);
     nodes.filter(|&node| node != me && (rendezvous_weight(key, node), node) > mine).count()
 }
 
 /// Returns the first `n` placers of this slot, in order of rank.
 pub fn placers(workload: &str, slot: u32, nodes: impl Iterator<Item = NodeId>, n: usize) -> Vec<NodeId> {
-    let key = slot_key(workload, slot);
+    let key = slot_ranking_key(workload, slot);
     let mut order: Vec<_> = nodes.map(|node| (rendezvous_weight(key, node), node)).collect();
     order.sort_unstable_by(|a, b| b.cmp(a));
     order.into_iter().take(n).map(|(_, node)| node).collect()
@@ -31,7 +31,7 @@ pub fn is_placer(
     n: usize,
     fits: impl Fn(NodeId) -> bool,
 ) -> bool {
-    let key = slot_key(workload, slot);
+    let key = slot_ranking_key(workload, slot);
     let mine = (rendezvous_weight(key, me), me);
     let before = nodes.filter(|&node| (rendezvous_weight(key, node), node) > mine && fits(node));
     before.take(n).count() < n
@@ -44,7 +44,7 @@ pub struct SlotKey(u64);
 impl SlotKey {
     /// Computes the key of a slot.
     pub fn new(workload: &str, slot: u32) -> Self {
-        Self(slot_key(workload, slot))
+        Self(slot_ranking_key(workload, slot))
     }
 
     /// Returns the rendezvous weight of `node` for this slot, used to break ties.
@@ -53,7 +53,7 @@ impl SlotKey {
     }
 }
 
-fn slot_key(workload: &str, slot: u32) -> u64 {
+fn slot_ranking_key(workload: &str, slot: u32) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(workload.as_bytes()).update(&slot.to_le_bytes());
     first_u64(hasher.finalize().as_bytes())

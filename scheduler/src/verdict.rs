@@ -108,7 +108,7 @@ impl Reason {
             match reasons.iter_mut().find(|reason| reason.verdict.has_same_reason(verdict)) {
                 Some(reason) => {
                     reason.nodes += 1;
-                    if verdict.shortfall() < reason.verdict.shortfall() {
+                    if verdict.missing_amount() < reason.verdict.missing_amount() {
                         reason.verdict = verdict.clone();
                     }
                 }
@@ -135,7 +135,7 @@ impl Verdict {
 
     /// Returns the amount by which the node misses the requirement, such as missing memory, for comparison
     /// with verdicts of the same kind.
-    fn shortfall(&self) -> u64 {
+    fn missing_amount(&self) -> u64 {
         match self {
             Verdict::Cpu(need, free) | Verdict::Accelerator(need, free) | Verdict::Power(need, free) => {
                 u64::from(need.saturating_sub(*free))

@@ -26,8 +26,8 @@ use crate::interner::BytesInterner;
 use crate::link::{Links, Meter, Parcel, Topology};
 use crate::lookup::Lookup;
 use crate::memo::Memo;
-use crate::trace::Trace;
-use crate::transfer::{CompletionTimer, Transfers};
+use crate::trace::OutputHasher;
+use crate::transfer::{TransferCompletionTimer, Transfers};
 use crate::world::World;
 use adversary::Adversary;
 use data::StorageClients;
@@ -87,12 +87,12 @@ pub(crate) enum QueuedEvent {
     PacketArrival(Parcel<Packet>),
     /// A delayed event for one incarnation of a host.
     Host {
-        host: u32,
+        host_index: u32,
         incarnation: u32,
         event: HostEvent,
     },
-    AdversaryAction(usize),
-    TransferCompletion(CompletionTimer),
+    AdversaryActionDue(usize),
+    TransferCompletion(TransferCompletionTimer),
 }
 
 /// A set of simulated nodes and their environment.
@@ -132,7 +132,7 @@ pub struct Cluster {
     pub(crate) event_count: u64,
     pub(crate) processing_timer: ProcessingTimer,
     pub(crate) last_command_id: u64,
-    pub(crate) output_trace: Trace,
+    pub(crate) output_trace: OutputHasher,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     pub(crate) violations: Vec<Violation>,
     /// Whether the simulation stops at the first violation.
@@ -196,7 +196,7 @@ impl Cluster {
             event_count: 0,
             processing_timer: ProcessingTimer::default(),
             last_command_id: 0,
-            output_trace: Trace::default(),
+            output_trace: OutputHasher::default(),
             checkers: Vec::new(),
             violations: Vec::new(),
             stop_on_violation: false,

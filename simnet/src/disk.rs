@@ -41,7 +41,7 @@ enum PendingWrite {
     DropRecord(Vec<u8>),
     PutOwnState(Vec<u8>),
     PutRelease(Vec<u8>, Vec<u8>),
-    SetEntry(Vec<u8>, Option<Vec<u8>>),
+    SetKeyValueEntry(Vec<u8>, Option<Vec<u8>>),
 }
 
 /// The durable contents of a host's disk, and its pending writes.
@@ -52,7 +52,7 @@ pub struct Disk {
     releases: BTreeMap<Vec<u8>, Vec<u8>>,
     key_value_entries: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The object uploads whose contents are stored on this disk, as workload and upload number.
-    pub(crate) objects: BTreeSet<(WorkloadName, u64)>,
+    pub(crate) stored_uploads: BTreeSet<(WorkloadName, u64)>,
     pending_batches: VecDeque<(BatchId, Vec<PendingWrite>)>,
     /// Number of pending batches, oldest first, that belong to the current transaction.
     batches_in_transaction: usize,
@@ -72,8 +72,8 @@ impl Disk {
             Write::DropRecord { key } => PendingWrite::DropRecord(key),
             Write::PutSelf { value } => PendingWrite::PutOwnState(value),
             Write::PutRelease { key, value } => PendingWrite::PutRelease(key, value),
-            Write::PutEntry { key, value } => PendingWrite::SetEntry(key, Some(value)),
-            Write::DropEntry { key } => PendingWrite::SetEntry(key, None),
+            Write::PutEntry { key, value } => PendingWrite::SetKeyValueEntry(key, Some(value)),
+            Write::DropEntry { key } => PendingWrite::SetKeyValueEntry(key, None),
         };
         self.pending_batches.push_back((batch, writes.into_iter().map(&mut entry).collect()));
     }
@@ -107,8 +107,10 @@ impl Disk {
                 PendingWrite::DropRecord(key) => drop(self.records.remove(&key[..])),
                 PendingWrite::PutOwnState(value) => self.own_state = Some(value),
                 PendingWrite::PutRelease(key, value) => drop(self.releases.insert(key, value)),
-                PendingWrite::SetEntry(key, Some(value)) => drop(self.key_value_entries.insert(key, value)),
-                PendingWrite::SetEntry(key, None) => drop(self.key_value_entries.remove(&key)),
+                PendingWrite::SetKeyValueEntry(key, Some(value)) => {
+                    drop(self.key_value_entries.insert(key, value))
+                }
+                PendingWrite::SetKeyValueEntry(key, None) => drop(self.key_value_entries.remove(&key)),
             }
         }
         Some((batch, put))
@@ -214,7 +216,9 @@ impl Disk {
             match entry {
                 PendingWrite::PutRecord(key, value) => drop(found.insert(key, value)),
                 PendingWrite::DropRecord(key) => drop(found.remove(&key[..])),
-                PendingWrite::PutOwnState(_) | PendingWrite::PutRelease(..) | PendingWrite::SetEntry(..) => {}
+                PendingWrite::PutOwnState(_)
+                | PendingWrite::PutRelease(..)
+                | PendingWrite::SetKeyValueEntry(..) => {}
             }
         }
         found.into_values().collect()
@@ -232,7 +236,7 @@ impl Disk {
     }
 
     pub(crate) fn has_object(&self, workload: &WorkloadName, upload: u64) -> bool {
-        self.objects.contains(&(workload.clone(), upload))
+        self.stored_uploads.contains(&(workload.clone(), upload))
     }
 
     /// Returns whether a backup has been restored since the host last lost power.

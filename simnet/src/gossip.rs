@@ -89,16 +89,16 @@ impl Gossip {
     }
 
     /// Returns the peers to which a host forwards messages.
-    pub fn mesh_peers(&self, host: u32) -> &[u32] {
+    pub fn forwarding_peers(&self, host: u32) -> &[u32] {
         &self.mesh_peers_by_host[host as usize]
     }
 
     /// Adds two newly linked hosts to each other's gossip mesh. Does nothing unless at least one of them
     /// needs more mesh peers, and both are below the maximum.
     pub fn handle_link_up(&mut self, model: GossipModel, a: u32, b: u32) {
-        let (has_a, has_b) = (self.mesh_peers(a).len(), self.mesh_peers(b).len());
+        let (has_a, has_b) = (self.forwarding_peers(a).len(), self.forwarding_peers(b).len());
         let wanted = has_a < model.degree || has_b < model.degree;
-        if wanted && has_a.max(has_b) < model.degree_max && !self.mesh_peers(a).contains(&b) {
+        if wanted && has_a.max(has_b) < model.degree_max && !self.forwarding_peers(a).contains(&b) {
             self.mesh_peers_by_host[a as usize].push(b);
             self.mesh_peers_by_host[b as usize].push(a);
         }
@@ -111,9 +111,9 @@ impl Gossip {
     }
 
     /// Adds randomly chosen `peers` to a host's mesh, up to the target degree.
-    pub fn fill_mesh(&mut self, model: GossipModel, dice: &mut Dice, host: u32, peers: &[u32]) {
+    pub fn fill_forwarding_peers(&mut self, model: GossipModel, dice: &mut Dice, host: u32, peers: &[u32]) {
         for _ in 0..MESH_REFILL_ATTEMPTS_MAX {
-            if self.mesh_peers(host).len() >= model.degree {
+            if self.forwarding_peers(host).len() >= model.degree {
                 return;
             }
             if let Some(&peer) = dice.pick(peers) {

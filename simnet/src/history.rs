@@ -14,7 +14,7 @@ pub enum RegisterOperation {
     /// A write of this value.
     Write(Option<u64>),
     /// A compare-and-swap: the expected value, the new value, and whether it succeeded.
-    Swap(Option<u64>, u64, bool),
+    CompareAndSwap(Option<u64>, u64, bool),
     /// An addition: the increment and the returned sum.
     Add(u64, u64),
 }
@@ -39,7 +39,7 @@ impl Call {
         match self.op {
             RegisterOperation::Read(read) => (is_open || read == value).then_some(value),
             RegisterOperation::Write(new) => Some(new),
-            RegisterOperation::Swap(expected, new, done) => {
+            RegisterOperation::CompareAndSwap(expected, new, done) => {
                 let succeeds = expected == value;
                 (is_open || succeeds == done).then_some(if succeeds { Some(new) } else { value })
             }
@@ -56,7 +56,7 @@ impl Call {
         let sees = |value: u64| {
             let observes = |call: &Self| match call.op {
                 RegisterOperation::Read(read) => call.end.is_some() && read == Some(value),
-                RegisterOperation::Swap(expected, _, done) => {
+                RegisterOperation::CompareAndSwap(expected, _, done) => {
                     (done || call.end.is_none()) && expected == Some(value)
                 }
                 RegisterOperation::Write(_) | RegisterOperation::Add(..) => false,
@@ -66,7 +66,9 @@ impl Call {
         self.end.is_none()
             && match self.op {
                 RegisterOperation::Read(_) => true,
-                RegisterOperation::Write(Some(value)) | RegisterOperation::Swap(_, value, _) => !sees(value),
+                RegisterOperation::Write(Some(value)) | RegisterOperation::CompareAndSwap(_, value, _) => {
+                    !sees(value)
+                }
                 RegisterOperation::Write(None) | RegisterOperation::Add(..) => false,
             }
     }
@@ -135,7 +137,8 @@ pub fn check(calls: &[Call]) -> Result<(), String> {
     let writes = |call: &&Call| !matches!(call.op, RegisterOperation::Read(_)) && !seen.contains(call);
     let unseen = calls.iter().filter(writes).map(|call| call.begin).min().unwrap_or(u64::MAX);
     seen.retain(|call| {
-        !(matches!(call.op, RegisterOperation::Swap(.., false)) && call.end.is_some_and(|end| end > unseen))
+        !(matches!(call.op, RegisterOperation::CompareAndSwap(.., false))
+            && call.end.is_some_and(|end| end > unseen))
     });
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (i, call) in seen.iter().enumerate() {
@@ -191,7 +194,7 @@ mod tests {
 
     #[test]
     fn linearizable_histories_pass_and_others_fail() {
-        use RegisterOperation::{Add, Read, Swap, Write};
+        use RegisterOperation::{Add, CompareAndSwap, Read, Write};
         for (is_linearizable, calls) in [
             (true, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(Some(1)))]),
             (false, vec![call(1, 2, Write(Some(1))), call(3, 4, Read(None))]),
@@ -205,8 +208,14 @@ mod tests {
             (false, vec![call(1, 3, Add(1, 1)), call(2, 4, Add(1, 1))]),
             (true, vec![call(1, 0, Add(1, 0)), call(2, 0, Add(1, 0)), call(3, 4, Add(1, 3))]),
             (false, vec![call(1, 0, Add(1, 0)), call(3, 4, Add(1, 3))]),
-            (true, vec![call(1, 4, Swap(None, 1, true)), call(2, 3, Swap(None, 2, false))]),
-            (false, vec![call(1, 4, Swap(None, 1, true)), call(2, 3, Swap(None, 2, true))]),
+            (
+                true,
+                vec![call(1, 4, CompareAndSwap(None, 1, true)), call(2, 3, CompareAndSwap(None, 2, false))],
+            ),
+            (
+                false,
+                vec![call(1, 4, CompareAndSwap(None, 1, true)), call(2, 3, CompareAndSwap(None, 2, true))],
+            ),
         ] {
             assert_eq!(check(&calls).is_ok(), is_linearizable, "{calls:?}");
         }

@@ -139,7 +139,7 @@ pub struct Host {
     /// Hashes of the components that have been compiled.
     pub(crate) compiled_components: BTreeSet<Hash>,
     pub(crate) queued_inputs: VecDeque<Input>,
-    pub(crate) submitted_records: BTreeMap<u64, Vec<u8>>,
+    pub(crate) submitted_records_by_command: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Host {
@@ -178,7 +178,7 @@ impl Host {
             shared_job_blobs: BTreeSet::new(),
             compiled_components: BTreeSet::new(),
             queued_inputs: VecDeque::new(),
-            submitted_records: BTreeMap::new(),
+            submitted_records_by_command: BTreeMap::new(),
         }
     }
 
@@ -199,7 +199,7 @@ impl Host {
 
     /// Returns the record that was submitted with this command id.
     pub fn submission(&self, id: u64) -> Option<&[u8]> {
-        self.submitted_records.get(&id).map(Vec::as_slice)
+        self.submitted_records_by_command.get(&id).map(Vec::as_slice)
     }
 
     /// Returns the host's monotonic and wall-clock readings at the true time `time`.

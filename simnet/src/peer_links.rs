@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 /// the membership test, which runs for every message.
 #[derive(Debug, Default)]
 pub(crate) struct PeerLinks {
-    incarnations: BTreeMap<u32, u32>,
+    incarnation_by_peer: BTreeMap<u32, u32>,
     linked_peer_bitset: Vec<u64>,
 }
 
@@ -18,7 +18,7 @@ impl PeerLinks {
 
     /// Returns the peer incarnation that the link connects to.
     pub fn get(&self, peer: &u32) -> Option<&u32> {
-        self.incarnations.get(peer)
+        self.incarnation_by_peer.get(peer)
     }
 
     /// Adds a link to an incarnation of a peer. Returns the incarnation of the link it replaces, if any.
@@ -28,7 +28,7 @@ impl PeerLinks {
             self.linked_peer_bitset.resize(word + 1, 0);
         }
         self.linked_peer_bitset[word] |= 1 << (peer % 64);
-        self.incarnations.insert(peer, incarnation)
+        self.incarnation_by_peer.insert(peer, incarnation)
     }
 
     /// Removes the link to a peer.
@@ -36,11 +36,11 @@ impl PeerLinks {
         if let Some(word) = self.linked_peer_bitset.get_mut(*peer as usize / 64) {
             *word &= !(1 << (peer % 64));
         }
-        self.incarnations.remove(peer);
+        self.incarnation_by_peer.remove(peer);
     }
 
     /// Returns the indices of all linked peers in ascending order.
     pub fn peers(&self) -> impl Iterator<Item = &u32> {
-        self.incarnations.keys()
+        self.incarnation_by_peer.keys()
     }
 }

@@ -137,7 +137,7 @@ impl Defect {
             Self::General(plant) => return search(plant, start, seeds_max, options),
             Self::VoterHandover(defect) => defect,
         };
-        let run = |seed| Run::of_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
+        let run = |seed| Run::from_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
         HandoverDefect::inject(Some(defect));
         let found = run_seeds_until_detected(start, seeds_max, |seed| {
             find_violation(run(seed), self.expected_violation())

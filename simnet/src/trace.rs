@@ -13,13 +13,13 @@ const HASH_BUFFER_BYTES: usize = 128 << 10;
 
 /// A running hash of all node outputs so far, which shows whether two runs behaved identically.
 #[derive(Debug, Default)]
-pub(crate) struct Trace {
+pub(crate) struct OutputHasher {
     hasher: blake3::Hasher,
     buffer: Vec<u8>,
     output_count: u64,
 }
 
-impl Trace {
+impl OutputHasher {
     /// Returns the hash of a single output.
     pub fn hash_output(output: &Output) -> Hash {
         let mut one = Self::default();

@@ -18,19 +18,19 @@ pub(crate) struct HostBandwidth {
 /// A timer for the expected completion of a transfer. It becomes stale if the transfer is rescheduled to
 /// finish earlier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CompletionTimer {
+pub(crate) struct TransferCompletionTimer {
     /// The receiving host.
-    pub to: u32,
-    id: u64,
-    generation: u64,
+    pub receiver_host: u32,
+    transfer_id: u64,
+    timer_generation: u64,
 }
 
 /// A blob transfer in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Transfer {
-    pub from: u32,
-    pub to: u32,
-    pub hash: Hash,
+    pub sender_host: u32,
+    pub receiver_host: u32,
+    pub blob_hash: Hash,
     bandwidth: HostBandwidth,
     /// Amount of data left to send as of `updated_at`, in units of 10⁻⁹ bits.
     remaining_nanobits: u128,
@@ -48,7 +48,7 @@ pub(crate) struct Transfers {
     active_transfers: BTreeMap<u64, Transfer>,
     ids_by_sender: BTreeMap<u32, BTreeSet<u64>>,
     ids_by_receiver: BTreeMap<u32, BTreeSet<u64>>,
-    last_id: u64,
+    last_transfer_id: u64,
     last_timer_generation: u64,
 }
 
@@ -64,13 +64,13 @@ impl Transfers {
         to: u32,
         bytes: u64,
         hash: Hash,
-    ) -> Vec<(Mono, CompletionTimer)> {
-        self.last_id += 1;
+    ) -> Vec<(Mono, TransferCompletionTimer)> {
+        self.last_transfer_id += 1;
         let remaining = u128::from(bytes) * 8 * NANOS_PER_SECOND;
         let transfer = Transfer {
-            from,
-            to,
-            hash,
+            sender_host: from,
+            receiver_host: to,
+            blob_hash: hash,
             bandwidth,
             remaining_nanobits: remaining,
             updated_at: now,
@@ -79,9 +79,9 @@ impl Transfers {
             timer_at: Mono(u64::MAX),
             timer_generation: 0,
         };
-        self.active_transfers.insert(self.last_id, transfer);
-        self.ids_by_sender.entry(from).or_default().insert(self.last_id);
-        self.ids_by_receiver.entry(to).or_default().insert(self.last_id);
+        self.active_transfers.insert(self.last_transfer_id, transfer);
+        self.ids_by_sender.entry(from).or_default().insert(self.last_transfer_id);
+        self.ids_by_receiver.entry(to).or_default().insert(self.last_transfer_id);
         self.recompute_rates(now, from, to)
     }
 
@@ -90,19 +90,19 @@ impl Transfers {
     pub fn handle_completion_timer(
         &mut self,
         now: Mono,
-        timer: CompletionTimer,
-    ) -> (Option<Transfer>, Vec<(Mono, CompletionTimer)>) {
+        timer: TransferCompletionTimer,
+    ) -> (Option<Transfer>, Vec<(Mono, TransferCompletionTimer)>) {
         let current = self
             .active_transfers
-            .get_mut(&timer.id)
-            .filter(|transfer| transfer.timer_generation == timer.generation);
+            .get_mut(&timer.transfer_id)
+            .filter(|transfer| transfer.timer_generation == timer.timer_generation);
         let Some(transfer) = current else { return (None, Vec::new()) };
         if transfer.expected_end > now {
             transfer.timer_at = transfer.expected_end;
             return (None, vec![(transfer.expected_end, timer)]);
         }
-        let Some(done) = self.remove(timer.id) else { return (None, Vec::new()) };
-        let due = self.recompute_rates(now, done.from, done.to);
+        let Some(done) = self.remove(timer.transfer_id) else { return (None, Vec::new()) };
+        let due = self.recompute_rates(now, done.sender_host, done.receiver_host);
         (Some(done), due)
     }
 
@@ -111,20 +111,22 @@ impl Transfers {
         &mut self,
         now: Mono,
         host: u32,
-    ) -> (Vec<Transfer>, Vec<(Mono, CompletionTimer)>) {
+    ) -> (Vec<Transfer>, Vec<(Mono, TransferCompletionTimer)>) {
         let ids_of = |index: &BTreeMap<u32, BTreeSet<u64>>| index.get(&host).cloned().unwrap_or_default();
         let ids: Vec<u64> =
             ids_of(&self.ids_by_sender).into_iter().chain(ids_of(&self.ids_by_receiver)).collect();
         let lost: Vec<Transfer> = ids.into_iter().filter_map(|id| self.remove(id)).collect();
-        let due = lost.iter().flat_map(|t| self.recompute_rates(now, t.from, t.to)).collect();
+        let due =
+            lost.iter().flat_map(|t| self.recompute_rates(now, t.sender_host, t.receiver_host)).collect();
         (lost, due)
     }
 
     fn remove(&mut self, id: u64) -> Option<Transfer> {
         let transfer = self.active_transfers.remove(&id)?;
-        for (index, host) in
-            [(&mut self.ids_by_sender, transfer.from), (&mut self.ids_by_receiver, transfer.to)]
-        {
+        for (index, host) in [
+            (&mut self.ids_by_sender, transfer.sender_host),
+            (&mut self.ids_by_receiver, transfer.receiver_host),
+        ] {
             if let Some(ids) = index.get_mut(&host) {
                 ids.remove(&id);
                 if ids.is_empty() {
@@ -137,7 +139,7 @@ impl Transfers {
 
     /// Recomputes the rates of all transfers whose sender is `from` or whose receiver is `to`. Returns the
     /// completion timers to schedule.
-    fn recompute_rates(&mut self, now: Mono, from: u32, to: u32) -> Vec<(Mono, CompletionTimer)> {
+    fn recompute_rates(&mut self, now: Mono, from: u32, to: u32) -> Vec<(Mono, TransferCompletionTimer)> {
         let ids_of =
             |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).cloned().unwrap_or_default();
         let mut touched = ids_of(&self.ids_by_sender, from);
@@ -147,9 +149,10 @@ impl Transfers {
             let Some(transfer) = self.active_transfers.get_mut(&id) else { continue };
             let count =
                 |index: &BTreeMap<u32, BTreeSet<u64>>, host| index.get(&host).map_or(1, BTreeSet::len) as u64;
-            let up = transfer.bandwidth.uplink_bits_per_s / count(&self.ids_by_sender, transfer.from).max(1);
-            let down =
-                transfer.bandwidth.downlink_bits_per_s / count(&self.ids_by_receiver, transfer.to).max(1);
+            let up = transfer.bandwidth.uplink_bits_per_s
+                / count(&self.ids_by_sender, transfer.sender_host).max(1);
+            let down = transfer.bandwidth.downlink_bits_per_s
+                / count(&self.ids_by_receiver, transfer.receiver_host).max(1);
             let elapsed_ns = now.since(transfer.updated_at).as_nanos();
             transfer.remaining_nanobits =
                 transfer.remaining_nanobits.saturating_sub(elapsed_ns * u128::from(transfer.rate_bits_per_s));
@@ -164,7 +167,11 @@ impl Transfers {
                     (transfer.expected_end, self.last_timer_generation);
                 due.push((
                     transfer.expected_end,
-                    CompletionTimer { to: transfer.to, id, generation: transfer.timer_generation },
+                    TransferCompletionTimer {
+                        receiver_host: transfer.receiver_host,
+                        transfer_id: id,
+                        timer_generation: transfer.timer_generation,
+                    },
                 ));
             }
         }
@@ -195,13 +202,13 @@ mod tests {
         let (done, later) = transfers.handle_completion_timer(at(1_000), alone[0].1);
         assert_eq!((done.is_none(), later[0].0), (true, at(1_500)), "the first transfer slowed down");
         let (done, rest) = transfers.handle_completion_timer(at(1_000), both[0].1);
-        assert_eq!((done.map(|t| t.to), rest[0].0), (Some(2), at(1_250)));
+        assert_eq!((done.map(|t| t.receiver_host), rest[0].0), (Some(2), at(1_250)));
         assert!(
             transfers.handle_completion_timer(at(1_500), later[0].1).0.is_none(),
             "the timer is stale, since the transfer sped up again"
         );
         let (done, rest) = transfers.handle_completion_timer(at(1_250), rest[0].1);
-        assert_eq!((done.map(|t| t.to), rest.len()), (Some(1), 0));
+        assert_eq!((done.map(|t| t.receiver_host), rest.len()), (Some(1), 0));
     }
 
     #[test]

@@ -36,7 +36,13 @@ impl GroundStation {
             if value >= from && value <= to {
                 Ok(())
             } else {
-                Err(StationError { station_name: name.clone(), parameter, value, min: from, max: to })
+                Err(StationError {
+                    station_name: name.clone(),
+                    parameter,
+                    invalid_value: value,
+                    min: from,
+                    max: to,
+                })
             }
         };
         check_range("latitude in degrees", latitude_deg, -90.0, 90.0)?;
@@ -99,11 +105,11 @@ impl GroundStation {
 
 /// An error for a ground station parameter that is out of range.
 #[derive(Debug, Clone, PartialEq, Error)]
-#[error("ground station {station_name:?}: {parameter} is {value}; give a number from {min} to {max}")]
+#[error("ground station {station_name:?}: {parameter} is {invalid_value}; give a number from {min} to {max}")]
 pub struct StationError {
     station_name: String,
     parameter: &'static str,
-    value: f64,
+    invalid_value: f64,
     min: f64,
     max: f64,
 }

@@ -164,8 +164,8 @@ pub enum SearchError {
     },
     /// The time span is empty or needs more than [`STEPS_MAX`] steps.
     #[error(
-        "a search over {length:?} in steps of {shortest_pass:?} is empty or has more than 1,000,000 steps; \
-         search a shorter, non-empty period"
+        "cannot search a period of {length:?} in steps of {shortest_pass:?}: give a period that is longer \
+         than zero and needs at most 1,000,000 steps"
     )]
     Length {
         /// The requested time span.

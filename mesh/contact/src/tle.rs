@@ -146,7 +146,7 @@ pub enum TleFault {
         second: u32,
     },
     /// The input has more than [`TLE_SETS_MAX`] element sets.
-    #[error("starts element set number 100,001; the limit is 100,000")]
+    #[error("exceeds the limit of 100,000 element sets; remove the satellites that you do not need")]
     TooMany,
 }
 

@@ -31,7 +31,7 @@ struct OpenContactWindow {
     start_ms: u64,
     /// The second most recent visibility sample, as a time in milliseconds and a squared range.
     second_to_last_sample: Option<(u64, f64)>,
-    last_sample: (u64, f64),
+    last_visibility_sample: (u64, f64),
     min_range_squared: f64,
     max_range_squared: f64,
 }
@@ -71,7 +71,7 @@ impl WindowTracker {
                 None
             }
             (Some(open), None) => {
-                let visible = (open.last_sample.0, open.last_sample.1.sqrt());
+                let visible = (open.last_visibility_sample.0, open.last_visibility_sample.1.sqrt());
                 open.add_sample(bisect_window_edge(at, visible, &mut range_at));
                 self.close()
             }
@@ -86,9 +86,9 @@ impl WindowTracker {
             min_us: (us(open.min_range_squared) - DELAY_MARGIN_US).floor() as u64,
             max_us: (us(open.max_range_squared) + DELAY_MARGIN_US).ceil() as u64,
         };
-        (open.start_ms < open.last_sample.0).then_some(Window {
+        (open.start_ms < open.last_visibility_sample.0).then_some(Window {
             begins: Wall(open.start_ms),
-            ends: Wall(open.last_sample.0),
+            ends: Wall(open.last_visibility_sample.0),
             delay,
         })
     }
@@ -100,25 +100,26 @@ impl OpenContactWindow {
         Self {
             start_ms: at,
             second_to_last_sample: None,
-            last_sample: (at, range2),
+            last_visibility_sample: (at, range2),
             min_range_squared: range2,
             max_range_squared: range2,
         }
     }
 
     fn add_sample(&mut self, (at, range): (u64, f64)) {
-        if at <= self.last_sample.0 {
+        if at <= self.last_visibility_sample.0 {
             return;
         }
         let next = (at, range * range);
         self.update_min_max_distance(next.1);
-        if let Some(extremum) =
-            self.second_to_last_sample.and_then(|before| parabola_extremum(before, self.last_sample, next))
+        if let Some(extremum) = self
+            .second_to_last_sample
+            .and_then(|before| parabola_extremum(before, self.last_visibility_sample, next))
         {
             self.update_min_max_distance(extremum);
         }
-        self.second_to_last_sample = Some(self.last_sample);
-        self.last_sample = next;
+        self.second_to_last_sample = Some(self.last_visibility_sample);
+        self.last_visibility_sample = next;
     }
 
     fn update_min_max_distance(&mut self, range2: f64) {

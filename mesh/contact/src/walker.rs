@@ -65,7 +65,7 @@ impl Walker {
             Err(WalkerError {
                 shell_name: self.name.clone(),
                 parameter,
-                value: value.to_string(),
+                invalid_value: value.to_string(),
                 expected_range: expected,
             })
         };
@@ -93,7 +93,12 @@ impl Walker {
 
     pub(crate) fn validate(&self) -> Result<(), WalkerError> {
         let invalid = |parameter, value: String, expected| {
-            Err(WalkerError { shell_name: self.name.clone(), parameter, value, expected_range: expected })
+            Err(WalkerError {
+                shell_name: self.name.clone(),
+                parameter,
+                invalid_value: value,
+                expected_range: expected,
+            })
         };
         let total = u64::from(self.planes) * u64::from(self.satellites_per_plane);
         if total == 0 || total > SHELL_MAX as u64 {
@@ -114,10 +119,10 @@ impl Walker {
 
 /// An error for an invalid shell parameter or satellite index.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("shell {shell_name:?}: {parameter} is {value}; give a number {expected_range}")]
+#[error("shell {shell_name:?}: {parameter} is {invalid_value}; give a number {expected_range}")]
 pub struct WalkerError {
     shell_name: String,
     parameter: &'static str,
-    value: String,
+    invalid_value: String,
     expected_range: &'static str,
 }

@@ -44,34 +44,34 @@ fn hash_first_eight_bytes(bytes: &[u8; 32]) -> u64 {
 #[derive(Debug, Clone)]
 pub struct Lookup<K, V> {
     entries: Vec<(K, V)>,
-    buckets: Vec<u32>,
+    entry_index_by_bucket: Vec<u32>,
 }
 
 impl<K: Key, V> Lookup<K, V> {
     /// Returns a reference to the value for `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
         let bucket = self.find_bucket(key)?;
-        self.entries.get(self.buckets[bucket] as usize).map(|(_, value)| value)
+        self.entries.get(self.entry_index_by_bucket[bucket] as usize).map(|(_, value)| value)
     }
 
     /// Returns a mutable reference to the value for `key`.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let bucket = self.find_bucket(key)?;
-        self.entries.get_mut(self.buckets[bucket] as usize).map(|(_, value)| value)
+        self.entries.get_mut(self.entry_index_by_bucket[bucket] as usize).map(|(_, value)| value)
     }
 
     /// Returns the value for `key`, first inserting the result of `make` if the key is absent.
     pub fn get_or_insert_with(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        if self.buckets.len() < (self.entries.len() + 1) * 2 {
+        if self.entry_index_by_bucket.len() < (self.entries.len() + 1) * 2 {
             self.rehash();
         }
         let bucket = self.find_bucket(&key).unwrap_or_default();
-        if self.buckets[bucket] == EMPTY_BUCKET {
-            self.buckets[bucket] =
+        if self.entry_index_by_bucket[bucket] == EMPTY_BUCKET {
+            self.entry_index_by_bucket[bucket] =
                 u32::try_from(self.entries.len()).expect("the map has fewer than 2^32 entries");
             self.entries.push((key, make()));
         }
-        &mut self.entries[self.buckets[bucket] as usize].1
+        &mut self.entries[self.entry_index_by_bucket[bucket] as usize].1
     }
 
     /// Returns the number of entries.
@@ -99,10 +99,10 @@ impl<K: Key, V> Lookup<K, V> {
 
     /// Returns the bucket that holds `key`, or the empty bucket where it would be inserted.
     fn find_bucket(&self, key: &K) -> Option<usize> {
-        let mask = self.buckets.len().checked_sub(1)?;
+        let mask = self.entry_index_by_bucket.len().checked_sub(1)?;
         let mut bucket = (key.spread() >> 32) as usize & mask;
         loop {
-            match self.buckets[bucket] {
+            match self.entry_index_by_bucket[bucket] {
                 EMPTY_BUCKET => return Some(bucket),
                 entry if self.entries[entry as usize].0 == *key => return Some(bucket),
                 _ => bucket = (bucket + 1) & mask,
@@ -113,17 +113,17 @@ impl<K: Key, V> Lookup<K, V> {
     /// Rebuilds the index with at least four buckets per entry.
     fn rehash(&mut self) {
         let size = ((self.entries.len() + 4) * 4).next_power_of_two();
-        self.buckets = vec![EMPTY_BUCKET; size];
+        self.entry_index_by_bucket = vec![EMPTY_BUCKET; size];
         for k in 0..self.entries.len() {
             let bucket = self.find_bucket(&self.entries[k].0).unwrap_or_default();
-            self.buckets[bucket] = k as u32;
+            self.entry_index_by_bucket[bucket] = k as u32;
         }
     }
 }
 
 impl<K, V> Default for Lookup<K, V> {
     fn default() -> Self {
-        Self { entries: Vec::new(), buckets: Vec::new() }
+        Self { entries: Vec::new(), entry_index_by_bucket: Vec::new() }
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 /// separately and never move.
 #[derive(Debug)]
 pub struct Queue<T> {
-    heap: BinaryHeap<Reverse<(Mono, u64, u32)>>,
+    slots_by_due_time: BinaryHeap<Reverse<(Mono, u64, u32)>>,
     items: Vec<Option<T>>,
     free_slots: Vec<u32>,
     total_insertions: u64,
@@ -26,12 +26,12 @@ impl<T> Queue<T> {
         };
         self.items[slot as usize] = Some(item);
         self.total_insertions += 1;
-        self.heap.push(Reverse((at, self.total_insertions, slot)));
+        self.slots_by_due_time.push(Reverse((at, self.total_insertions, slot)));
     }
 
     /// Returns the time at which the next item is due.
     pub fn next_at(&self) -> Option<Mono> {
-        self.heap.peek().map(|Reverse((at, ..))| *at)
+        self.slots_by_due_time.peek().map(|Reverse((at, ..))| *at)
     }
 
     /// Removes and returns the next item, if it is due by `now`.
@@ -39,14 +39,14 @@ impl<T> Queue<T> {
         if self.next_at()? > now {
             return None;
         }
-        let Reverse((at, _, slot)) = self.heap.pop()?;
+        let Reverse((at, _, slot)) = self.slots_by_due_time.pop()?;
         self.free_slots.push(slot);
         self.items[slot as usize].take().map(|item| (at, item))
     }
 
     /// Returns the number of queued items.
     pub fn len(&self) -> usize {
-        self.heap.len()
+        self.slots_by_due_time.len()
     }
 
     /// Returns the peak number of items that were queued at the same time.
@@ -56,13 +56,18 @@ impl<T> Queue<T> {
 
     /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
-        self.heap.is_empty()
+        self.slots_by_due_time.is_empty()
     }
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { heap: BinaryHeap::new(), items: Vec::new(), free_slots: Vec::new(), total_insertions: 0 }
+        Self {
+            slots_by_due_time: BinaryHeap::new(),
+            items: Vec::new(),
+            free_slots: Vec::new(),
+            total_insertions: 0,
+        }
     }
 }
 

@@ -9,21 +9,21 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
     /// The initial delay.
-    pub initial: Duration,
+    pub initial_delay: Duration,
     /// The maximum delay.
-    pub max: Duration,
+    pub max_delay: Duration,
 }
 
 impl Backoff {
     /// Returns the delay after `failures` failures: the initial delay, doubled once per failure and capped at
     /// the maximum.
     pub fn delay_after_failures(&self, failures: u32) -> Duration {
-        self.initial.saturating_mul(2_u32.saturating_pow(failures)).min(self.max)
+        self.initial_delay.saturating_mul(2_u32.saturating_pow(failures)).min(self.max_delay)
     }
 
     /// Returns the delay that follows `previous`: twice as long, capped at the maximum.
     pub fn next_delay(&self, previous: Duration) -> Duration {
-        previous.saturating_mul(2).min(self.max)
+        previous.saturating_mul(2).min(self.max_delay)
     }
 }
 
@@ -31,7 +31,8 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(10) };
+    const BACKOFF: Backoff =
+        Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(10) };
 
     #[test]
     fn delays_double_up_to_the_limit() {
@@ -43,7 +44,7 @@ mod tests {
 
     #[test]
     fn doubling_the_previous_delay_equals_counting_failures() {
-        let mut delay = BACKOFF.initial;
+        let mut delay = BACKOFF.initial_delay;
         for failures in 0..40 {
             assert_eq!(delay, BACKOFF.delay_after_failures(failures));
             delay = BACKOFF.next_delay(delay);
@@ -52,7 +53,7 @@ mod tests {
 
     #[test]
     fn huge_delays_saturate() {
-        let unlimited = Backoff { initial: Duration::MAX / 3, max: Duration::MAX };
+        let unlimited = Backoff { initial_delay: Duration::MAX / 3, max_delay: Duration::MAX };
         assert_eq!(unlimited.delay_after_failures(u32::MAX), Duration::MAX);
         assert_eq!(unlimited.next_delay(Duration::MAX), Duration::MAX);
     }

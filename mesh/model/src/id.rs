@@ -34,7 +34,7 @@ pub enum IdError {
     },
 }
 
-fn truncate_input(text: &str) -> String {
+fn truncate_for_error(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
@@ -94,7 +94,7 @@ macro_rules! define_bytes_id {
                     .ok()
                     .and_then(|bytes| bytes.try_into().ok())
                     .map(Self)
-                    .ok_or_else(|| IdError::Hex { what: $what, expected: 2 * $len, given: truncate_input(text) })
+                    .ok_or_else(|| IdError::Hex { what: $what, expected: 2 * $len, given: truncate_for_error(text) })
             }
         }
 
@@ -180,7 +180,7 @@ macro_rules! define_name_type {
                 if is_rfc1123_label(text) {
                     Ok(Self(text.to_owned()))
                 } else {
-                    Err(IdError::Name { given: truncate_input(text) })
+                    Err(IdError::Name { given: truncate_for_error(text) })
                 }
             }
         }

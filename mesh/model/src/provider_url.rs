@@ -17,8 +17,8 @@ const KEY_PREFIX_BYTES_MAX: usize = 512;
 struct MultiHostAddress<'a> {
     /// The origin (`SCHEME://HOST`) of each host in the address, with any `+sentinel` suffix removed from the
     /// scheme.
-    origins: Vec<String>,
-    is_sentinel: bool,
+    host_origins: Vec<String>,
+    uses_redis_sentinel: bool,
     path: &'a str,
 }
 
@@ -29,7 +29,11 @@ impl<'a> MultiHostAddress<'a> {
             scheme.strip_suffix(SENTINEL_SCHEME_SUFFIX).map_or((scheme, false), |bare| (bare, true));
         // A login may contain commas and slashes. Do not split it, so that the error reports the login.
         if rest.contains(['@', '?', '#']) {
-            return Ok(Self { origins: vec![format!("{scheme}://@")], is_sentinel: false, path: "" });
+            return Ok(Self {
+                host_origins: vec![format!("{scheme}://@")],
+                uses_redis_sentinel: false,
+                path: "",
+            });
         }
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         let origin = |host: &str| {
@@ -46,14 +50,18 @@ impl<'a> MultiHostAddress<'a> {
         if path.starts_with('/') {
             return Err("an address that repeats its scheme: write it once, as in nats://one,two/BUCKET");
         }
-        Ok(Self { origins: hosts.split(',').map(origin).collect(), is_sentinel, path })
+        Ok(Self {
+            host_origins: hosts.split(',').map(origin).collect(),
+            uses_redis_sentinel: is_sentinel,
+            path,
+        })
     }
 }
 
 /// Parses the address of a Redis, NATS or S3 provider and returns its servers, ignoring the path. Returns
 /// `None` if the address is invalid.
 pub fn parse_servers(text: &str) -> Option<Vec<Server>> {
-    MultiHostAddress::parse(text).ok()?.origins.iter().map(|origin| origin.parse().ok()).collect()
+    MultiHostAddress::parse(text).ok()?.host_origins.iter().map(|origin| origin.parse().ok()).collect()
 }
 
 /// A Redis address: `redis://HOST,HOST/DATABASE`, or `redis+sentinel://HOST,HOST/PRIMARY/DATABASE`.
@@ -71,7 +79,8 @@ impl FromStr for RedisAddress {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let MultiHostAddress { origins, is_sentinel, path } = MultiHostAddress::parse(text)?;
+        let MultiHostAddress { host_origins: origins, uses_redis_sentinel: is_sentinel, path } =
+            MultiHostAddress::parse(text)?;
         let (primary, database) = match path.split_once('/').unwrap_or((path, "")) {
             _ if !is_sentinel => (None, path),
             ("", _) => {
@@ -103,9 +112,10 @@ impl FromStr for NatsAddress {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let MultiHostAddress { origins, is_sentinel, path } = MultiHostAddress::parse(text)?;
+        let MultiHostAddress { host_origins: origins, uses_redis_sentinel: is_sentinel, path } =
+            MultiHostAddress::parse(text)?;
         if is_sentinel {
-            return Err("not a valid NATS address: only Redis has sentinels");
+            return Err("not a valid NATS address: remove `+sentinel`, which applies only to Redis");
         }
         let urls = origins.iter().map(|origin| format!("{origin}/{path}").parse::<NatsUrl>());
         let servers = urls.map(|url| Ok(url?.server)).collect::<Result<_, Self::Err>>()?;
@@ -122,7 +132,7 @@ pub struct S3Address {
     /// Base URL of the bucket's keys, without a trailing slash.
     pub bucket_url: String,
     /// Key prefix, which is empty or ends with a slash.
-    pub prefix: String,
+    pub key_prefix: String,
     /// The region, if the host name contains one.
     pub region: Option<String>,
 }
@@ -162,7 +172,7 @@ impl FromStr for S3Address {
         }
         Ok(Self {
             bucket_url: format!("{}/{bucket}", url.endpoint()).trim_end_matches('/').to_owned(),
-            prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
+            key_prefix: if prefix.is_empty() { String::new() } else { format!("{prefix}/") },
             region: amazon.and_then(|(_, region)| region.map(str::to_owned)),
             server,
         })
@@ -250,7 +260,7 @@ mod tests {
             ),
         ] {
             let address: S3Address = text.parse().unwrap();
-            assert_eq!((&*address.bucket_url, &*address.prefix), (bucket_url, prefix), "{text}");
+            assert_eq!((&*address.bucket_url, &*address.key_prefix), (bucket_url, prefix), "{text}");
             assert_eq!(address.region.as_deref(), region, "{text}");
         }
         for text in [

@@ -195,7 +195,10 @@ pub enum DestinationError {
     #[error("a destination is a host with an optional port, without a scheme or path: write {0}")]
     Url(String),
     /// The port is invalid.
-    #[error("{0:?} has no port from 1 to 65535 after its `:`; enclose an IPv6 address in [ ]")]
+    #[error(
+        "{0:?} has an invalid port: write a number from 1 to 65535 after the `:`, and enclose an IPv6 \
+         address in [ ]"
+    )]
     Port(String),
     /// A wildcard is used other than as the whole first label.
     #[error("{0:?} has a wildcard that is not allowed: write `*.example.com` for all subdomains of a name")]

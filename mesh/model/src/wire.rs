@@ -30,7 +30,7 @@ pub enum WireError {
         why: String,
     },
     /// The input was decoded, but is not in the canonical encoding or has trailing bytes.
-    #[error("{what} is not in its canonical encoding")]
+    #[error("{what} is malformed: it has extra bytes at the end, or is not in its canonical encoding")]
     NotCanonical {
         /// A description of the value being decoded.
         what: &'static str,

@@ -14,7 +14,7 @@ const COMPARISON_TAG_TEXT_BYTES: usize = 7;
 #[derive(Clone, Copy)]
 pub struct Word<T = Box<str>> {
     /// The last bytes of the text, with its length in the most significant byte.
-    comparison_tag: u64,
+    packed_length_and_suffix: u64,
     text: T,
 }
 
@@ -26,7 +26,7 @@ impl<T: AsRef<str>> Word<T> {
         let mut tag = [0; 8];
         tag[..last.len()].copy_from_slice(last);
         tag[COMPARISON_TAG_TEXT_BYTES] = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
-        Self { comparison_tag: u64::from_le_bytes(tag), text }
+        Self { packed_length_and_suffix: u64::from_le_bytes(tag), text }
     }
 
     /// Returns the text.
@@ -36,12 +36,12 @@ impl<T: AsRef<str>> Word<T> {
 
     /// Returns a word that borrows this word's text.
     pub fn borrow(&self) -> Word<&str> {
-        Word { comparison_tag: self.comparison_tag, text: self.text.as_ref() }
+        Word { packed_length_and_suffix: self.packed_length_and_suffix, text: self.text.as_ref() }
     }
 
     /// Returns whether the whole text fits in the integer tag that is used for fast comparison.
     fn fits_in_comparison_tag(&self) -> bool {
-        self.comparison_tag >> (8 * COMPARISON_TAG_TEXT_BYTES) <= COMPARISON_TAG_TEXT_BYTES as u64
+        self.packed_length_and_suffix >> (8 * COMPARISON_TAG_TEXT_BYTES) <= COMPARISON_TAG_TEXT_BYTES as u64
     }
 }
 
@@ -53,7 +53,7 @@ impl From<&str> for Word {
 
 impl<T: AsRef<str>, U: AsRef<str>> PartialEq<Word<U>> for Word<T> {
     fn eq(&self, other: &Word<U>) -> bool {
-        self.comparison_tag == other.comparison_tag
+        self.packed_length_and_suffix == other.packed_length_and_suffix
             && (self.fits_in_comparison_tag() || self.as_str() == other.as_str())
     }
 }
@@ -66,7 +66,7 @@ impl<T: AsRef<str>> Ord for Word<T> {
         let by_text = || {
             if self.fits_in_comparison_tag() { Ordering::Equal } else { self.as_str().cmp(other.as_str()) }
         };
-        self.comparison_tag.cmp(&other.comparison_tag).then_with(by_text)
+        self.packed_length_and_suffix.cmp(&other.packed_length_and_suffix).then_with(by_text)
     }
 }
 

@@ -84,7 +84,7 @@ impl BlobStore {
     pub(crate) async fn add(&self, bytes: Bytes) -> Result<Hash, NetError> {
         // This reopens a failed store and deletes a damaged copy.
         self.has_intact_blob(Hash::of(&bytes)).await?;
-        let store = self.store.current();
+        let store = self.store.current_store();
         let added = store.blobs().add_bytes(bytes).temp_tag().await;
         let tag = added.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
@@ -95,7 +95,7 @@ impl BlobStore {
     /// Syncs a complete blob to disk, so that it survives a power failure. The store itself syncs only its
     /// index, which holds small blobs; larger blobs are separate files.
     async fn sync_blob_to_disk(&self, store: &FsStore, hash: Hash) -> Result<(), BlobStoreError> {
-        self.record_use(hash).await;
+        self.restart_grace_period(hash).await;
         self.integrity_tracker.mark_verified(hash);
         let paths = &self.store_options.path;
         let (data, proof) = (paths.data_path(&to_iroh_hash(hash)), paths.outboard_path(&to_iroh_hash(hash)));
@@ -116,11 +116,11 @@ impl BlobStore {
     }
 
     pub(crate) async fn get(&self, hash: Hash) -> Result<Option<Bytes>, NetError> {
-        self.record_use(hash).await;
+        self.restart_grace_period(hash).await;
         if !self.is_complete(hash).await? {
             return Ok(None);
         }
-        let error = match self.store.current().blobs().get_bytes(to_iroh_hash(hash)).await {
+        let error = match self.store.current_store().blobs().get_bytes(to_iroh_hash(hash)).await {
             Ok(bytes) => return Ok(Some(bytes)),
             Err(error) => NetError::Blobs(error.to_string()),
         };
@@ -131,7 +131,7 @@ impl BlobStore {
     /// Returns whether a blob is complete and intact. A blob is verified once after startup, and again after
     /// a failed read.
     pub(crate) async fn has_intact_blob(&self, hash: Hash) -> Result<bool, BlobStoreError> {
-        self.record_use(hash).await;
+        self.restart_grace_period(hash).await;
         let is_complete = self.is_complete(hash).await?;
         if !is_complete || self.integrity_tracker.is_verified(hash) {
             return Ok(is_complete);
@@ -142,11 +142,11 @@ impl BlobStore {
     }
 
     async fn is_complete(&self, hash: Hash) -> Result<bool, BlobStoreError> {
-        Ok(matches!(self.store.status(to_iroh_hash(hash)).await?, BlobStatus::Complete { .. }))
+        Ok(matches!(self.store.blob_status(to_iroh_hash(hash)).await?, BlobStatus::Complete { .. }))
     }
 
     pub(crate) async fn close(&self) {
-        if let Err(error) = self.store.current().shutdown().await {
+        if let Err(error) = self.store.current_store().shutdown().await {
             debug!(%error, "the blob store did not shut down cleanly");
         }
     }
@@ -196,7 +196,7 @@ impl BlobStore {
         let is_complete = self.is_complete(hash).await?;
         let id = link.connection.stable_id() as u64;
         let pair = provider::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send), EventSender::DEFAULT);
-        let served = provider::handle_get(pair, (*self.store.current()).clone(), request).await;
+        let served = provider::handle_get(pair, (*self.store.current_store()).clone(), request).await;
         if served.is_err() && is_complete {
             self.integrity_tracker.mark_possibly_damaged(hash);
         }
@@ -212,7 +212,7 @@ impl BlobStore {
     ) -> Result<(), FetchError> {
         let lock = self.blob_lock(hash);
         let _guard = lock.lock().await;
-        self.record_use(hash).await;
+        self.restart_grace_period(hash).await;
         if self.verify(hash).await? {
             return Ok(());
         }
@@ -228,10 +228,10 @@ impl BlobStore {
                 Ok(peer_permit) => (peer_permit, self.fetch_permits.acquire().await),
                 Err(e) => return Err(FetchError::Store(e.to_string())),
             };
-            let store = self.store.current();
+            let store = self.store.current_store();
             match self.fetch_from(&store, &link, hash, size_max).await {
                 Ok(()) => return Ok(self.sync_blob_to_disk(&store, hash).await?),
-                Err(PeerFetchError::TooLarge(size)) => {
+                Err(PeerFetchError::BlobTooLarge(size)) => {
                     return Err(FetchError::TooLarge { hash, size, max: size_max });
                 }
                 Err(PeerFetchError::Failed(reason)) => tried.push((node, reason)),
@@ -251,7 +251,7 @@ impl BlobStore {
             .await
             .map_err(|_| stalled_transfer_error())??;
         if size > size_max {
-            return Err(PeerFetchError::TooLarge(size));
+            return Err(PeerFetchError::BlobTooLarge(size));
         }
         let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
         let id = link.connection.stable_id() as u64;
@@ -295,7 +295,7 @@ impl BlobStore {
 /// The reason why fetching a blob from one peer failed.
 enum PeerFetchError {
     /// The blob's verified size exceeds the limit, so trying other providers is pointless.
-    TooLarge(u64),
+    BlobTooLarge(u64),
     Failed(String),
 }
 

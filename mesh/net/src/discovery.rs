@@ -16,7 +16,7 @@ use crate::link::Link;
 use crate::peer_id::{to_libp2p_keypair, to_multiaddr, to_node_id, to_peer_id, to_socket_addr};
 use crate::stream::GOSSIP_PUSH_STREAM_KIND;
 use crate::{NetConfig, NetError, NetEvent, PeerAddress};
-use behaviour::{Behaviour, BehaviourEvent, ProtocolNames};
+use behaviour::{DiscoveryBehaviour, DiscoveryBehaviourEvent, ProtocolNames};
 use bytes::Bytes;
 use futures::StreamExt;
 use libp2p::gossipsub::{self, IdentTopic, MessageAcceptance};
@@ -45,13 +45,14 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// dial first.
 const LIBP2P_DIAL_DELAY_AFTER_ACCEPT: Duration = Duration::from_secs(10);
 /// Back-off between libp2p dials of the same peer.
-const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
+const REDIAL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(300) };
 /// Back-off between Kademlia queries that search for peers.
 const PEER_QUERY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(300) };
+    Backoff { initial_delay: Duration::from_secs(5), max_delay: Duration::from_secs(300) };
 
 enum DiscoveryCommand {
-    AdmitPeer { link: Arc<Link>, accepts_pushes: bool },
+    AdmitPeer { link: Arc<Link>, accepts_pushed_gossip: bool },
     Reconnect { node: NodeId, address: Option<SocketAddr> },
     RemovePeer { node: NodeId },
 }
@@ -67,7 +68,10 @@ pub(crate) struct DiscoveryHandle {
 impl DiscoveryHandle {
     /// Adds a peer to libp2p's allow-list, after the peer was admitted over its QUIC link.
     pub(crate) async fn admit_peer(&self, link: Arc<Link>, accepts_pushes: bool) {
-        let _ = self.commands.send(DiscoveryCommand::AdmitPeer { link, accepts_pushes }).await;
+        let _ = self
+            .commands
+            .send(DiscoveryCommand::AdmitPeer { link, accepts_pushed_gossip: accepts_pushes })
+            .await;
     }
 
     /// Reconnects libp2p after the link to a peer changed its path, because the TCP connection may have
@@ -109,7 +113,7 @@ struct AdmittedPeer {
 /// The state of the libp2p discovery task. Creating it opens the listening socket, and [`Discovery::spawn`]
 /// starts the task.
 pub(crate) struct Discovery {
-    swarm: Swarm<Behaviour>,
+    swarm: Swarm<DiscoveryBehaviour>,
     gossip_topic: IdentTopic,
     identify_protocol: String,
     events: mpsc::Sender<NetEvent>,
@@ -151,8 +155,8 @@ impl Discovery {
             stop_token: stop,
             admitted_peers: BTreeMap::new(),
             recently_reported_peer_addresses: BTreeMap::new(),
-            next_peer_query: Instant::now() + PEER_QUERY_BACKOFF.initial,
-            peer_query_interval: PEER_QUERY_BACKOFF.initial,
+            next_peer_query: Instant::now() + PEER_QUERY_BACKOFF.initial_delay,
+            peer_query_interval: PEER_QUERY_BACKOFF.initial_delay,
         })
     }
 
@@ -185,7 +189,7 @@ impl Discovery {
 
     fn handle_command(&mut self, command: DiscoveryCommand) {
         match command {
-            DiscoveryCommand::AdmitPeer { link, accepts_pushes } => {
+            DiscoveryCommand::AdmitPeer { link, accepts_pushed_gossip: accepts_pushes } => {
                 let (node, address, dial) = (link.peer, link.listen_address, link.is_dialled_locally());
                 let Some(peer) = to_peer_id(&node) else { return };
                 let behaviour = self.swarm.behaviour_mut();
@@ -202,19 +206,20 @@ impl Discovery {
                         peer_id: peer,
                         address,
                         gossip_push_link: push_link,
-                        redial_delay: REDIAL_BACKOFF.initial,
+                        redial_delay: REDIAL_BACKOFF.initial_delay,
                         next_dial: next,
                     },
                 );
                 // A new neighbour may lead to more peers, so query soon and restart the backoff.
-                self.peer_query_interval = PEER_QUERY_BACKOFF.initial;
-                self.next_peer_query = self.next_peer_query.min(Instant::now() + PEER_QUERY_BACKOFF.initial);
+                self.peer_query_interval = PEER_QUERY_BACKOFF.initial_delay;
+                self.next_peer_query =
+                    self.next_peer_query.min(Instant::now() + PEER_QUERY_BACKOFF.initial_delay);
                 self.dial_disconnected_peers();
             }
             DiscoveryCommand::Reconnect { node, address } => {
                 if let Some(admitted) = self.admitted_peers.get_mut(&node) {
-                    (admitted.address, admitted.redial_delay) = (address, REDIAL_BACKOFF.initial);
-                    admitted.next_dial = Instant::now() + REDIAL_BACKOFF.initial;
+                    (admitted.address, admitted.redial_delay) = (address, REDIAL_BACKOFF.initial_delay);
+                    admitted.next_dial = Instant::now() + REDIAL_BACKOFF.initial_delay;
                     // An error means that the peer was not connected.
                     let _ = self.swarm.disconnect_peer_id(admitted.peer_id);
                 }
@@ -294,29 +299,32 @@ impl Discovery {
         }
     }
 
-    fn handle_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
+    fn handle_event(&mut self, event: SwarmEvent<DiscoveryBehaviourEvent>) {
         match event {
-            SwarmEvent::Behaviour(BehaviourEvent::Gossip(event)) => self.handle_gossip(event),
-            SwarmEvent::Behaviour(BehaviourEvent::Identify(identify::Event::Received {
+            SwarmEvent::Behaviour(DiscoveryBehaviourEvent::Gossip(event)) => self.handle_gossip(event),
+            SwarmEvent::Behaviour(DiscoveryBehaviourEvent::Identify(identify::Event::Received {
                 peer_id,
                 info,
                 ..
             })) => {
                 self.handle_identify_info(peer_id, &info);
             }
-            SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(found))) => {
+            SwarmEvent::Behaviour(DiscoveryBehaviourEvent::Mdns(mdns::Event::Discovered(found))) => {
                 let mut peers: BTreeMap<PeerId, Vec<Multiaddr>> = BTreeMap::new();
                 for (peer, address) in found.into_iter().take(FOUND_MAX) {
                     peers.entry(peer).or_default().push(address);
                 }
                 for (peer, addresses) in peers {
-                    self.report_addresses(&peer, &addresses);
+                    self.report_peer_addresses(&peer, &addresses);
                 }
             }
-            SwarmEvent::Behaviour(BehaviourEvent::Routing(RoutingEvent::AddressesFound(peer, addresses))) => {
+            SwarmEvent::Behaviour(DiscoveryBehaviourEvent::Routing(RoutingEvent::AddressesFound(
+                peer,
+                addresses,
+            ))) => {
                 let is_linked = to_node_id(&peer).is_some_and(|node| self.admitted_peers.contains_key(&node));
                 if !is_linked {
-                    self.report_addresses(&peer, &addresses);
+                    self.report_peer_addresses(&peer, &addresses);
                 }
             }
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } => {
@@ -345,7 +353,7 @@ impl Discovery {
         for address in &usable {
             self.swarm.behaviour_mut().routing.kad.add_address(&peer, address.clone());
         }
-        self.report_addresses(&peer, &usable);
+        self.report_peer_addresses(&peer, &usable);
     }
 
     /// Handles a gossipsub message. Gossipsub has verified the author's signature. The payload has its own
@@ -371,7 +379,7 @@ impl Discovery {
     }
 
     /// Reports a peer's addresses to the node, unless the same addresses were reported recently.
-    fn report_addresses(&mut self, peer: &PeerId, addresses: &[Multiaddr]) {
+    fn report_peer_addresses(&mut self, peer: &PeerId, addresses: &[Multiaddr]) {
         if peer == self.swarm.local_peer_id() {
             return;
         }

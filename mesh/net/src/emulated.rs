@@ -28,7 +28,7 @@ const SEND_LOOP_IDLE_SLEEP: Duration = Duration::from_secs(3_600);
 /// The emulated links of one node. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct EmulatedLinks {
-    shared: Arc<EmulationState>,
+    shared_state: Arc<EmulationState>,
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ struct EmulationState {
     packet_queued: Notify,
     /// The start time on the real and the emulated clock. The wall clock is read only once, so that adjusting
     /// it does not delay packets.
-    started_at: (Instant, Mono),
+    real_and_emulated_start: (Instant, Mono),
 }
 
 #[derive(Debug, Clone)]
@@ -56,10 +56,10 @@ impl EmulatedLinks {
         let now = mono_of(wall);
         let outbound = Mutex::new(Outbound::new(me, plan, now));
         Self {
-            shared: Arc::new(EmulationState {
+            shared_state: Arc::new(EmulationState {
                 outbound,
                 packet_queued: Notify::new(),
-                started_at: (Instant::now(), now),
+                real_and_emulated_start: (Instant::now(), now),
             }),
         }
     }
@@ -86,12 +86,12 @@ impl EmulatedLinks {
     }
 
     fn now(&self) -> Mono {
-        let (instant, mono) = self.shared.started_at;
+        let (instant, mono) = self.shared_state.real_and_emulated_start;
         mono + instant.elapsed()
     }
 
     fn lock_outbound(&self) -> MutexGuard<'_, Outbound<QueuedPacket>> {
-        self.shared.outbound.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared_state.outbound.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn enqueue_transmit(&self, transmit: &Transmit<'_>) {
@@ -111,7 +111,7 @@ impl EmulatedLinks {
                 packet,
             );
         }
-        self.shared.packet_queued.notify_one();
+        self.shared_state.packet_queued.notify_one();
     }
 
     /// Returns the next packet that is due, or else the time to wait for one.
@@ -132,7 +132,7 @@ impl EmulatedLinks {
                 Ok(packet) => send_packet(&*socket, &mut poller, &packet).await,
                 Err(wait) => tokio::select! {
                     () = closed.cancelled() => return,
-                    () = self.shared.packet_queued.notified() => {}
+                    () = self.shared_state.packet_queued.notified() => {}
                     () = sleep(wait) => {}
                 },
             }

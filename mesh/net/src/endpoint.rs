@@ -73,9 +73,9 @@ pub(crate) fn create_client_endpoint(
 ) -> Result<(quinn::Endpoint, Arc<MultipathSocket>), NetError> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let config = orbweave_paths::Config {
-        key: secret.clone(),
+        node_key: secret.clone(),
         boot_id: 0,
-        seed: random_seed(),
+        rng_seed: random_seed(),
         relay_bytes_per_s: None,
     };
     let socket = bind_udp((Ipv6Addr::UNSPECIFIED, 0).into())

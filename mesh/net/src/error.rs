@@ -30,7 +30,7 @@ pub enum NetError {
     #[error("the blob store failed: {0}")]
     Blobs(String),
     /// There is no link to this peer. Dial the peer, or wait for a link to be established.
-    #[error("there is no link to node {}", .0.short())]
+    #[error("there is no link to node {}: this node is not connected to it at the moment", .0.short())]
     NoLink(NodeId),
     /// The link went down during the operation.
     #[error("the link to node {} failed: {why}", .peer.short())]
@@ -99,7 +99,7 @@ pub enum Failure {
     NoRoute,
     /// Connecting through the HTTP proxy failed.
     #[error("proxy failed: {proxy} {cause}")]
-    Proxy {
+    ProxyFailed {
         /// The proxy's URL, without credentials.
         proxy: String,
         /// The reason why the proxy did not open the connection.

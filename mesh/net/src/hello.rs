@@ -48,7 +48,7 @@ pub(crate) mod close {
 #[cbor(map)]
 struct Greeting {
     #[n(0)]
-    exchange_version: u32,
+    hello_exchange_version: u32,
     #[n(1)]
     boot_id: u64,
     #[n(2)]
@@ -64,7 +64,7 @@ struct Greeting {
 #[cbor(map)]
 struct GreetingResponse {
     #[n(0)]
-    exchange_version: u32,
+    hello_exchange_version: u32,
     #[n(1)]
     boot_id: u64,
     #[n(2)]
@@ -74,7 +74,7 @@ struct GreetingResponse {
     is_join: bool,
     #[n(4)]
     #[cbor(with = "minicbor::bytes")]
-    body: Vec<u8>,
+    hello_or_join_request: Vec<u8>,
     #[n(5)]
     features: Option<PeerFeatures>,
     /// A joining node's request to be connected to the issuer of its ticket. `None` in all other responses.
@@ -133,18 +133,18 @@ pub(crate) struct LocalHelloInfo {
     pub(crate) boot_id: u64,
     /// This node's listen port, which may differ from the port that peers observe through a NAT.
     pub(crate) listen_port: u16,
-    pub(crate) features: Option<PeerFeatures>,
+    pub(crate) own_features: Option<PeerFeatures>,
 }
 
 impl LocalHelloInfo {
     fn features_with_observed_address(&self, connection: &Connection) -> Option<PeerFeatures> {
-        self.features
+        self.own_features
             .map(|features| PeerFeatures { observed_address: peer_udp_address(connection), ..features })
     }
 
     fn build_greeting(&self, features: Option<PeerFeatures>, gate: &dyn Gate) -> Greeting {
         Greeting {
-            exchange_version: HELLO_EXCHANGE_VERSION,
+            hello_exchange_version: HELLO_EXCHANGE_VERSION,
             boot_id: self.boot_id,
             listen_port: self.listen_port,
             hello_payload: gate.hello(),
@@ -156,11 +156,11 @@ impl LocalHelloInfo {
 impl GreetingResponse {
     fn for_join(body: Vec<u8>, introduction: Option<JoinRelayRequest>) -> Self {
         Self {
-            exchange_version: HELLO_EXCHANGE_VERSION,
+            hello_exchange_version: HELLO_EXCHANGE_VERSION,
             boot_id: 0,
             listen_port: 0,
             is_join: true,
-            body,
+            hello_or_join_request: body,
             features: None,
             join_relay_request: introduction,
         }
@@ -233,7 +233,7 @@ pub(crate) async fn run_as_acceptor(
         return Ok(AcceptOutcome::JoinRelayRequested(introduction, PendingAdmissionReply(send), recv));
     }
     if response.is_join {
-        let reply = decide_join(gate, peer, &response.body)
+        let reply = decide_join(gate, peer, &response.hello_or_join_request)
             .await
             .map_err(|reason| refuse_connection(connection, &reason))?;
         let send_reply = async {
@@ -246,10 +246,11 @@ pub(crate) async fn run_as_acceptor(
         with_timeout(connection, HELLO_DEADLINE, send_reply).await?;
         return Ok(AcceptOutcome::JoinHandled);
     }
-    gate.admit(peer, &response.body).map_err(|reason| refuse_connection(connection, &reason))?;
+    gate.admit(peer, &response.hello_or_join_request)
+        .map_err(|reason| refuse_connection(connection, &reason))?;
     let address =
         peer_udp_address(connection).map(|address| SocketAddr::new(address.ip(), response.listen_port));
-    let features = me.features.and(response.features);
+    let features = me.own_features.and(response.features);
     Ok(AcceptOutcome::PeerAdmitted(
         AdmittedPeerInfo { peer, boot_id: response.boot_id, listen_address: address, features },
         PendingAdmissionReply(send),
@@ -266,7 +267,7 @@ pub(crate) async fn serve_relayed_join(
 ) -> Result<(), NetError> {
     write_frame(stream, &me.build_greeting(None, gate)).await?;
     let response: GreetingResponse = read_frame(stream, "the join request", HELLO_BYTES_MAX).await?;
-    let verdict = match decide_join(gate, joiner, &response.body).await {
+    let verdict = match decide_join(gate, joiner, &response.hello_or_join_request).await {
         Ok(body) => AdmissionReply { join_response: body, refusal_reason: None },
         Err(reason) => AdmissionReply { join_response: Vec::new(), refusal_reason: Some(reason) },
     };
@@ -294,11 +295,11 @@ pub(crate) async fn run_as_dialler(
             .map_err(|e| close_reason_or_error(connection, e))?;
         gate.admit(peer, &greeting.hello_payload).map_err(|reason| refuse_connection(connection, &reason))?;
         let response = GreetingResponse {
-            exchange_version: HELLO_EXCHANGE_VERSION,
+            hello_exchange_version: HELLO_EXCHANGE_VERSION,
             boot_id: me.boot_id,
             listen_port: me.listen_port,
             is_join: false,
-            body: gate.hello(),
+            hello_or_join_request: gate.hello(),
             features: me.features_with_observed_address(connection),
             join_relay_request: None,
         };
@@ -308,7 +309,7 @@ pub(crate) async fn run_as_dialler(
             .await
             .map_err(|e| close_reason_or_error(connection, e))?;
         // Use the dialled address, regardless of the port that the peer reports.
-        let (address, features) = (peer_udp_address(connection), me.features.and(greeting.features));
+        let (address, features) = (peer_udp_address(connection), me.own_features.and(greeting.features));
         Ok(AdmittedPeerInfo { peer, boot_id: greeting.boot_id, listen_address: address, features })
     };
     with_timeout(connection, HELLO_DEADLINE, exchange).await
@@ -344,7 +345,7 @@ pub(crate) async fn request_relay_to_issuer(
 
 /// Reads the hello payload of a ticket issuer that was reached through a relaying member.
 pub(crate) async fn read_greeting(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, NetError> {
-    Ok(read_frame::<Greeting>(stream, "the hello_payload", HELLO_BYTES_MAX).await?.hello_payload)
+    Ok(read_frame::<Greeting>(stream, "the hello", HELLO_BYTES_MAX).await?.hello_payload)
 }
 
 /// Sends a join request to the issuer, and returns its response.

@@ -34,8 +34,12 @@ async fn connect_unadmitted() -> (Connection, tokio::task::JoinHandle<Result<(),
     let secret = SecretKey::from_bytes([1; 32]);
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let address = socket.local_addr().expect("an address");
-    let paths =
-        orbweave_paths::Config { key: secret.clone(), boot_id: 1, seed: [0; 32], relay_bytes_per_s: None };
+    let paths = orbweave_paths::Config {
+        node_key: secret.clone(),
+        boot_id: 1,
+        rng_seed: [0; 32],
+        relay_bytes_per_s: None,
+    };
     let socket = endpoint::wrap_udp_socket(socket, paths, None).expect("a socket");
     let server = endpoint::create_server_endpoint(&secret, &TlsConfigs::new(&secret).expect("TLS"), &socket)
         .expect("an endpoint");
@@ -45,7 +49,7 @@ async fn connect_unadmitted() -> (Connection, tokio::task::JoinHandle<Result<(),
         run_as_acceptor(
             &connection,
             peer,
-            LocalHelloInfo { boot_id: 1, listen_port: 1, features: None },
+            LocalHelloInfo { boot_id: 1, listen_port: 1, own_features: None },
             &AllowAllGate,
         )
         .await
@@ -124,7 +128,7 @@ fn sample_response() -> GreetingResponse {
 
 #[test]
 fn the_encoding_of_hello_frames_is_stable() {
-    let me = LocalHelloInfo { boot_id: 2, listen_port: 3, features: None };
+    let me = LocalHelloInfo { boot_id: 2, listen_port: 3, own_features: None };
     pinned!("greeting", &wire::encode(&me.build_greeting(sample_features(), &AllowAllGate)));
     pinned!("answer", &wire::encode(&sample_response()));
     pinned!(

@@ -29,9 +29,9 @@ const JOIN_ADDRESSES_MAX: usize = 2 * ADDRESSES_MAX;
 #[derive(Debug)]
 pub struct JoinOutcome {
     /// The bytes returned by the issuer's [`crate::Gate::join`].
-    pub response: Vec<u8>,
+    pub issuer_response: Vec<u8>,
     /// The member through which the issuer was reached, if any.
-    pub relay: Option<PeerAddress>,
+    pub relaying_member: Option<PeerAddress>,
 }
 
 /// An error from joining a mesh.
@@ -42,7 +42,7 @@ pub enum JoinError {
     Unreachable(Vec<FailedJoinAttempt>),
     /// The issuer refused, or the exchange with it failed.
     #[error(transparent)]
-    Failed(#[from] NetError),
+    ExchangeFailed(#[from] NetError),
 }
 
 /// A failed attempt to reach a ticket's issuer at one address.
@@ -67,8 +67,8 @@ pub async fn join(
     request: Vec<u8>,
 ) -> Result<Vec<u8>, NetError> {
     match Joiner::new(secret, Some(issuer), None)?.run(addresses, mesh_check, request).await {
-        Ok(joined) => Ok(joined.response),
-        Err(JoinError::Failed(error)) => Err(error),
+        Ok(joined) => Ok(joined.issuer_response),
+        Err(JoinError::ExchangeFailed(error)) => Err(error),
         Err(JoinError::Unreachable(attempts)) => {
             let describe =
                 |FailedJoinAttempt { address, udp_failure: udp, tcp_failure: tcp }: &FailedJoinAttempt| {
@@ -108,7 +108,7 @@ type MeshIdCheck<'a> = &'a (dyn Fn(&[u8]) -> Result<(), String> + Sync);
 
 struct Joiner<'a> {
     /// The node that must receive the request. `None` if any node may.
-    issuer: Option<NodeId>,
+    required_issuer: Option<NodeId>,
     /// The data needed to join through a relaying member: the hash of the ticket's token, and a check of the
     /// member's hello. The hash is sent only after the check passes. `None` if the join may not be relayed.
     relayed_join_params: Option<(Hash, MeshIdCheck<'a>)>,
@@ -125,7 +125,7 @@ struct IssuerChannel {
     connection: Connection,
     stream: Box<dyn DuplexStream>,
     issuer_hello: Vec<u8>,
-    relay: Option<PeerAddress>,
+    relaying_member: Option<PeerAddress>,
     _tunnel: Option<TunnelCloseGuard>,
 }
 
@@ -138,7 +138,7 @@ impl<'a> Joiner<'a> {
         tls::install_crypto_provider();
         let tls = TlsConfigs::new(secret)?;
         let (endpoint, socket) = endpoint::create_client_endpoint(secret, &tls)?;
-        Ok(Self { issuer, relayed_join_params: ticket, tls, socket, endpoint })
+        Ok(Self { required_issuer: issuer, relayed_join_params: ticket, tls, socket, endpoint })
     }
 
     async fn run(
@@ -156,7 +156,7 @@ impl<'a> Joiner<'a> {
         // The close frame notifies the issuer that the response arrived.
         self.endpoint.close(close::JOIN_FINISHED.into(), b"joined");
         let _ = timeout(SHUTDOWN_GRACE, self.endpoint.wait_idle()).await;
-        Ok(JoinOutcome { response: response?, relay: channel.relay })
+        Ok(JoinOutcome { issuer_response: response?, relaying_member: channel.relaying_member })
     }
 
     async fn connect_to_issuer_at_any_address(
@@ -189,7 +189,7 @@ impl<'a> Joiner<'a> {
         };
         let over_tcp = async {
             sleep(TUNNEL_DIAL_DELAY).await;
-            let tunnel = tunnel::open(&self.socket, &self.tls, self.expected_node(), address).await?;
+            let tunnel = tunnel::open(&self.socket, &self.tls, self.required_remote_node(), address).await?;
             self.open_issuer_channel(address, Some(tunnel)).await
         };
         let (mut udp, mut tcp) = (Failure::Timeout, Failure::Timeout);
@@ -202,8 +202,8 @@ impl<'a> Joiner<'a> {
 
     /// Returns the node that must be at the other end of the connection: the ticket's issuer, or `None` if
     /// any member is acceptable because it can relay the join request.
-    fn expected_node(&self) -> Option<NodeId> {
-        self.issuer.filter(|_| self.relayed_join_params.is_none())
+    fn required_remote_node(&self) -> Option<NodeId> {
+        self.required_issuer.filter(|_| self.relayed_join_params.is_none())
     }
 
     async fn open_issuer_channel(
@@ -215,7 +215,7 @@ impl<'a> Joiner<'a> {
         let connection = endpoint::connect_to_address(
             &self.endpoint,
             remote,
-            &tls::server_name_or_any(self.expected_node()),
+            &tls::server_name_or_any(self.required_remote_node()),
         )
         .await?;
         let node = tls::connection_peer_id(&connection)
@@ -224,13 +224,13 @@ impl<'a> Joiner<'a> {
         let (mut stream, hello, can_introduce) =
             greeted.map_err(|error| Failure::Other(error.to_string()))?;
         let member = PeerAddress { node, addresses: vec![address] };
-        let other_issuer = self.issuer.filter(|issuer| *issuer != node);
+        let other_issuer = self.required_issuer.filter(|issuer| *issuer != node);
         let (Some(issuer), Some((token_hash, mesh_check))) = (other_issuer, self.relayed_join_params) else {
             return Ok(IssuerChannel {
                 connection,
                 stream: Box::new(stream),
                 issuer_hello: hello,
-                relay: self.issuer.is_none().then_some(member),
+                relaying_member: self.required_issuer.is_none().then_some(member),
                 _tunnel: tunnel,
             });
         };
@@ -253,7 +253,7 @@ impl<'a> Joiner<'a> {
                 connection,
                 stream: Box::new(stream),
                 issuer_hello: hello,
-                relay: Some(member),
+                relaying_member: Some(member),
                 _tunnel: tunnel,
             }),
             Ok(Err(NetError::Refused(reason))) => {

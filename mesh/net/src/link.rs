@@ -231,7 +231,7 @@ impl LinkTable {
     }
 
     /// Returns the total UDP bytes sent and received on all links, including closed ones.
-    pub(crate) fn total_bytes(&self) -> (u64, u64) {
+    pub(crate) fn bytes_sent_and_received(&self) -> (u64, u64) {
         let mut sent = self.closed_links_sent_bytes.load(Ordering::Relaxed);
         let mut received = self.closed_links_received_bytes.load(Ordering::Relaxed);
         let mut add = |link: &Link| {

@@ -52,7 +52,7 @@ pub struct Net {
 /// State shared by the network's tasks.
 pub(crate) struct SharedNetState {
     pub(crate) node_id: NodeId,
-    pub(crate) local_info: LocalHelloInfo,
+    pub(crate) local_hello_info: LocalHelloInfo,
     pub(crate) options: Options,
     pub(crate) authorizer: Arc<dyn Gate>,
     pub(crate) tls: TlsConfigs,
@@ -121,11 +121,15 @@ impl Net {
         });
         let fallback = fallback.transpose()?;
         let features = (!options.is_on_scheduled_links).then(|| local_features(&config, &options));
-        let me = LocalHelloInfo { boot_id: endpoint::random_u64(), listen_port: address.port(), features };
+        let me = LocalHelloInfo {
+            boot_id: endpoint::random_u64(),
+            listen_port: address.port(),
+            own_features: features,
+        };
         let paths = orbweave_paths::Config {
-            key: config.secret.clone(),
+            node_key: config.secret.clone(),
             boot_id: me.boot_id,
-            seed: endpoint::random_seed(),
+            rng_seed: endpoint::random_seed(),
             relay_bytes_per_s: options.relay_bytes_per_s,
         };
         let socket = endpoint::wrap_udp_socket(udp, paths, options.emulated_links.as_ref())
@@ -133,7 +137,7 @@ impl Net {
         let tls = TlsConfigs::new(&config.secret)?;
         let shared = Arc::new(SharedNetState {
             node_id: config.secret.node_id(),
-            local_info: me,
+            local_hello_info: me,
             options,
             authorizer: config.gate,
             endpoint: endpoint::create_server_endpoint(&config.secret, &tls, &socket)?,
@@ -298,7 +302,11 @@ impl Net {
     /// address with the port that it reported. Returns `None` while the link is relayed or tunnelled.
     pub fn address(&self, peer: NodeId) -> Option<SocketAddr> {
         let link = self.shared.links.get(&peer)?;
-        match self.shared.socket.with_paths(|paths, now| paths.path_of(now, peer)).map(|p| (p.path, p.reason))
+        match self
+            .shared
+            .socket
+            .with_paths(|paths, now| paths.path_of(now, peer))
+            .map(|p| (p.path, p.selection_reason))
         {
             Some((PathKind::Direct(address), Reason::FoundByProbing)) => Some(address),
             Some((PathKind::Tcp | PathKind::Relayed { .. }, _)) => None,
@@ -319,7 +327,7 @@ impl Net {
 
     /// Returns the counters of sent, received and dropped traffic.
     pub fn counters(&self) -> Counters {
-        self.shared.counters.snapshot(self.shared.links.total_bytes())
+        self.shared.counters.snapshot(self.shared.links.bytes_sent_and_received())
     }
 
     /// Stores a blob and returns its hash. The blob is durable when this returns.

@@ -29,7 +29,7 @@ const QUIC_LONG_HEADER_BIT: u8 = 0x80;
 
 /// One UDP socket and any number of tunnels, presented to quinn as one IPv6 socket.
 pub(crate) struct MultipathSocket {
-    udp: Arc<dyn AsyncUdpSocket>,
+    udp_socket: Arc<dyn AsyncUdpSocket>,
     local_address: SocketAddr,
     pub(crate) tunnels: TunnelTable,
     state: Mutex<SocketState>,
@@ -89,7 +89,7 @@ impl MultipathSocket {
         };
         Ok(Arc::new(Self {
             local_address: udp.local_addr()?,
-            udp,
+            udp_socket: udp,
             tunnels: TunnelTable::default(),
             state: Mutex::new(state),
             inbox: Mutex::default(),
@@ -183,7 +183,7 @@ impl MultipathSocket {
         let mut forwarded = None;
         let delivered = self.with_state(|state, now| {
             let received = state.paths.handle_frame(now, from, datagram);
-            if received != FrameAction::Rejected {
+            if received != FrameAction::AuthenticationFailed {
                 state.set_local_ip(from, local_ip);
             }
             match received {
@@ -196,7 +196,7 @@ impl MultipathSocket {
                     state.paths.seal_frame(&hop, packet, &mut frame);
                     forwarded = Some((hop.to, frame, state.local_ip_by_remote.get(&hop.to).copied()));
                 }
-                FrameAction::Rejected | FrameAction::Consumed => {}
+                FrameAction::AuthenticationFailed | FrameAction::NothingToDo => {}
             }
             None
         });
@@ -289,7 +289,7 @@ impl MultipathSocket {
             return Ok(());
         }
         let destination = if self.local_address.is_ipv4() { to } else { to_ipv6_mapped(to) };
-        self.udp.try_send(&Transmit { destination, ..*transmit })
+        self.udp_socket.try_send(&Transmit { destination, ..*transmit })
     }
 
     fn now(&self) -> Mono {
@@ -315,7 +315,7 @@ impl SocketState {
 
 impl AsyncUdpSocket for MultipathSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Arc::clone(&self.udp).create_io_poller()
+        Arc::clone(&self.udp_socket).create_io_poller()
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -354,7 +354,8 @@ impl AsyncUdpSocket for MultipathSocket {
         let for_inbox = bufs.len().saturating_sub(1).max(1);
         let queued = self.drain_inbox(cx, &mut bufs[..for_inbox], meta);
         let (bufs, meta) = (&mut bufs[queued..], &mut meta[queued..]);
-        let received = if bufs.is_empty() { Poll::Pending } else { self.udp.poll_recv(cx, bufs, meta) };
+        let received =
+            if bufs.is_empty() { Poll::Pending } else { self.udp_socket.poll_recv(cx, bufs, meta) };
         match received {
             Poll::Ready(Ok(count)) => {
                 for (buffer, meta) in bufs.iter_mut().zip(meta).take(count) {
@@ -374,15 +375,15 @@ impl AsyncUdpSocket for MultipathSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.udp.max_transmit_segments()
+        self.udp_socket.max_transmit_segments()
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.udp.max_receive_segments()
+        self.udp_socket.max_receive_segments()
     }
 
     fn may_fragment(&self) -> bool {
-        self.udp.may_fragment()
+        self.udp_socket.may_fragment()
     }
 }
 

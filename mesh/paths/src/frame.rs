@@ -37,7 +37,7 @@ pub enum Kind {
     /// A QUIC packet of a connection that has switched to a different network path since its handshake.
     ReroutedQuic = 2,
     /// A path probe or its response: an encoded [`Message`](crate::message::Message).
-    Control = 3,
+    PathProbe = 3,
 }
 
 /// The header of a frame.
@@ -46,7 +46,7 @@ pub struct Header {
     /// The type of the payload.
     pub kind: Kind,
     /// Number of relays traversed so far.
-    pub relay_count: u8,
+    pub relays_traversed: u8,
     /// Whether one of the relays traversed forwards only probes, not data.
     pub is_probe_only: bool,
     /// The node that created the frame.
@@ -63,11 +63,12 @@ impl Header {
         let (destination, rest) = rest.split_first_chunk()?;
         let (_counter, rest) = rest.split_first_chunk::<4>()?;
         let (payload, _mac) = rest.split_last_chunk::<MAC_BYTES>()?;
-        let kind =
-            [Kind::RelayedQuic, Kind::ReroutedQuic, Kind::Control].into_iter().find(|k| *k as u8 == kind)?;
+        let kind = [Kind::RelayedQuic, Kind::ReroutedQuic, Kind::PathProbe]
+            .into_iter()
+            .find(|k| *k as u8 == kind)?;
         let header = Self {
             kind,
-            relay_count: flags & HOPS_MAX,
+            relays_traversed: flags & HOPS_MAX,
             is_probe_only: flags & PROBE_ONLY_FLAG != 0,
             source: ShortId(u64::from_be_bytes(*source)),
             destination: ShortId(u64::from_be_bytes(*destination)),
@@ -79,7 +80,7 @@ impl Header {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[
             self.kind as u8,
-            self.relay_count | if self.is_probe_only { PROBE_ONLY_FLAG } else { 0 },
+            self.relays_traversed | if self.is_probe_only { PROBE_ONLY_FLAG } else { 0 },
         ]);
         out.extend_from_slice(&self.source.0.to_be_bytes());
         out.extend_from_slice(&self.destination.0.to_be_bytes());

@@ -64,7 +64,7 @@ pub struct Pong {
 pub struct SignedPong {
     /// The signed bytes.
     #[n(0)]
-    pub body: ByteVec,
+    pub signed_bytes: ByteVec,
     /// The responder's signature.
     #[n(1)]
     pub signature: Signature,
@@ -83,7 +83,7 @@ pub struct RelayedPong {
     pub boot_id: Option<u64>,
     /// Number of relays that the probe traversed.
     #[n(2)]
-    pub relay_count: u8,
+    pub relays_traversed: u8,
     /// Whether one of the relays traversed forwards only probes, not data.
     #[n(3)]
     pub is_probe_only: bool,
@@ -92,7 +92,7 @@ pub struct RelayedPong {
     pub last_relay_short_id: u64,
     /// Addresses at which the responder may be reachable.
     #[n(5)]
-    pub addresses: Vec<SocketAddr>,
+    pub responder_addresses: Vec<SocketAddr>,
     /// The short id of the node that sent the probe. It is part of the signed data, so that a relay cannot
     /// change it.
     #[n(6)]
@@ -118,19 +118,20 @@ impl RelayedPong {
     /// Signs the response.
     pub fn sign(&self, key: &SecretKey) -> SignedPong {
         let body = wire::encode(self);
-        SignedPong { signature: key.sign_path_probe(&body), body: body.into() }
+        SignedPong { signature: key.sign_path_probe(&body), signed_bytes: body.into() }
     }
 }
 
 impl SignedPong {
     /// Decodes the body without checking the signature.
     pub fn decode_unverified(&self) -> Option<RelayedPong> {
-        let pong: RelayedPong = wire::decode_open("a probe response", &self.body, MESSAGE_BYTES_MAX).ok()?;
-        (pong.addresses.len() <= ADDRESSES_MAX).then_some(pong)
+        let pong: RelayedPong =
+            wire::decode_open("a probe response", &self.signed_bytes, MESSAGE_BYTES_MAX).ok()?;
+        (pong.responder_addresses.len() <= ADDRESSES_MAX).then_some(pong)
     }
 
     /// Returns whether `node` signed the body.
     pub fn is_signed_by(&self, node: NodeId) -> bool {
-        Strict::check_path_probe(&PublicKey(node.0), &self.body, &self.signature)
+        Strict::check_path_probe(&PublicKey(node.0), &self.signed_bytes, &self.signature)
     }
 }

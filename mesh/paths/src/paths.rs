@@ -36,11 +36,11 @@ const RELAY_SEARCH_PROBES_PER_S: u64 = 200;
 /// The configuration of one node's path selection.
 pub struct Config {
     /// The node's key.
-    pub key: SecretKey,
+    pub node_key: SecretKey,
     /// A random id of this run of the process. Peers receive it as [`LinkInfo::boot_id`].
     pub boot_id: u64,
     /// The random seed for nonces and the choice of relays. Must be unpredictable.
-    pub seed: [u8; 32],
+    pub rng_seed: [u8; 32],
     /// The rate limit of the traffic relayed for each neighbour. With `None`, only probes are forwarded.
     pub relay_bytes_per_s: Option<u64>,
 }
@@ -68,9 +68,9 @@ pub struct LinkInfo {
 #[derive(Debug, Clone)]
 pub struct FrameSessionInfo {
     /// A secret shared only by the two ends of this connection.
-    pub secret: [u8; 32],
+    pub shared_secret: [u8; 32],
     /// Whether the peer relays data.
-    pub is_relay: bool,
+    pub peer_is_relay: bool,
     /// Whether the peer is in another zone.
     pub is_in_other_zone: bool,
     /// This node's UDP address as observed by the peer.
@@ -141,19 +141,19 @@ pub struct Paths {
     pub(crate) relay_search_rate_limiter: TokenBucket,
     /// The number of peers without a working UDP path at the end of the last probe round.
     pub(crate) probed_peer_count: u16,
-    pub(crate) totals: PathCounters,
-    pub(crate) timers: BTreeSet<(Mono, ShortId)>,
+    pub(crate) counters: PathCounters,
+    pub(crate) peer_timers: BTreeSet<(Mono, ShortId)>,
     pub(crate) outputs: VecDeque<Output>,
 }
 
 impl Paths {
     /// Creates the state machine, with no links.
     pub fn new(config: Config) -> Self {
-        let id = config.key.node_id();
+        let id = config.node_key.node_id();
         Self {
             node_id: id,
             short_id: id.into(),
-            rng: ChaCha8Rng::from_seed(config.seed),
+            rng: ChaCha8Rng::from_seed(config.rng_seed),
             config,
             peers: BTreeMap::new(),
             peer_by_handshake_address: BTreeMap::new(),
@@ -162,8 +162,8 @@ impl Paths {
             own_addresses: Vec::new(),
             relay_search_rate_limiter: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
             probed_peer_count: 0,
-            totals: PathCounters::default(),
-            timers: BTreeSet::new(),
+            counters: PathCounters::default(),
+            peer_timers: BTreeSet::new(),
             outputs: VecDeque::new(),
         }
     }
@@ -203,19 +203,20 @@ impl Paths {
         let old = self.take_link(id).filter(|old| old.peer_boot_id == boot);
         let is_relayed = ShortId::from_placeholder_address(home).is_some();
         let path = match self.relay_routes.get(now, id) {
-            Some(route) if is_relayed => Path::Relay(route.via),
+            Some(route) if is_relayed => Path::Relay(route.via_neighbour),
             _ if is_relayed => Path::Relay(id),
             _ => Path::Direct(home),
         };
-        let current = session.as_ref().map(|session| FrameSession::new(&session.secret, me, peer));
-        let previous = old.and_then(|old| old.sessions.into_iter().next()).filter(|_| current.is_some());
+        let current = session.as_ref().map(|session| FrameSession::new(&session.shared_secret, me, peer));
+        let previous =
+            old.and_then(|old| old.frame_sessions.into_iter().next()).filter(|_| current.is_some());
         let link = Link {
             handshake_address: home,
             peer_boot_id: boot,
             established_at: now,
             is_incoming: accepted,
-            sessions: current.into_iter().chain(previous).collect(),
-            is_relay: session.as_ref().is_some_and(|session| session.is_relay),
+            frame_sessions: current.into_iter().chain(previous).collect(),
+            peer_is_relay: session.as_ref().is_some_and(|session| session.peer_is_relay),
             is_in_other_zone: session.as_ref().is_some_and(|session| session.is_in_other_zone),
             observed_address: session
                 .and_then(|session| session.observed_address)
@@ -226,8 +227,8 @@ impl Paths {
             rtt,
             health: PathHealth::Working,
             unanswered_packets: 0,
-            silence_deadline: None,
-            source_addresses: Vec::new(),
+            becomes_suspect_at: None,
+            frame_source_addresses: Vec::new(),
             relay_rate_limiter: relay::new_relay_rate_limiter(self.config.relay_bytes_per_s),
             probe_rate_limiter: relay::new_probe_rate_limiter(),
         };
@@ -259,8 +260,8 @@ impl Paths {
     pub fn add_duplicate_connection_keys(&mut self, peer: NodeId, secret: &[u8; 32]) {
         let session = FrameSession::new(secret, self.node_id, peer);
         if let Some(link) = self.link_mut(peer.into()).filter(|link| link.has_session()) {
-            link.sessions.truncate(1);
-            link.sessions.push(session);
+            link.frame_sessions.truncate(1);
+            link.frame_sessions.push(session);
         }
     }
 
@@ -292,7 +293,9 @@ impl Paths {
     pub fn has_relay_route(&self, now: Mono, peer: NodeId) -> bool {
         let route = self.relay_routes.get(now, peer.into());
         route.is_some_and(|route| {
-            route.is_recent(now) && !route.is_probe_only && self.neighbour_address(route.via).is_some()
+            route.is_recent(now)
+                && !route.is_probe_only
+                && self.neighbour_address(route.via_neighbour).is_some()
         })
     }
 
@@ -387,7 +390,7 @@ impl Paths {
         let is_trusted = !is_handshake && link.is_some_and(|(_, health)| health == PathHealth::Working);
         let learned = || {
             let route = self.relay_routes.get(now, id).filter(|route| !route.is_probe_only)?;
-            self.first_hop(Kind::RelayedQuic, id, Path::Relay(route.via))
+            self.first_hop(Kind::RelayedQuic, id, Path::Relay(route.via_neighbour))
         };
         let hop = if is_trusted { link_hop.or_else(learned) } else { learned().or(link_hop) };
         hop.map_or(Route::Drop, Route::Framed)
@@ -395,7 +398,7 @@ impl Paths {
 
     /// Wraps `payload` in a frame, authenticates it with the session key for `hop`, and appends it to `out`.
     pub fn seal_frame(&mut self, hop: &Hop, payload: &[u8], out: &mut Vec<u8>) {
-        if let Some(session) = self.link_mut(hop.neighbour).and_then(|link| link.sessions.first_mut()) {
+        if let Some(session) = self.link_mut(hop.neighbour).and_then(|link| link.frame_sessions.first_mut()) {
             session.seal_frame(&hop.header, payload, out);
         }
     }
@@ -419,7 +422,7 @@ impl Paths {
 
     /// Returns the time at which to call [`Paths::handle_timeout`].
     pub fn next_timeout(&self) -> Option<Mono> {
-        self.timers.first().map(|(at, _)| *at)
+        self.peer_timers.first().map(|(at, _)| *at)
     }
 
     pub(crate) fn record_sent_packets(&mut self, now: Mono, id: ShortId, packets: usize) -> Option<&Link> {
@@ -458,7 +461,7 @@ impl Paths {
             Path::Relay(relay) => (relay, self.neighbour_address(relay)?),
         };
         let header =
-            Header { kind, relay_count: 0, is_probe_only: false, source: self.short_id, destination };
+            Header { kind, relays_traversed: 0, is_probe_only: false, source: self.short_id, destination };
         self.link(neighbour)?.has_session().then_some(Hop { to, neighbour, header })
     }
 
@@ -470,14 +473,14 @@ impl Paths {
             return;
         };
         if let Some(old) = peer.timer_due_at.replace(due) {
-            self.timers.remove(&(old, id));
+            self.peer_timers.remove(&(old, id));
         }
-        self.timers.insert((due, id));
+        self.peer_timers.insert((due, id));
     }
 
     pub(crate) fn remove_peer(&mut self, id: ShortId) {
         if let Some(wake) = self.peers.remove(&id).and_then(|peer| peer.timer_due_at) {
-            self.timers.remove(&(wake, id));
+            self.peer_timers.remove(&(wake, id));
         }
     }
 
@@ -486,7 +489,7 @@ impl Paths {
         if !is_placeholder(link.handshake_address) || is_tunnel(link.handshake_address) {
             self.peer_by_handshake_address.remove(&link.handshake_address);
         }
-        link.source_addresses.iter().for_each(|address| self.remove_source_address(id, *address));
+        link.frame_source_addresses.iter().for_each(|address| self.remove_source_address(id, *address));
         Some(link)
     }
 

@@ -29,7 +29,7 @@ impl Path {
     }
 
     /// Returns the path's preference rank. Lower is better: UDP, then a tunnel, then relayed paths by length.
-    pub fn rank(self, hops: u8) -> u8 {
+    pub fn preference_rank(self, hops: u8) -> u8 {
         match self {
             Self::Direct(address) => u8::from(is_tunnel(address)),
             Self::Relay(_) => hops.saturating_add(2),
@@ -87,8 +87,8 @@ pub(crate) struct Link {
     pub is_incoming: bool,
     /// The keys and counters that authenticate frames on this link. The first session is used for sending; a
     /// second may remain from a simultaneous dial. Empty for peers of older releases.
-    pub sessions: Vec<FrameSession>,
-    pub is_relay: bool,
+    pub frame_sessions: Vec<FrameSession>,
+    pub peer_is_relay: bool,
     pub is_in_other_zone: bool,
     /// This node's address as observed by the peer.
     pub observed_address: Option<SocketAddr>,
@@ -100,9 +100,9 @@ pub(crate) struct Link {
     pub health: PathHealth,
     pub unanswered_packets: usize,
     /// The time at which the path becomes suspect unless a packet arrives.
-    pub silence_deadline: Option<Mono>,
+    pub becomes_suspect_at: Option<Mono>,
     /// The source addresses of the peer's frames, newest first.
-    pub source_addresses: Vec<SocketAddr>,
+    pub frame_source_addresses: Vec<SocketAddr>,
     pub relay_rate_limiter: TokenBucket,
     pub probe_rate_limiter: TokenBucket,
 }
@@ -134,21 +134,21 @@ pub(crate) struct Probe {
 /// The state of a retry schedule with exponential back-off.
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
-    attempts: u32,
+    attempt_count: u32,
     next_attempt_at: Mono,
 }
 
 impl RetryState {
-    pub fn not_before(next: Mono) -> Self {
-        Self { attempts: 0, next_attempt_at: next }
+    pub fn with_first_attempt_at(next: Mono) -> Self {
+        Self { attempt_count: 0, next_attempt_at: next }
     }
 
     /// Returns whether an attempt is due. If so, records the attempt and schedules the next.
     pub fn record_attempt_if_due(&mut self, now: Mono, backoff: Backoff) -> bool {
         let is_due = now >= self.next_attempt_at;
         if is_due {
-            self.next_attempt_at = now + backoff.delay_after_failures(self.attempts);
-            self.attempts = self.attempts.saturating_add(1);
+            self.next_attempt_at = now + backoff.delay_after_failures(self.attempt_count);
+            self.attempt_count = self.attempt_count.saturating_add(1);
         }
         is_due
     }
@@ -209,7 +209,7 @@ impl Peer {
             None => self
                 .next_round_at
                 .into_iter()
-                .chain(self.link.as_ref().and_then(|l| l.silence_deadline))
+                .chain(self.link.as_ref().and_then(|l| l.becomes_suspect_at))
                 .min(),
         }
     }
@@ -217,7 +217,7 @@ impl Peer {
 
 impl Link {
     pub fn has_session(&self) -> bool {
-        !self.sessions.is_empty()
+        !self.frame_sessions.is_empty()
     }
 
     /// Returns the address to which frames for this peer are sent, if the peer is a neighbour (linked without
@@ -234,15 +234,15 @@ impl Link {
     pub fn record_sent_packets(&mut self, now: Mono, packets: usize) -> bool {
         self.unanswered_packets = self.unanswered_packets.saturating_add(packets);
         let starts = self.unanswered_packets >= UNANSWERED_PACKETS_THRESHOLD
-            && self.silence_deadline.is_none()
+            && self.becomes_suspect_at.is_none()
             && self.health == PathHealth::Working;
         if starts {
-            self.silence_deadline = Some(now + PATH_SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
+            self.becomes_suspect_at = Some(now + PATH_SILENCE_TIMEOUT_MIN.max(self.rtt.saturating_mul(2)));
         }
         starts
     }
 
     pub fn reset_silence_timer(&mut self) {
-        (self.unanswered_packets, self.silence_deadline) = (0, None);
+        (self.unanswered_packets, self.becomes_suspect_at) = (0, None);
     }
 }

@@ -88,8 +88,13 @@ mod tests {
 
     fn frame(session: &mut FrameSession) -> Vec<u8> {
         let (source, destination) = (ShortId(1), ShortId(2));
-        let header =
-            Header { kind: Kind::ReroutedQuic, relay_count: 0, is_probe_only: false, source, destination };
+        let header = Header {
+            kind: Kind::ReroutedQuic,
+            relays_traversed: 0,
+            is_probe_only: false,
+            source,
+            destination,
+        };
         let mut out = Vec::new();
         session.seal_frame(&header, b"packet", &mut out);
         out

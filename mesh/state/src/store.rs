@@ -91,7 +91,7 @@ pub struct Store {
     sequence_by_record: BTreeMap<RecordById, u64>,
     state_by_author: BTreeMap<PublicKey, AuthorState>,
     banned_keys: BTreeSet<PublicKey>,
-    index: Index,
+    all_records_index: Index,
     /// Index of the records that are replicated beyond the zone.
     mesh_wide_record_index: Index,
     /// Expiry time and sequence number of each record that expires, earliest expiry first.
@@ -344,7 +344,7 @@ impl Store {
 
     fn index_for(&self, scope: Scope) -> &Index {
         match scope {
-            Scope::Zone => &self.index,
+            Scope::Zone => &self.all_records_index,
             Scope::Mesh => &self.mesh_wide_record_index,
         }
     }
@@ -357,7 +357,7 @@ impl Store {
 
     /// Returns the index entry with this key.
     pub fn entry(&self, key: &Key) -> Option<&Entry> {
-        self.index.at_or_after(key).filter(|entry| entry.key() == *key)
+        self.all_records_index.at_or_after(key).filter(|entry| entry.key() == *key)
     }
 
     /// Returns the entry with this wall time whose digest starts with `prefix`.
@@ -405,7 +405,7 @@ impl Store {
         if record.id().kind.scope() == Scope::Mesh {
             self.mesh_wide_record_index.insert(entry.clone());
         }
-        self.index.insert(entry);
+        self.all_records_index.insert(entry);
         let author_state = self.state_by_author.entry(record.id().author).or_default();
         author_state.record_count += 1;
         author_state.total_bytes += record.bytes().len();
@@ -428,7 +428,7 @@ impl Store {
         let Some((RecordById(record), arrival)) = self.sequence_by_record.remove_entry(id) else { return };
         let key = index_key(&record);
         self.records_by_sequence.remove(&arrival);
-        self.index.remove(&key);
+        self.all_records_index.remove(&key);
         if id.kind.scope() == Scope::Mesh {
             self.mesh_wide_record_index.remove(&key);
         }

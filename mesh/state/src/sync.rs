@@ -119,7 +119,9 @@ pub enum SyncError {
     #[error("received an unexpected frame")]
     OutOfTurn,
     /// The session exceeded [`TURNS_MAX`] turns, or [`ROUNDS_MAX`] round trips in version 1.
-    #[error("the reconciliation exceeded the maximum number of round trips")]
+    #[error(
+        "the comparison of records with the peer did not finish within the maximum number of round trips"
+    )]
     Endless,
     /// A peer in another zone tried to compare zone-local records.
     #[error("a peer in another zone tried to compare zone-local records")]
@@ -212,10 +214,10 @@ pub struct Session {
     /// Whether all records added since the previous session have been exchanged. Always false if the session
     /// did not start with that exchange.
     are_incremental_updates_exchanged: bool,
-    /// Keys of the records offered in this side's last turn. `listed_keys` holds the keys listed in that
+    /// Keys of the records offered in this side's last turn. `last_listed_keys` holds the keys listed in that
     /// turn's ranges.
-    offered_keys: Vec<Key>,
-    listed_keys: Vec<Key>,
+    last_offered_keys: Vec<Key>,
+    last_listed_keys: Vec<Key>,
     /// Number of records requested in this side's last turn. `received_record_count` counts those received
     /// since.
     requested_record_count: usize,
@@ -227,7 +229,7 @@ pub struct Session {
     offered_digest_count: usize,
     range_bytes_received: usize,
     record_bytes_received: usize,
-    outbox: FrameEncoder,
+    frame_encoder: FrameEncoder,
     /// Milliseconds to add to this node's corrected clock to get the time that is reported to the peer.
     reported_clock_offset_ms: i64,
 }
@@ -261,14 +263,14 @@ impl Session {
             let phase = SessionPhase::Version1(Box::new(session));
             return Ok((Self { phase, expiry_cutoff: now, ..self }, wire::encode(&hello)));
         }
-        let fingerprint = digest::total_fingerprint(&store.live_in(self.scope, now).total())?;
+        let fingerprint = digest::v1_total_fingerprint(&store.live_in(self.scope, now).total())?;
         let hello = Frame::Hello {
             version: SYNC_VERSION,
-            now: self.time_reported_to_peer(now),
+            sender_time: self.time_reported_to_peer(now),
             expiry_cutoff: now,
-            ranges: v1::encode_full_range(fingerprint).into(),
-            store_position: Some(store.mark()),
-            cursor: self.peer_records_merged_up_to,
+            encoded_ranges: v1::encode_full_range(fingerprint).into(),
+            sender_store_position: Some(store.mark()),
+            merged_position: self.peer_records_merged_up_to,
             salt: Some(self.salt),
             scope: (self.scope != Scope::Zone).then_some(self.scope),
         };
@@ -290,8 +292,8 @@ impl Session {
             unanswered_peer_turn: None,
             needs_fingerprint_check: false,
             are_incremental_updates_exchanged: false,
-            offered_keys: Vec::new(),
-            listed_keys: Vec::new(),
+            last_offered_keys: Vec::new(),
+            last_listed_keys: Vec::new(),
             requested_record_count: 0,
             received_record_count: 0,
             is_transfer_complete: true,
@@ -299,7 +301,7 @@ impl Session {
             offered_digest_count: 0,
             range_bytes_received: 0,
             record_bytes_received: 0,
-            outbox: FrameEncoder::default(),
+            frame_encoder: FrameEncoder::default(),
             reported_clock_offset_ms: 0,
         }
     }
@@ -340,8 +342,7 @@ impl Session {
             }
             (SessionPhase::AwaitVersion, frame @ Frame::Ranges { .. }) => {
                 // A response with no open ranges means that the stores are equal, so skip the snapshot.
-                let equal =
-                    matches!(&frame, Frame::Ranges { ranges, .. } if ranges[..] == *v1::EMPTY_RANGES_MESSAGE);
+                let equal = matches!(&frame, Frame::Ranges { encoded_ranges: ranges, .. } if ranges[..] == *v1::EMPTY_RANGES_MESSAGE);
                 let empty_store = Store::default();
                 let compared = if equal { &empty_store } else { store };
                 let mut session = v1::Session::new(compared, self.expiry_cutoff, true)?;
@@ -362,11 +363,11 @@ impl Session {
     fn handle_hello(&mut self, store: &Store, now: Wall, hello: Frame) -> Result<Step, SyncError> {
         let Frame::Hello {
             version,
-            now: peer_now,
+            sender_time: peer_now,
             expiry_cutoff: cutoff,
-            ranges,
-            store_position: mark,
-            cursor: seen,
+            encoded_ranges: ranges,
+            sender_store_position: mark,
+            merged_position: seen,
             salt,
             scope,
         } = hello
@@ -399,17 +400,17 @@ impl Session {
 
 /// Encodes the short digests of these records as an offer, for use outside a session.
 pub fn write_offer(entries: &[&Entry]) -> Vec<u8> {
-    digest::write_offer(entries, None)
+    digest::encode_record_offer(entries, None)
 }
 
 /// Encodes a request for offered records, in the same format as the offer.
 pub fn repeat_offer(offers: &[Offered]) -> Vec<u8> {
-    digest::reencode_offer(offers)
+    digest::reencode_without_id_hashes(offers)
 }
 
 /// Decodes an offer of at most `max` digests.
 pub fn read_offer(bytes: &[u8], max: usize) -> Result<Vec<Offered>, SyncError> {
-    digest::read_offer(bytes, max)
+    digest::decode_record_offer(bytes, max)
 }
 
 fn map_negentropy_error(error: negentropy::Error) -> SyncError {

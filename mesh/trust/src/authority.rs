@@ -154,7 +154,7 @@ impl Authority {
             }
             existing.encoded_envelope = existing.envelope.encode();
         } else {
-            self.check_capacity(statement.as_ref())?;
+            self.check_document_limit(statement.as_ref())?;
             self.revocation_count += usize::from(matches!(statement, Some(TrustStatement::Revoke { .. })));
             let bytes = signed.encode();
             self.documents_by_hash
@@ -164,7 +164,7 @@ impl Authority {
         Ok(statement.map_or(Applied::NotUnderstood, Applied::Changed))
     }
 
-    fn check_capacity(&self, statement: Option<&TrustStatement>) -> Result<(), TrustError> {
+    fn check_document_limit(&self, statement: Option<&TrustStatement>) -> Result<(), TrustError> {
         let (count, max, what) = match statement {
             Some(TrustStatement::Revoke { .. }) => (self.revocation_count, REVOCATIONS_MAX, "revocations"),
             _ => (

@@ -108,8 +108,8 @@ pub enum CertificateError {
         issuer: PublicKey,
     },
     /// The certificate's lifetime is too short for the mesh's longest planned partition.
-    #[error("a certificate of this mesh must be valid for at least {} hours, {CERTIFICATE_PARTITIONS_MIN} times \
-         the mesh's longest partition", .min.as_secs() / 3600)]
+    #[error("the certificate's lifetime is too short: it must be valid for at least {} hours, which is \
+         {CERTIFICATE_PARTITIONS_MIN} times the longest network partition that this mesh plans for", .min.as_secs() / 3600)]
     TooShort {
         /// The minimum lifetime.
         min: Duration,

@@ -89,7 +89,7 @@ struct TrustDocumentPayload {
     #[n(0)]
     mesh: MeshId,
     #[n(1)]
-    kind: u8,
+    statement_kind: u8,
     #[n(2)]
     subject_key: Option<PublicKey>,
     #[n(3)]
@@ -101,7 +101,7 @@ struct TrustDocumentPayload {
 impl TrustDocumentPayload {
     fn to_statement(&self) -> Result<TrustStatement, TrustError> {
         let key = self.subject_key.ok_or(TrustError::Incomplete { field: "a subject key" });
-        match self.kind {
+        match self.statement_kind {
             KIND_DELEGATE => Ok(TrustStatement::Delegate {
                 key: key?,
                 roles: self.roles.ok_or(TrustError::Incomplete { field: "roles" })?,
@@ -120,14 +120,14 @@ impl TrustStatement {
         let body = match *self {
             Self::Delegate { key, roles, not_after } => TrustDocumentPayload {
                 mesh,
-                kind: KIND_DELEGATE,
+                statement_kind: KIND_DELEGATE,
                 subject_key: Some(key),
                 roles: Some(roles),
                 not_after: Some(not_after),
             },
             Self::Revoke { key } => TrustDocumentPayload {
                 mesh,
-                kind: KIND_REVOKE,
+                statement_kind: KIND_REVOKE,
                 subject_key: Some(key),
                 roles: None,
                 not_after: None,

@@ -70,7 +70,7 @@ pub enum GenesisFault {
     #[error("roles may be granted to at most {GRANTS_MAX} keys, and only once to each key")]
     Grants,
     /// The longest network partition that the mesh is configured to tolerate is zero or more than a year.
-    #[error("the longest planned partition must be between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
+    #[error("the longest network partition that the mesh plans for must last between 1 ms and {} days", PARTITION_MAX.as_secs() / 86_400)]
     Partition,
 }
 

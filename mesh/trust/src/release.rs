@@ -81,7 +81,7 @@ pub enum StatementFault {
     #[error("the component's size must be 1 to {} bytes", limit::COMPONENT_BYTES_MAX)]
     Size,
     /// The release's expiry time is not later than the start of its validity period.
-    #[error("the expiry time is not later than the start of the validity period")]
+    #[error("the release would never be valid: its expiry time must be later than its start time")]
     Times,
 }
 

@@ -39,7 +39,10 @@ pub enum TicketError {
     #[error("this node already has {TICKETS_MAX} unexpired tickets: wait until some expire")]
     TooMany,
     /// A ticket with this token already exists, so the caller's randomness is broken.
-    #[error("a ticket with this token exists already: the token was not random")]
+    #[error(
+        "the new ticket's random token is the same as that of an existing ticket: check this machine's \
+         random number generator"
+    )]
     Repeated,
 }
 

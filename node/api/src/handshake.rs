@@ -17,13 +17,13 @@ pub const JOIN_DOCUMENTS_MAX: usize = 256;
 
 /// The end of the reason for refusing a join request that a later attempt, or another node, may accept.
 #[doc(hidden)]
-pub const TRY_AGAIN: &str = "; try again";
+pub const TRY_AGAIN_SUFFIX: &str = "; try again";
 
 /// Returns whether a join request that was refused with this reason may still succeed. Released nodes without an
-/// admission key do not end their reason with [`TRY_AGAIN`].
+/// admission key do not end their reason with [`TRY_AGAIN_SUFFIX`].
 #[doc(hidden)]
 pub fn is_temporary_refusal(reason: &str) -> bool {
-    reason.ends_with(TRY_AGAIN) || reason.starts_with("this node cannot admit new members")
+    reason.ends_with(TRY_AGAIN_SUFFIX) || reason.starts_with("this node cannot admit new members")
 }
 
 /// The first message that a node sends on every link. It identifies the node's mesh and carries its

@@ -284,8 +284,8 @@ fn none_if_not_found<T>(response: Result<T, ClientError>) -> Result<Option<T>, C
     }
 }
 
-impl From<durability::GroupReport> for GroupView {
-    fn from(report: durability::GroupReport) -> Self {
+impl From<durability::VoterGroupReport> for GroupView {
+    fn from(report: durability::VoterGroupReport) -> Self {
         let is_shared = SharedStoreName::from_owner_workload(&report.workload).is_some();
         let voters = |voters: Vec<durability::VoterReport>| {
             let mut voters: Vec<VoterView> = voters.into_iter().map(VoterView::from).collect();
@@ -296,7 +296,7 @@ impl From<durability::GroupReport> for GroupView {
             name: store.name,
             container: store.is_container,
             keys: store.key_count,
-            bytes: store.bytes,
+            bytes: store.size_bytes,
             bytes_max: store.bytes_max,
         });
         Self {
@@ -304,9 +304,9 @@ impl From<durability::GroupReport> for GroupView {
             workload: report.workload,
             namespace: report.namespace,
             kind: match report.kind {
-                durability::GroupKind::Stores if is_shared => GroupKind::Shared,
-                durability::GroupKind::Stores => GroupKind::Stores,
-                durability::GroupKind::Exclusive => GroupKind::Exclusive,
+                durability::VoterGroupKind::Stores if is_shared => GroupKind::Shared,
+                durability::VoterGroupKind::Stores => GroupKind::Stores,
+                durability::VoterGroupKind::ExclusiveWork => GroupKind::Exclusive,
             },
             deleted: report.is_deleted && !is_shared,
             users: Vec::new(),
@@ -315,10 +315,10 @@ impl From<durability::GroupReport> for GroupView {
             copies: report.available_copies,
             wanted: report.target_copies,
             health: match report.health {
-                durability::GroupHealth::Healthy => Health::Healthy,
-                durability::GroupHealth::Unreplicated => Health::Unreplicated,
-                durability::GroupHealth::Degraded => Health::Degraded,
-                durability::GroupHealth::Unavailable => Health::Unavailable,
+                durability::VoterGroupHealth::Healthy => Health::Healthy,
+                durability::VoterGroupHealth::Unreplicated => Health::Unreplicated,
+                durability::VoterGroupHealth::Degraded => Health::Degraded,
+                durability::VoterGroupHealth::Unavailable => Health::Unavailable,
             },
             change: report.voter_change.map(|change| ChangeView {
                 from: change.previous_voters,

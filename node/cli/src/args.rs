@@ -23,9 +23,9 @@ mod work;
 
 pub use compile::{CompileMemory, CompileTime};
 pub use job::*;
-pub use network::RelayLimit;
+pub use network::RelayRateLimit;
 pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
-pub(crate) use node_flags::{Delay, ForgettableNodeFlag, NodeFlags};
+pub(crate) use node_flags::{DelayArg, ForgettableNodeFlag, NodeFlags};
 pub use path_mapping::{AssetArg, FolderArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};

@@ -25,7 +25,8 @@ use std::time::{Duration, Instant};
 use task_output::print_task_outputs;
 
 /// Initial and maximum interval between polls of a job's coordinators.
-const JOB_POLL_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(1) };
+const JOB_POLL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_millis(50), max_delay: Duration::from_secs(1) };
 /// Maximum time that the command keeps waiting for a job while a majority of the job's coordinators is
 /// unreachable.
 const COORDINATORS_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,7 +108,7 @@ async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<Job
     {
         bar.set_style(style);
     }
-    let (mut interval, mut last_known, mut note) = (JOB_POLL_BACKOFF.initial, Instant::now(), None);
+    let (mut interval, mut last_known, mut note) = (JOB_POLL_BACKOFF.initial_delay, Instant::now(), None);
     loop {
         let found = match send_job_query(client, name).await {
             Ok(found) => found,
@@ -128,7 +129,7 @@ async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<Job
                 bar.finish_and_clear();
                 return Err(job_not_found_error(client, name).await);
             }
-            tokio::time::sleep(JOB_POLL_BACKOFF.max).await;
+            tokio::time::sleep(JOB_POLL_BACKOFF.max_delay).await;
             continue;
         };
         bar.set_length(job.tasks.into());

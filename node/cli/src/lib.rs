@@ -97,7 +97,7 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
             return start::run(resolve_state_dir(&global)?, *args, &flags).await;
         }
         ParsedSubcommand::Ticket(command) => {
-            return ticket::run_extension(&global.client(&resolve_state_dir(&global)?)?, command).await;
+            return ticket::run_ticket_command(&global.client(&resolve_state_dir(&global)?)?, command).await;
         }
     };
     match command {

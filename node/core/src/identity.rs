@@ -66,7 +66,7 @@ impl IdentityTracker {
     }
 
     /// Returns the incarnation numbers to persist.
-    pub fn incarnations(&self) -> Vec<u64> {
+    pub fn incarnation_numbers(&self) -> Vec<u64> {
         self.known_incarnation_numbers.clone()
     }
 
@@ -170,7 +170,8 @@ mod tests {
         let incarnation = |number| Some(Life { number, began: Wall(0) });
         let mut incarnations = Vec::new();
         for number in 0..20 {
-            incarnations = IdentityTracker::new(incarnations, incarnation(number), number).incarnations();
+            incarnations =
+                IdentityTracker::new(incarnations, incarnation(number), number).incarnation_numbers();
         }
         let mut identity = IdentityTracker::new(incarnations, incarnation(20), 20);
         assert!(

@@ -37,7 +37,7 @@ pub use objects::ContainerReport;
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
-use crate::context::{AfterCommit, Context};
+use crate::context::{AfterCommitAction, Context};
 use crate::identity::IdentityTracker;
 use crate::io::{BatchId, Input, Output, Write};
 use crate::jobs::Jobs;
@@ -50,7 +50,7 @@ use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
-use crate::sync::Sync;
+use crate::sync::RecordSync;
 use crate::voters::{RemoteVoterTracker, VoterManager};
 use crate::worker::Worker;
 use crate::zones::Zones;
@@ -79,7 +79,7 @@ pub struct Node {
     pub(crate) gossip_enabled: bool,
 
     pub(crate) authority: Authority,
-    pub(crate) identity: IdentityTracker,
+    pub(crate) identity_tracker: IdentityTracker,
     pub(crate) records: Records,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
     pub(crate) certificates: BTreeMap<NodeId, Arc<Certificate>>,
@@ -93,16 +93,16 @@ pub struct Node {
 
     pub(crate) is_leaving: bool,
     pub(crate) catalogue: Catalogue,
-    pub(crate) agent: Agent,
-    pub(crate) sync: Sync,
+    pub(crate) replica_agent: Agent,
+    pub(crate) record_sync: RecordSync,
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
     pub(crate) registers: Registers,
-    voters: VoterManager,
+    voter_manager: VoterManager,
     remote_voters: RemoteVoterTracker,
     /// Known nodes that run an older release without support for rosters.
     nodes_without_roster_support: BTreeSet<NodeId>,
-    pub(crate) worker: Worker,
+    pub(crate) job_worker: Worker,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
@@ -110,7 +110,7 @@ pub struct Node {
     pub(crate) next_tick_at: Mono,
     /// The earliest time at which any subsystem except membership has scheduled work. A new input can create
     /// work sooner.
-    idle_until: Mono,
+    subsystems_idle_until: Mono,
 }
 
 impl Node {
@@ -145,7 +145,7 @@ impl Node {
             Input::Gossip { bytes } => self.on_gossip(&bytes),
             Input::Sync { id, bytes } => self.on_sync_frame(id, &bytes),
             Input::SyncClosed { id } => {
-                if self.sync.on_stream_closed(id) {
+                if self.record_sync.on_stream_closed(id) {
                     self.on_record_exchange_finished(id, false);
                 }
             }
@@ -189,27 +189,29 @@ impl Node {
 
     /// Returns when [`Node::handle_timeout`] must next be called.
     pub fn next_timeout(&self) -> Mono {
-        self.membership.next_timeout().map_or(self.idle_until, |at| at.min(self.idle_until))
+        self.membership
+            .next_timeout()
+            .map_or(self.subsystems_idle_until, |at| at.min(self.subsystems_idle_until))
     }
 
     /// Returns the earliest time at which a subsystem other than membership has work to do.
     fn next_work_at(&self) -> Mono {
         let zones_due = self.zones.next_timeout();
-        let gossip_due = self.sync.next_gossip_due();
+        let gossip_due = self.record_sync.next_gossip_due();
         let (lease, slot_store) =
             (self.leases.next_lease_deadline(&self.ctx), self.leases.next_store_retry());
         let deadlines = [
             self.placer.next_due(),
             self.reconcile_queue.next_due(),
-            Some(self.agent.next_deadline()),
+            Some(self.replica_agent.next_deadline()),
             lease,
             slot_store,
             gossip_due,
             zones_due,
             self.messages.next_timeout(),
             self.registers.next_due(),
-            self.voters.has_groups_to_review().then_some(self.ctx.now.mono),
-            Some(self.sync.next_reconciliation_at()),
+            self.voter_manager.has_groups_to_review().then_some(self.ctx.now.mono),
+            Some(self.record_sync.next_reconciliation_at()),
         ];
         deadlines.into_iter().flatten().fold(self.next_tick_at, Mono::min)
     }
@@ -220,7 +222,7 @@ impl Node {
         let frozen = now.mono > self.next_tick_at + SUSPENSION_DETECTION_THRESHOLD;
         if frozen {
             // After a freeze this node's view of its peers is stale, so reconcile immediately.
-            self.sync.set_next_reconciliation_at(now.mono);
+            self.record_sync.set_next_reconciliation_at(now.mono);
         }
         self.ctx.now = Now { mono: now.mono.max(self.ctx.now.mono), wall: now.wall };
         if frozen {
@@ -235,7 +237,7 @@ impl Node {
     /// Forces all subsystems to run at the next opportunity. Call this after a state change that was not
     /// caused by an input.
     pub(crate) fn schedule_all_subsystems(&mut self) {
-        self.idle_until = self.ctx.now.mono;
+        self.subsystems_idle_until = self.ctx.now.mono;
     }
 
     /// Runs the subsystems that have work to do, then emits their disk writes as one batch. Most subsystems
@@ -248,8 +250,8 @@ impl Node {
         let changed = self.process_membership_outputs();
         if !changed
             && !needs_full_pass
-            && !self.voters.has_groups_to_review()
-            && self.ctx.now.mono < self.idle_until
+            && !self.voter_manager.has_groups_to_review()
+            && self.ctx.now.mono < self.subsystems_idle_until
         {
             return self.flush_shared_store_writes();
         }
@@ -271,8 +273,8 @@ impl Node {
         if self.is_on_scheduled_links() {
             self.exchange_records_if_due();
         } else {
-            self.with_sync(Sync::reconcile_in_zone_if_due);
-            self.with_sync(Sync::reconcile_across_zones_if_due);
+            self.with_sync(RecordSync::reconcile_in_zone_if_due);
+            self.with_sync(RecordSync::reconcile_across_zones_if_due);
         }
         for workload in self.reconcile_queue.take_due(self.ctx.now.mono, &self.catalogue) {
             self.evaluate_workload(&workload);
@@ -289,11 +291,11 @@ impl Node {
         self.with_registers(Registers::advance);
         self.place_vacant_slots();
         self.rebalance();
-        self.with_sync(Sync::send_due_gossip);
+        self.with_sync(RecordSync::send_due_gossip);
         self.process_membership_outputs();
         self.zones.process_gateway_membership_outputs(&mut self.ctx);
         self.flush_writes();
-        self.idle_until = self.next_work_at();
+        self.subsystems_idle_until = self.next_work_at();
     }
 
     /// Runs the periodic maintenance of all subsystems.
@@ -304,7 +306,7 @@ impl Node {
             } else {
                 TICK_INTERVAL
             };
-        for id in self.sync.close_timed_out_sessions(&mut self.ctx) {
+        for id in self.record_sync.close_timed_out_sessions(&mut self.ctx) {
             self.on_record_exchange_finished(id, false);
         }
         self.publish_addresses();
@@ -319,7 +321,7 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
-        self.voters.tick(self.ctx.now.mono);
+        self.voter_manager.tick(self.ctx.now.mono);
         self.maintain_links_to_remote_voters();
         let load = self.current_load();
         self.membership.set_load(wire::encode(&load));
@@ -331,12 +333,12 @@ impl Node {
         if self.ctx.is_node_state_entry_dirty {
             self.ctx.is_node_state_entry_dirty = false;
             let own = PersistedNodeState {
-                generation: self.own_node_info.generation,
+                node_generation: self.own_node_info.generation,
                 hlc: self.ctx.hlc.last(),
-                started_instance_count: self.agent.started_instance_count(),
+                started_instance_count: self.replica_agent.started_instance_count(),
                 legacy_rollback_guard: None,
                 state_loss: self.leases.state_loss(),
-                recent_incarnation_numbers: Some(self.identity.incarnations())
+                recent_incarnation_numbers: Some(self.identity_tracker.incarnation_numbers())
                     .filter(|lives| !lives.is_empty()),
             };
             self.ctx.queue_write(Write::PutSelf { value: wire::encode(&own) });
@@ -360,19 +362,19 @@ impl Node {
         true
     }
 
-    pub(crate) fn run_post_commit_action(&mut self, action: AfterCommit) {
+    pub(crate) fn run_post_commit_action(&mut self, action: AfterCommitAction) {
         match action {
-            AfterCommit::ReplyToCommand(id) => self.ctx.reply(id, Ok(())),
-            AfterCommit::AcceptOffer { to, offer, workload, slot } => {
+            AfterCommitAction::ReplyToCommand(id) => self.ctx.reply(id, Ok(())),
+            AfterCommitAction::AcceptOffer { placer: to, offer_id: offer, workload, slot } => {
                 self.accept_offer(to, offer, &(workload, slot));
             }
-            AfterCommit::StartClaimedSlots { workload, slots } => {
+            AfterCommitAction::StartClaimedSlots { workload, slots } => {
                 self.with_agent(|agent, ctx, _| agent.on_claim_durable(ctx, &workload, slots));
             }
-            AfterCommit::SendLeaseGrant { to, request } => {
+            AfterCommitAction::SendLeaseGrant { requester: to, request } => {
                 self.with_leases(|leases, ctx, _| leases.on_grant_persisted(ctx, to, &request));
             }
-            AfterCommit::StartGrantingInheritedLeases { workload, votes } => {
+            AfterCommitAction::StartGrantingInheritedLeases { workload, votes } => {
                 self.leases.on_takeover_persisted(&workload, &votes)
             }
         }

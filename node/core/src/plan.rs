@@ -87,7 +87,7 @@ impl Node {
         };
         let refused =
             refused.or_else(|| self.validate_exclusivity(name, spec).err()).map(|why| why.to_string());
-        let needs_restart = before.is_none_or(|before| before.run_key != spec.run_key());
+        let needs_restart = before.is_none_or(|before| before.revision_hash != spec.run_key());
         let mut candidates = self.all_candidates(name, spec);
         let known = before.map_or(0, |before| before.slot_count());
         let ends = (wanted..known).flat_map(|slot| self.claims_on_slot(name, slot));
@@ -215,7 +215,8 @@ impl Node {
         });
         let drops_stores = desired.deletes_stores_with_workload.then_some(true);
         let across_zones = desired.spreads_voters_across_zones.then_some(true);
-        let options = WorkloadOptions { topics, uses, stores, drops_stores, across_zones };
+        let options =
+            WorkloadOptions { topics, uses, stores, drops_stores, spread_voters_across_zones: across_zones };
         if exclusive == desired.spec.exclusive {
             return Some(desired.spec.encode_with(&options));
         }

@@ -185,7 +185,7 @@ impl Node {
                 self.records.retained_expired_count(),
                 crate::records::RETAINED_EXPIRED_RECORDS_MAX,
             ),
-            table("sessions", self.sync.session_count(), crate::sync::SESSIONS_MAX),
+            table("sessions", self.record_sync.session_count(), crate::sync::SESSIONS_MAX),
             table("peers", self.links.peer_count(), limit::MEMBERS_MAX),
             table("loads of candidates", self.placer.candidate_report_count(), limit::MEMBERS_MAX),
             table("scheduled links", self.links.largest_fleet_table_len(), crate::fleet::FLEET_NODES_MAX),
@@ -207,7 +207,7 @@ impl Node {
 
     /// Returns whether a node is on scheduled links, according to its record.
     pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.links.is_scheduled(node) || (node == self.ctx.me && self.is_on_scheduled_links())
+        self.links.is_on_scheduled_links(node) || (node == self.ctx.me && self.is_on_scheduled_links())
     }
 
     /// Returns a report on every node for which this node has a record, including itself.
@@ -282,7 +282,7 @@ impl Node {
         Some(WorkloadReport {
             name: name.clone(),
             spec: WorkloadSpec::clone(&desired.spec),
-            hlc: desired.hlc,
+            hlc: desired.record_hlc,
             release: desired.release.clone(),
         })
     }
@@ -299,7 +299,7 @@ impl Node {
 
     /// Returns whether this node runs no replicas, and all records that it submitted to the disk are durable.
     pub fn holds_nothing(&self) -> bool {
-        self.agent.is_idle() && !self.records.has_unpersisted_batches()
+        self.replica_agent.is_idle() && !self.records.has_unpersisted_batches()
     }
 
     /// Decodes a workload record without accepting it, and verifies its release. Returns `None` if the record
@@ -350,7 +350,7 @@ impl Node {
 
     /// Returns the number of slots to report: the desired count, extended to the last slot held on this node.
     fn reported_slot_count(&self, name: &WorkloadName) -> u32 {
-        let last = self.agent.slots_of_workload(name).next_back();
+        let last = self.replica_agent.slots_of_workload(name).next_back();
         self.slots_wanted(name).max(last.map_or(0, |(slot, _)| slot + 1))
     }
 
@@ -423,7 +423,7 @@ impl Node {
         name: &WorkloadName,
         slot: u32,
     ) -> Option<(Option<InstanceId>, &'static str, Duration)> {
-        let slot = self.agent.slots().get(&(name.clone(), slot))?;
+        let slot = self.replica_agent.slots().get(&(name.clone(), slot))?;
         Some((slot.instance_ids().next(), slot.stage_name(), self.ctx.now.mono.since(slot.phase_entered_at)))
     }
 
@@ -434,7 +434,7 @@ impl Node {
         live.map(|(name, desired)| {
             let mut replicas = Vec::new();
             for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
-                let dark = self.links.is_scheduled(holder) && !self.links.is_linked(holder);
+                let dark = self.links.is_on_scheduled_links(holder) && !self.links.is_linked(holder);
                 if !self.counts(holder) || dark || self.membership.is_seen_indirectly(holder) {
                     continue;
                 }

@@ -159,7 +159,7 @@ impl TestMesh {
             record_store: &store,
             authority: &self.authority,
             is_multi_zone: is_many_zones,
-            names: &ShortIdNames,
+            node_names: &ShortIdNames,
         };
         catalogue.resolve_effective_spec(ctx, &view, name);
     }

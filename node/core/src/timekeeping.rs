@@ -111,7 +111,9 @@ impl Node {
         let key = &record.id().key;
         match (record.id().kind, key.parse::<WorkloadName>()) {
             (RecordKind::NODE, _) => self.publish_node_record(),
-            (RecordKind::CLAIM, Ok(name)) => drop(self.agent.schedule_claim_publication(&self.ctx, &name)),
+            (RecordKind::CLAIM, Ok(name)) => {
+                self.replica_agent.schedule_claim_publication(&self.ctx, &name);
+            }
             (RecordKind::VOTE, Ok(name)) => {
                 self.with_leases(|leases, ctx, _| leases.publish_votes(ctx, &name, Vec::new()));
             }

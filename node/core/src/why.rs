@@ -237,7 +237,8 @@ impl Node {
             Phase::Draining => "is draining on",
         };
         let mut text = format!("{name}/{slot} {status} {holder} (epoch {})", keeper.epoch);
-        let here = self.agent.slots().get(&(name.clone(), slot)).filter(|_| keeper.holder == self.ctx.me);
+        let here =
+            self.replica_agent.slots().get(&(name.clone(), slot)).filter(|_| keeper.holder == self.ctx.me);
         if let Some((failures, at)) = here.and_then(AssignedSlot::pending_retry) {
             let seconds = at.since(self.ctx.now.mono).as_secs();
             let _ = write!(text, ", where it failed {failures} times; retrying in {seconds} s");

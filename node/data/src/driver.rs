@@ -27,7 +27,7 @@ pub struct Operation {
 pub trait Host: Send + Sync + 'static {
     /// Queues a closure that reads the node's state while the node is not processing an input. The closure is
     /// dropped if the node is stopping.
-    fn inspect(&self, question: Question) -> BoxFuture<'_, ()>;
+    fn inspect_node(&self, question: Question) -> BoxFuture<'_, ()>;
     /// Executes a store operation.
     fn execute(&self, operation: Operation) -> BoxFuture<'_, Result<StoreOutcome, StoreError>>;
     /// Returns the operating system's wall-clock time.
@@ -79,7 +79,7 @@ impl StoreDriver {
         query: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
-        self.host().inspect(Box::new(move |node| drop(sender.send(query(node))))).await;
+        self.host().inspect_node(Box::new(move |node| drop(sender.send(query(node))))).await;
         receiver.await.ok()
     }
 }

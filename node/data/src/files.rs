@@ -53,7 +53,7 @@ struct ObjectFileTrailer {
     #[n(0)]
     name: String,
     #[n(1)]
-    size: u64,
+    size_bytes: u64,
 }
 
 /// The uploads of one container that are stored on this node.
@@ -194,7 +194,7 @@ impl Files {
             let dir = files.container_dir(&place);
             create_dir_durably(&files.root, &dir)?;
             let file = tempfile::Builder::new().prefix(TEMP_FILE_PREFIX).tempfile_in(&dir)?;
-            let reservation = SpaceReservation { files, place, bytes: 0 };
+            let reservation = SpaceReservation { files, container_id: place, reserved_bytes: 0 };
             Ok(UploadWriter {
                 reservation,
                 upload_id: upload,
@@ -354,16 +354,16 @@ fn file_name(path: &Path) -> String {
 /// Disk space counted for an upload while it is being written. Released when dropped.
 struct SpaceReservation {
     files: Arc<Files>,
-    place: Place,
-    bytes: u64,
+    container_id: Place,
+    reserved_bytes: u64,
 }
 
 impl SpaceReservation {
     /// Reserves more bytes, and returns the container's total disk usage.
     fn reserve(&mut self, bytes: u64) -> u64 {
-        self.bytes += bytes;
+        self.reserved_bytes += bytes;
         let mut all = self.files.lock_containers();
-        let held = all.entry(self.place.clone()).or_default();
+        let held = all.entry(self.container_id.clone()).or_default();
         held.used_bytes += bytes;
         held.used_bytes
     }
@@ -372,8 +372,8 @@ impl SpaceReservation {
 impl Drop for SpaceReservation {
     fn drop(&mut self) {
         let mut all = self.files.lock_containers();
-        if let Some(held) = all.get_mut(&self.place) {
-            held.used_bytes = held.used_bytes.saturating_sub(self.bytes);
+        if let Some(held) = all.get_mut(&self.container_id) {
+            held.used_bytes = held.used_bytes.saturating_sub(self.reserved_bytes);
         }
         all.retain(|_, held| !held.is_empty());
     }
@@ -428,8 +428,8 @@ impl UploadWriter {
                 chunk_hashes: hashes,
                 ..
             } = self;
-            let (files, place) = (&reservation.files, &reservation.place);
-            let trailer = wire::encode(&ObjectFileTrailer { name, size });
+            let (files, place) = (&reservation.files, &reservation.container_id);
+            let trailer = wire::encode(&ObjectFileTrailer { name, size_bytes: size });
             let length = u32::try_from(trailer.len()).map_err(io::Error::other)?;
             file.write_all(&[&hashes[..], &trailer, &length.to_be_bytes()].concat())?;
             file.as_file().sync_all()?;
@@ -458,7 +458,7 @@ impl UploadWriter {
 /// A reader for an upload that is stored on this node.
 pub struct Reading {
     files: Arc<Files>,
-    place: Place,
+    container_id: Place,
     upload_id: UploadId,
     file: File,
     object_size_bytes: u64,
@@ -484,25 +484,25 @@ impl Reading {
         let trailer: ObjectFileTrailer =
             wire::decode_open("an object", &trailer, TRAILER_BYTES_MAX).map_err(|_| invalid())?;
         let hashes_length = trailer_start
-            .checked_sub(trailer.size)
-            .filter(|length| *length == chunk_hashes_len(trailer.size));
+            .checked_sub(trailer.size_bytes)
+            .filter(|length| *length == chunk_hashes_len(trailer.size_bytes));
         let hashes_length = hashes_length.and_then(|length| usize::try_from(length).ok());
         let mut hashes = vec![0; hashes_length.ok_or_else(invalid)?];
-        file.read_exact_at(&mut hashes, trailer.size)?;
+        file.read_exact_at(&mut hashes, trailer.size_bytes)?;
         let (files, place) = (Arc::clone(files), place.clone());
         Ok(Self {
             files,
-            place,
+            container_id: place,
             upload_id: upload,
             file,
-            object_size_bytes: trailer.size,
+            object_size_bytes: trailer.size_bytes,
             name: trailer.name,
             hashes: hashes.into(),
         })
     }
 
     /// Returns the hash that identifies the upload's contents.
-    pub fn hash(&self) -> Hash {
+    pub fn content_hash(&self) -> Hash {
         Hash::of(&self.hashes)
     }
 
@@ -516,8 +516,15 @@ impl Reading {
     pub async fn piece(self: &Arc<Self>, chunk_index: u64) -> Result<Bytes, String> {
         let reader = Arc::clone(self);
         run_blocking(move || {
-            let Self { files, place, upload_id: upload, file, object_size_bytes: size, hashes, .. } =
-                &*reader;
+            let Self {
+                files,
+                container_id: place,
+                upload_id: upload,
+                file,
+                object_size_bytes: size,
+                hashes,
+                ..
+            } = &*reader;
             let mut chunk = vec![0; chunk_length(*size, chunk_index)];
             let read = file.read_exact_at(&mut chunk, chunk_index.saturating_mul(PIECE_BYTES as u64));
             let is_valid = || chunk_matches_hash(hashes, chunk_index, &chunk);

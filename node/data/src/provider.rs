@@ -32,7 +32,7 @@ impl ProviderSwapPeerLookup {
         let host = Arc::clone(&self.0);
         async move {
             let (answer, answered) = oneshot::channel();
-            host.inspect(Box::new(move |node| drop(answer.send(question(node))))).await;
+            host.inspect_node(Box::new(move |node| drop(answer.send(question(node))))).await;
             answered.await.ok().flatten().ok_or_else(|| "the node is stopping".to_owned())
         }
         .boxed()

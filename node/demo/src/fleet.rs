@@ -33,7 +33,7 @@ pub struct NodeProcess {
     /// The node's name.
     pub name: &'static str,
     /// The value of the node's `tier` label.
-    pub tier: &'static str,
+    pub tier_label: &'static str,
     /// The first of the node's four ports.
     pub first_port: u16,
     /// The node's state directory.
@@ -75,7 +75,7 @@ impl Fleet {
             dir.socket_checked()?;
             nodes.push(NodeProcess {
                 name,
-                tier,
+                tier_label: tier,
                 first_port: first + i * PORTS_PER_NODE,
                 client: Client::new(&dir),
                 state_dir: dir,
@@ -100,7 +100,7 @@ impl Fleet {
         let ticket = self.create_mesh(timeline).await?;
         timeline.print_line("n1 created a ticket with four uses; n2, n3, n4 and n5 join with it");
         for i in 1..self.nodes.len() {
-            self.join(i, &ticket)?;
+            self.join_with_ticket(i, &ticket)?;
         }
         for i in 0..self.nodes.len() {
             let status = self.wait_until_ready(i, timeline).await?;
@@ -108,7 +108,7 @@ impl Fleet {
             timeline.print_line(&format!(
                 "{} is running: tier={}, process {}, HTTP on {}, id {}",
                 node.name,
-                node.tier,
+                node.tier_label,
                 status.pid,
                 status.ports.http,
                 node.node_id.short()
@@ -127,14 +127,14 @@ impl Fleet {
     }
 
     /// Starts the node with index `node`, which joins the mesh with `ticket`.
-    pub fn join(&mut self, node: usize, ticket: &str) -> Result<(), DemoError> {
+    pub fn join_with_ticket(&mut self, node: usize, ticket: &str) -> Result<(), DemoError> {
         let Some(name) = self.nodes.get(node).map(|n| n.name) else { return Ok(()) };
-        self.spawn(node, &["join".into(), ticket.into(), "--name".into(), name.into()])
+        self.spawn_node(node, &["join".into(), ticket.into(), "--name".into(), name.into()])
     }
 
     /// Starts the node with index `node`, which must already be a member of the mesh.
     pub fn start_member(&mut self, node: usize) -> Result<(), DemoError> {
-        self.spawn(node, &["up".into()])
+        self.spawn_node(node, &["up".into()])
     }
 
     /// Runs an `orbweave` command on a node's state directory, waits for it to exit, and returns its output.
@@ -247,7 +247,7 @@ impl Fleet {
         Ok(response.ticket)
     }
 
-    fn spawn(&mut self, node: usize, args: &[String]) -> Result<(), DemoError> {
+    fn spawn_node(&mut self, node: usize, args: &[String]) -> Result<(), DemoError> {
         let executable = self.executable.clone();
         let cache = self.root_dir().join("cache");
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
@@ -272,7 +272,7 @@ impl Fleet {
             .args(["--listen", "127.0.0.1", "--no-mdns"])
             .args(&node.extra_flags)
             .arg(format!("--port={}", node.first_port))
-            .arg(format!("--label=tier={}", node.tier))
+            .arg(format!("--label=tier={}", node.tier_label))
             .arg("--cache")
             .arg(cache)
             .stdin(Stdio::null())

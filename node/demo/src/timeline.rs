@@ -57,11 +57,11 @@ impl Timeline {
 
     /// Prints a line from the demo itself, with the current time.
     pub fn print_line(&self, text: &str) {
-        self.print_at(now_ms(), "demo", text);
+        self.print_timestamped(now_ms(), "demo", text);
     }
 
     /// Prints a line with the given timestamp and source.
-    pub fn print_at(&self, at_ms: u64, source: &str, text: &str) {
+    pub fn print_timestamped(&self, at_ms: u64, source: &str, text: &str) {
         let since = Duration::from_millis(at_ms.saturating_sub(self.started_at_ms));
         self.print_without_timestamp(&format!("{:>9.3} s  {source:<4}  {text}", since.as_secs_f64()));
     }
@@ -69,19 +69,19 @@ impl Timeline {
     /// Prints a node's event if its kind is relevant to the demo.
     pub fn print_event(&self, event: &Event) {
         if is_event_shown(event.kind) {
-            self.print_at(event.at_ms, &self.node_name(event.node), &self.format_event(event));
+            self.print_timestamped(event.at_ms, &self.node_name(event.node), &self.format_event(event));
         }
     }
 
     /// Sets the message next to the spinner.
-    pub fn set_status(&self, text: String) {
+    pub fn set_spinner_message(&self, text: String) {
         if let Some(bar) = &self.spinner {
             bar.set_message(text);
         }
     }
 
     /// Removes the spinner.
-    pub fn finish(&self) {
+    pub fn remove_spinner(&self) {
         if let Some(bar) = &self.spinner {
             bar.finish_and_clear();
         }

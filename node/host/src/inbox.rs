@@ -71,9 +71,9 @@ pub struct ActorHandle {
 #[derive(Default)]
 pub(crate) struct ShutdownState {
     /// Cancelled when a shutdown is requested.
-    pub requested: CancellationToken,
+    pub request_token: CancellationToken,
     /// How long the node keeps serving after the request.
-    pub delay: OnceLock<Duration>,
+    pub stop_delay: OnceLock<Duration>,
 }
 
 impl ActorHandle {
@@ -96,7 +96,7 @@ impl ActorHandle {
         self.node_id
     }
 
-    pub fn mesh(&self) -> MeshId {
+    pub fn mesh_id(&self) -> MeshId {
         self.mesh_id
     }
 
@@ -139,7 +139,7 @@ impl ActorHandle {
     }
 
     /// Returns a future that completes when the node has stopped.
-    pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn wait_until_stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopped = self.stopped_sender.subscribe();
         async move {
             let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -147,7 +147,7 @@ impl ActorHandle {
     }
 
     /// Signals that the actor task has ended, which completes the futures returned by
-    /// [`stopped`](Self::stopped).
+    /// [`wait_until_stopped`](Self::wait_until_stopped).
     pub fn mark_stopped(&self) {
         self.stopped_sender.send_replace(true);
     }
@@ -176,7 +176,7 @@ impl From<SubmitError> for ApiError {
 /// A guest's pending request to publish a message. It holds a permit that counts against the node's limit on
 /// pending messages until the result is sent.
 pub struct Publisher {
-    reply: oneshot::Sender<Result<MessageId, PublishError>>,
+    reply_sender: oneshot::Sender<Result<MessageId, PublishError>>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -186,12 +186,12 @@ impl Publisher {
         reply: oneshot::Sender<Result<MessageId, PublishError>>,
         permit: OwnedSemaphorePermit,
     ) -> Self {
-        Self { reply, _permit: permit }
+        Self { reply_sender: reply, _permit: permit }
     }
 
     /// Sends the result to the guest that published the message.
     pub fn answer(self, result: Result<MessageId, PublishError>) {
         // The receiver is gone if the guest has exited.
-        let _ = self.reply.send(result);
+        let _ = self.reply_sender.send(result);
     }
 }

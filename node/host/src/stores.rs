@@ -20,7 +20,7 @@ const NODE_STOPPING_MESSAGE: &str = "the node is stopping";
 pub struct InboxNodeAccess(pub Inbox);
 
 impl Host for InboxNodeAccess {
-    fn inspect(&self, question: Question) -> BoxFuture<'_, ()> {
+    fn inspect_node(&self, question: Question) -> BoxFuture<'_, ()> {
         self.0.send(Message::Ask(question)).map(drop).boxed()
     }
 

@@ -47,7 +47,7 @@ pub struct DispatchError {
     /// The failure of the last attempt.
     pub failure: CallFailure,
     /// The number of attempts made.
-    pub attempts: u32,
+    pub attempt_count: u32,
 }
 
 impl DispatchError {
@@ -79,7 +79,7 @@ pub async fn send_at_most_once<M: Mesh>(
     let mut last_failure = CallFailure::NoReplica(call.workload.clone());
     for attempt in 1..=ATTEMPTS_MAX {
         let Some(target) = routing.choose_target(mesh, entry, &tried) else {
-            return Err(DispatchError { failure: last_failure, attempts: attempt - 1 });
+            return Err(DispatchError { failure: last_failure, attempt_count: attempt - 1 });
         };
         tried.insert(target);
         let node = target.node();
@@ -103,11 +103,11 @@ pub async fn send_at_most_once<M: Mesh>(
             Err(failure) => record_failure(mesh, target, failure),
         };
         if !(failure.untouched() && (bodiless || body.is_some())) {
-            return Err(DispatchError { failure, attempts: attempt });
+            return Err(DispatchError { failure, attempt_count: attempt });
         }
         last_failure = failure;
     }
-    Err(DispatchError { failure: last_failure, attempts: ATTEMPTS_MAX })
+    Err(DispatchError { failure: last_failure, attempt_count: ATTEMPTS_MAX })
 }
 
 /// Sends an idempotent request until a replica responds completely or the deadline passes. Retries on another
@@ -350,7 +350,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
     }
 
     fn dispatch_error(&self, failure: CallFailure) -> DispatchError {
-        DispatchError { failure, attempts: self.attempt_count }
+        DispatchError { failure, attempt_count: self.attempt_count }
     }
 }
 

@@ -28,10 +28,12 @@ pub enum HostError {
     HostOnlyInRequestTarget,
     #[error("the request has no host: set `:authority` in HTTP/2")]
     MissingAuthority,
-    #[error("`:authority` is {target:?}, but the Host header is {header:?}: send only one of them")]
-    AuthorityMismatch { target: String, header: String },
-    #[error("{place} has the invalid host {shown:?}: use a name or an address, such as hello.mesh:8080")]
-    Malformed { place: &'static str, shown: String },
+    #[error("`:authority` is {authority:?}, but the Host header is {host_header:?}: send only one of them")]
+    AuthorityMismatch { authority: String, host_header: String },
+    #[error(
+        "{request_part} has the invalid host {truncated_host:?}: use a name or an address, such as hello.mesh:8080"
+    )]
+    Malformed { request_part: &'static str, truncated_host: String },
 }
 
 /// Returns the request's host and optional port, from the request target or else the `Host` header. Returns
@@ -55,7 +57,7 @@ pub fn request_host(parts: &Parts) -> Result<Option<String>, HostError> {
         (Some(target), Some(header))
             if parts.version == Version::HTTP_2 && !is_same_host(&target, &header) =>
         {
-            Err(HostError::AuthorityMismatch { target, header })
+            Err(HostError::AuthorityMismatch { authority: target, host_header: header })
         }
         (target, header) => Ok(target.or(header)),
     }
@@ -67,7 +69,7 @@ fn validate_host(source: &'static str, text: &str) -> Result<String, HostError> 
         return Ok(text.strip_suffix(':').unwrap_or(text).to_owned());
     }
     let shown: String = text.chars().take(QUOTED_HOST_CHARS_MAX).collect();
-    Err(HostError::Malformed { place: source, shown })
+    Err(HostError::Malformed { request_part: source, truncated_host: shown })
 }
 
 fn is_valid_authority(text: &str) -> bool {

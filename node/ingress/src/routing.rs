@@ -18,7 +18,7 @@ pub const RELAY_ATTEMPTS_MAX: usize = 3;
 /// because a node without a replica can still relay.
 #[derive(Debug, Default)]
 pub struct TriedTargets {
-    replicas: BTreeSet<NodeId>,
+    replica_nodes: BTreeSet<NodeId>,
     relays: BTreeSet<NodeId>,
 }
 
@@ -26,7 +26,7 @@ impl TriedTargets {
     /// Records an attempt on `target`.
     pub fn insert(&mut self, target: Target) {
         match target {
-            Target::Replica(replica) => self.replicas.insert(replica.node),
+            Target::Replica(replica) => self.replica_nodes.insert(replica.node),
             Target::Beyond { node, .. } => self.relays.insert(node),
         };
     }
@@ -78,7 +78,8 @@ impl RoutingState {
         entry: &RouteEntry,
         tried: &TriedTargets,
     ) -> Option<Target> {
-        let is_eligible = |node: NodeId| Some(node) != self.source_peer && !tried.replicas.contains(&node);
+        let is_eligible =
+            |node: NodeId| Some(node) != self.source_peer && !tried.replica_nodes.contains(&node);
         mesh.traffic().choose_replica(entry, mesh.id(), is_eligible).map(Target::Replica)
     }
 

@@ -81,7 +81,7 @@ pub async fn handle_validated_request<M: Mesh>(
     let Ok(permit) = traffic.client_request_permits.clone().try_acquire_owned() else {
         traffic.increment_counter(TrafficCounter::Error);
         let busy = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
-        return failure_response(&DispatchError { failure: busy, attempts: 0 });
+        return failure_response(&DispatchError { failure: busy, attempt_count: 0 });
     };
     let response = match route_request(mesh, request).await {
         Ok(dispatched) => build_client_response(mesh, dispatched),
@@ -115,7 +115,7 @@ async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Resu
     let routes = mesh.routes();
     let Some(entry) = routes.find(host.as_deref(), parts.uri.path()) else {
         if let Some(failure) = routes.failure_if_incomplete() {
-            return Err(DispatchError { failure, attempts: 0 }.into());
+            return Err(DispatchError { failure, attempt_count: 0 }.into());
         }
         return Err(RequestError::InvalidRequest(
             StatusCode::NOT_FOUND,
@@ -175,7 +175,7 @@ async fn handle_idempotent_request<M: Mesh>(
             let failure = CallFailure::NoCapacity(
                 "this node has no memory left for buffering request bodies".to_owned(),
             );
-            return Err(DispatchError { failure, attempts: 0 }.into());
+            return Err(DispatchError { failure, attempt_count: 0 }.into());
         }
         Ok(Ok(Holding::TooLong(_))) => return Err(body_too_large_error()),
         Ok(Err(e)) => {
@@ -247,7 +247,7 @@ fn failure_response(error: &DispatchError) -> Response<IngressBody> {
     let mut response = error_response(status, client_error_message(&error.failure));
     let headers = response.headers_mut();
     headers.insert(ERROR_HEADER, HeaderValue::from_static(error.failure.word()));
-    headers.insert(ATTEMPTS_HEADER, HeaderValue::from(error.attempts));
+    headers.insert(ATTEMPTS_HEADER, HeaderValue::from(error.attempt_count));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }

@@ -35,12 +35,12 @@ pub struct Tls {
 impl Tls {
     /// Reads the certificate and its key.
     pub fn load(files: CertificateFiles) -> Result<Self, CertificateError> {
-        Self::load_several(files, &[])
+        Self::load_certificates(files, &[])
     }
 
     /// Reads the default certificate, and others that are presented only for the DNS names that they contain.
     #[doc(hidden)]
-    pub fn load_several(
+    pub fn load_certificates(
         default: CertificateFiles,
         others: &[CertificateFiles],
     ) -> Result<Self, CertificateError> {
@@ -51,9 +51,9 @@ impl Tls {
                 path: default.certificate.clone(),
                 what: format!("cannot be served: {e}"),
             })?;
-        let mut slots = vec![Slot::load(default, true, &provider)?];
+        let mut slots = vec![CertificateSlot::load(default, true, &provider)?];
         for files in others {
-            slots.push(Slot::load(files.clone(), false, &provider)?);
+            slots.push(CertificateSlot::load(files.clone(), false, &provider)?);
         }
         let certificates = Arc::new(Certificates { slots, provider, reload_request: Notify::new() });
         let mut config = builder.with_no_client_auth().with_cert_resolver(certificates.clone());
@@ -82,7 +82,7 @@ impl Tls {
                 timeout(CERTIFICATE_POLL_INTERVAL, certificates.reload_request.notified()).await.is_ok();
             let check = move || {
                 for (slot, watch) in certificates.slots.iter().zip(&mut watches) {
-                    watch.check(slot, &certificates.provider, is_forced);
+                    watch.reload_if_changed(slot, &certificates.provider, is_forced);
                 }
                 watches
             };
@@ -97,7 +97,7 @@ impl Tls {
 #[derive(Debug)]
 pub struct Certificates {
     /// The default certificate comes first.
-    slots: Vec<Slot>,
+    slots: Vec<CertificateSlot>,
     provider: Arc<CryptoProvider>,
     reload_request: Notify,
 }
@@ -110,10 +110,11 @@ impl Certificates {
 
     /// Describes each certificate, starting with the default.
     pub fn reports(&self) -> Vec<CertificateReport> {
-        let report = |slot: &Slot| {
-            let Served { certificate, names, reload_error } = Served::clone(&slot.served.load());
+        let report = |slot: &CertificateSlot| {
+            let ServedCertificate { certificate, dns_names: names, reload_error } =
+                ServedCertificate::clone(&slot.served_certificate.load());
             let path = slot.files.certificate.clone();
-            CertificateReport { path, names, validity: certificate.validity, reload_error }
+            CertificateReport { path, dns_names: names, validity: certificate.validity, reload_error }
         };
         self.slots.iter().map(report).collect()
     }
@@ -125,15 +126,15 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let now = SystemTime::now();
         let candidates = self.slots.iter().filter_map(|slot| {
-            let served = slot.served.load();
-            let name_match = match_name(&served.names, hello.server_name()?)?;
+            let served = slot.served_certificate.load();
+            let name_match = match_name(&served.dns_names, hello.server_name()?)?;
             let Certificate { pair, validity } = &served.certificate;
             let is_usable = pair.key.choose_scheme(hello.signature_schemes()).is_some();
             let is_valid = !validity.is_over(now) && !validity.begins_after(now);
             Some(((is_usable, is_valid, name_match), pair.clone()))
         });
         let best = candidates.min_by_key(|(rank, _)| Reverse(*rank)).map(|(_, pair)| pair);
-        best.or_else(|| Some(self.slots.first()?.served.load().certificate.pair.clone()))
+        best.or_else(|| Some(self.slots.first()?.served_certificate.load().certificate.pair.clone()))
     }
 }
 
@@ -144,7 +145,7 @@ pub struct CertificateReport {
     /// The path of the certificate file.
     pub path: PathBuf,
     /// The DNS names in the certificate.
-    pub names: Vec<String>,
+    pub dns_names: Vec<String>,
     /// The certificate's validity period.
     pub validity: Validity,
     /// The reason why the current files are not served, if any.
@@ -153,21 +154,21 @@ pub struct CertificateReport {
 
 /// One configured certificate.
 #[derive(Debug)]
-struct Slot {
+struct CertificateSlot {
     files: CertificateFiles,
     is_default: bool,
-    initial_stamp: Stamp,
-    served: ArcSwap<Served>,
+    initial_file_stamp: Stamp,
+    served_certificate: ArcSwap<ServedCertificate>,
 }
 
 #[derive(Debug, Clone)]
-struct Served {
+struct ServedCertificate {
     certificate: Certificate,
-    names: Vec<String>,
+    dns_names: Vec<String>,
     reload_error: Option<String>,
 }
 
-impl Served {
+impl ServedCertificate {
     fn read(
         files: &CertificateFiles,
         is_default: bool,
@@ -183,7 +184,7 @@ impl Served {
                     .to_owned(),
             });
         }
-        Ok(Self { certificate, names, reload_error: None })
+        Ok(Self { certificate, dns_names: names, reload_error: None })
     }
 
     fn is_expired(&self) -> bool {
@@ -191,22 +192,27 @@ impl Served {
     }
 }
 
-impl Slot {
+impl CertificateSlot {
     fn load(
         files: CertificateFiles,
         is_default: bool,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
         let initial_stamp = files.stamp();
-        let served = Served::read(&files, is_default, provider)?;
+        let served = ServedCertificate::read(&files, is_default, provider)?;
         // Only warn: the node has other work to do, and its clock may be wrong.
         warn_if_outside_validity(&files, &served.certificate);
-        Ok(Self { files, is_default, initial_stamp, served: ArcSwap::from_pointee(served) })
+        Ok(Self {
+            files,
+            is_default,
+            initial_file_stamp: initial_stamp,
+            served_certificate: ArcSwap::from_pointee(served),
+        })
     }
 
     fn reload(&self, provider: &CryptoProvider) {
-        let (path, current) = (self.files.certificate.display(), self.served.load_full());
-        let problem = match Served::read(&self.files, self.is_default, provider) {
+        let (path, current) = (self.files.certificate.display(), self.served_certificate.load_full());
+        let problem = match ServedCertificate::read(&self.files, self.is_default, provider) {
             Err(e) => format!("cannot reload the certificate; keeping the previous one: {e}"),
             Ok(new) if new.is_expired() && !current.is_expired() => format!(
                 "the new certificate in {path} expired on {}: keeping the previous one",
@@ -216,39 +222,46 @@ impl Slot {
                 let end = new.certificate.validity.ends.date();
                 info!("now serving the certificate in {path}, which is valid until {end}");
                 warn_if_outside_validity(&self.files, &new.certificate);
-                return self.served.store(Arc::new(new));
+                return self.served_certificate.store(Arc::new(new));
             }
         };
         warn!("{problem}");
-        self.served.store(Arc::new(Served { reload_error: Some(problem), ..Served::clone(&current) }));
+        self.served_certificate.store(Arc::new(ServedCertificate {
+            reload_error: Some(problem),
+            ..ServedCertificate::clone(&current)
+        }));
     }
 }
 
 /// The results of the earlier checks of one certificate's files.
 struct FileWatch {
-    loaded: Stamp,
-    previous: Stamp,
+    loaded_stamp: Stamp,
+    last_seen_stamp: Stamp,
     was_expired: bool,
 }
 
 impl FileWatch {
-    fn new(slot: &Slot) -> Self {
-        let stamp = slot.initial_stamp;
-        Self { loaded: stamp, previous: stamp, was_expired: slot.served.load().is_expired() }
+    fn new(slot: &CertificateSlot) -> Self {
+        let stamp = slot.initial_file_stamp;
+        Self {
+            loaded_stamp: stamp,
+            last_seen_stamp: stamp,
+            was_expired: slot.served_certificate.load().is_expired(),
+        }
     }
 
-    fn check(&mut self, slot: &Slot, provider: &CryptoProvider, is_forced: bool) {
-        let served = slot.served.load_full();
+    fn reload_if_changed(&mut self, slot: &CertificateSlot, provider: &CryptoProvider, is_forced: bool) {
+        let served = slot.served_certificate.load_full();
         if served.is_expired() && !self.was_expired {
             warn_if_outside_validity(&slot.files, &served.certificate);
         }
         self.was_expired = served.is_expired();
         let found = slot.files.stamp();
-        if is_forced || (found != self.loaded && found == self.previous) {
-            self.loaded = found;
+        if is_forced || (found != self.loaded_stamp && found == self.last_seen_stamp) {
+            self.loaded_stamp = found;
             slot.reload(provider);
         }
-        self.previous = found;
+        self.last_seen_stamp = found;
     }
 }
 

@@ -57,7 +57,7 @@ impl Validity {
     /// Returns whether the certificate expires soon after `now`. Automatic renewal usually happens with a
     /// third of the lifetime left, so only the last sixth counts.
     #[doc(hidden)]
-    pub fn is_ending(&self, now: SystemTime) -> bool {
+    pub fn expires_soon(&self, now: SystemTime) -> bool {
         let lifetime = (self.ends - self.begins).unsigned_abs();
         self.is_over(now + EXPIRY_NOTICE_PERIOD_MAX.min(lifetime / 6))
     }
@@ -177,7 +177,8 @@ mod tests {
         assert!(!validity.is_over(at(4_102_444_800)) && validity.is_over(at(4_102_444_801)));
         let notice = EXPIRY_NOTICE_PERIOD_MAX.as_secs();
         assert!(
-            !validity.is_ending(at(4_102_444_800 - notice)) && validity.is_ending(at(4_102_444_801 - notice))
+            !validity.expires_soon(at(4_102_444_800 - notice))
+                && validity.expires_soon(at(4_102_444_801 - notice))
         );
         let old = certificate(
             &tagged(DER_UTC_TIME_TAG, b"700101000000Z"),

@@ -9,7 +9,7 @@ use crate::connect::WorkloadEgress;
 use crate::limit;
 use crate::mesh_stores::MeshStores;
 use crate::tls::TlsClient;
-use directory::{AllowedDir, DirContainer};
+use directory::{DirContainer, OperatorAllowedDir};
 use orbweave_model::uses::{ContainerUse, SHARED_STORE_ENTRY_NAME};
 use orbweave_wasm::Container;
 pub use parts::UploadPartReader;
@@ -22,14 +22,14 @@ use tokio::sync::Semaphore;
 /// The state shared by the containers of all workloads.
 pub(crate) struct ContainerBackends {
     /// The directories that the node's operator allows, by name.
-    allowed_dirs_by_name: BTreeMap<String, Arc<AllowedDir>>,
+    allowed_dirs_by_name: BTreeMap<String, Arc<OperatorAllowedDir>>,
     /// Permits that limit the number of upload parts buffered in memory.
     upload_part_permits: Arc<Semaphore>,
 }
 
 impl ContainerBackends {
     pub fn new(dirs: BTreeMap<String, PathBuf>) -> Self {
-        let dirs = dirs.into_iter().map(|(name, path)| (name, AllowedDir::new(path))).collect();
+        let dirs = dirs.into_iter().map(|(name, path)| (name, OperatorAllowedDir::new(path))).collect();
         Self { allowed_dirs_by_name: dirs, upload_part_permits: Arc::new(Semaphore::new(limit::PARTS_MAX)) }
     }
 

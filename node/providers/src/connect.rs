@@ -42,7 +42,7 @@ impl Connect for SystemConnector {
 pub(crate) struct NodeEgress {
     pub resolver: Arc<dyn Resolve>,
     pub connector: Arc<dyn Connect>,
-    pub policy: Policy,
+    pub address_policy: Policy,
     pub connection_limiter: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
 }
@@ -75,10 +75,10 @@ impl Drop for AbortOnDropTask {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
     #[error(
-        "the manifest does not list {host}:{port}: add `uses: {{ {field}: [\"{host}:{port}\"] }}` to the \
+        "the manifest does not list {host}:{port}: add `uses: {{ {manifest_field}: [\"{host}:{port}\"] }}` to the \
          manifest"
     )]
-    NotInManifest { host: String, port: u16, field: &'static str },
+    NotInManifest { host: String, port: u16, manifest_field: &'static str },
     #[error(
         "{0} has no public address, and workloads on this node may not reach its other addresses: start the \
          node with --allow-network and the host's address range. For a private network, but not for \
@@ -116,7 +116,7 @@ impl ConnectRequest<'_> {
         ConnectError::NotInManifest {
             host: self.host.to_owned(),
             port: self.port,
-            field: self.manifest_field,
+            manifest_field: self.manifest_field,
         }
     }
 }
@@ -208,7 +208,7 @@ impl WorkloadEgress {
     /// Returns whether the node's network policy permits connecting to `address`. Set `is_listed_in_manifest`
     /// if the workload's manifest lists this exact address.
     pub fn may_reach(&self, address: IpAddr, is_listed_in_manifest: bool) -> bool {
-        let policy = &self.node_egress.policy;
+        let policy = &self.node_egress.address_policy;
         policy.allows(address) || (is_listed_in_manifest && policy.allows_named(address))
     }
 

@@ -88,13 +88,13 @@ pub struct NodeProviders(Arc<NodeProvidersInner>);
 
 struct NodeProvidersInner {
     egress: Arc<NodeEgress>,
-    tls: Arc<TlsClient>,
+    tls_client: Arc<TlsClient>,
     credential_files_dir: PathBuf,
     container_backends: ContainerBackends,
     file_space: Option<Arc<FileSpace>>,
     memory_store_budget: Arc<MemoryBudget>,
     mesh_stores: Option<Arc<dyn MeshStores>>,
-    peers: Option<Arc<dyn Peers>>,
+    migration_peers: Option<Arc<dyn Peers>>,
     workloads_by_name: Mutex<BTreeMap<String, Arc<WorkloadProviders>>>,
 }
 
@@ -113,7 +113,7 @@ struct RetainedWorkloadState {
 }
 
 struct GrantedResources {
-    uses: Uses,
+    declared_uses: Uses,
     http_client: WorkloadHttpClient,
     tcp_filter: TcpFilter,
     stores: BTreeMap<String, Arc<StoreProviderSwitch>>,
@@ -142,7 +142,7 @@ impl NodeProviders {
         let egress = Arc::new(NodeEgress {
             resolver,
             connector,
-            policy,
+            address_policy: policy,
             connection_limiter: connections,
             secrets: sealed,
         });
@@ -152,13 +152,13 @@ impl NodeProviders {
         let files = files.map(Arc::new);
         Self(Arc::new(NodeProvidersInner {
             egress,
-            tls,
+            tls_client: tls,
             credential_files_dir: secrets,
             container_backends: blobs,
             file_space: files,
             memory_store_budget: memory,
             mesh_stores: mesh,
-            peers,
+            migration_peers: peers,
             workloads_by_name: workloads,
         }))
     }
@@ -168,7 +168,7 @@ impl NodeProviders {
         let mut workloads = self.lock_workloads();
         let workload = match workloads.get(workload) {
             Some(known) => {
-                if known.granted_resources.load().uses != *uses {
+                if known.granted_resources.load().declared_uses != *uses {
                     known
                         .granted_resources
                         .store(Arc::new(self.build_granted_resources(&known.retained_state, uses)));
@@ -208,7 +208,9 @@ impl NodeProviders {
 
     /// Returns the resources currently granted to a workload.
     pub fn uses(&self, workload: &str) -> Option<Uses> {
-        self.lock_workloads().get(workload).map(|workload| workload.granted_resources.load().uses.clone())
+        self.lock_workloads()
+            .get(workload)
+            .map(|workload| workload.granted_resources.load().declared_uses.clone())
     }
 
     /// Returns the names of the secrets whose values a workload can currently read.
@@ -218,7 +220,7 @@ impl NodeProviders {
             return Vec::new();
         };
         grants
-            .uses
+            .declared_uses
             .secrets
             .iter()
             .filter(|(_, used)| used.hosts.is_empty())
@@ -254,11 +256,11 @@ impl NodeProviders {
     fn build_granted_resources(&self, retained: &RetainedWorkloadState, uses: &Uses) -> GrantedResources {
         let (
             NodeProvidersInner {
-                tls,
+                tls_client: tls,
                 credential_files_dir: secrets,
                 container_backends: blobs,
                 mesh_stores: mesh,
-                peers,
+                migration_peers: peers,
                 ..
             },
             RetainedWorkloadState { egress, memory_store_usage: total, .. },
@@ -303,7 +305,7 @@ impl NodeProviders {
             http_client: WorkloadHttpClient::new(uses.http.clone(), egress, tls),
             tcp_filter: TcpFilter::new(uses.tcp.clone(), egress),
             mounts: Arc::new(build_mounts(uses)),
-            uses: uses.clone(),
+            declared_uses: uses.clone(),
         }
     }
 
@@ -334,7 +336,7 @@ impl WorkloadProviders {
 
 impl Config for WorkloadProviders {
     fn get(&self, key: &str) -> Option<String> {
-        let uses = &self.granted_resources.load().uses;
+        let uses = &self.granted_resources.load().declared_uses;
         match uses.secrets.get(key) {
             Some(used) => secrets::value_for_guest(self.retained_state.egress.secrets()?, key, used),
             None => uses.config.get(key).cloned(),
@@ -344,7 +346,7 @@ impl Config for WorkloadProviders {
     /// Returns all configuration values. Secrets are omitted, because programs often print their whole
     /// configuration.
     fn all(&self) -> Vec<(String, String)> {
-        self.granted_resources.load().uses.config.clone().into_iter().collect()
+        self.granted_resources.load().declared_uses.config.clone().into_iter().collect()
     }
 }
 
@@ -356,9 +358,9 @@ impl HttpClient for WorkloadProviders {
     ) -> BoxFuture<'static, Result<Response<HttpBody>, HttpFailure>> {
         let grants = self.granted_resources.load();
         if let Some(secrets) =
-            self.retained_state.egress.secrets().filter(|_| !grants.uses.secrets.is_empty())
+            self.retained_state.egress.secrets().filter(|_| !grants.declared_uses.secrets.is_empty())
             && let Err(failure) =
-                placeholders::substitute_placeholders(secrets, &grants.uses.secrets, &mut request)
+                placeholders::substitute_placeholders(secrets, &grants.declared_uses.secrets, &mut request)
         {
             return Box::pin(std::future::ready(Err(failure)));
         }
@@ -390,7 +392,7 @@ impl Network for WorkloadProviders {
 
 impl Stores for WorkloadProviders {
     fn open(&self, name: &str) -> Option<Arc<dyn Store>> {
-        self.granted_resources.load().stores.get(name).map(StoreProviderSwitch::open)
+        self.granted_resources.load().stores.get(name).map(StoreProviderSwitch::open_handle)
     }
 }
 

@@ -25,11 +25,11 @@ pub(crate) enum AccessKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outage {
     /// The workload that uses the provider.
-    pub workload: String,
+    pub workload_name: String,
     /// The provider's name: `keyvalue.NAME` or `blobstore.NAME`.
-    pub name: String,
+    pub provider_name: String,
     /// The provider's URL, without credentials.
-    pub url: String,
+    pub provider_url: String,
     /// The time of the first failure.
     pub started_at: SystemTime,
     /// The most recent error message.
@@ -49,7 +49,7 @@ impl HealthRegistry {
 /// The health of one external provider of one workload.
 pub(crate) struct ProviderHealth {
     provider_name: String,
-    url: String,
+    provider_url: String,
     /// Whether `outage_state` is set. Successful requests read this flag so that they need not take the lock.
     has_outage: AtomicBool,
     outage_state: Mutex<Option<OutageState>>,
@@ -82,7 +82,7 @@ impl ProviderHealth {
             let (has_failed, failing) = Default::default();
             let health = Arc::new(Self {
                 provider_name: name,
-                url: url.to_owned(),
+                provider_url: url.to_owned(),
                 has_outage: has_failed,
                 outage_state: failing,
             });
@@ -96,7 +96,7 @@ impl ProviderHealth {
         all.retain(|health| health.strong_count() > 0);
         all.iter()
             .filter_map(|health| health.upgrade())
-            .find(|health| health.provider_name == name && health.url == url)
+            .find(|health| health.provider_name == name && health.provider_url == url)
     }
 
     /// Records a response from the server. `accepted` is the kind of request that it accepted, if any.
@@ -128,8 +128,14 @@ impl ProviderHealth {
     pub fn current_outage(&self, workload: &str) -> Option<Outage> {
         let failing = self.lock_outage_state();
         let OutageState { started_at: since, reason, .. } = failing.as_ref()?;
-        let (name, url) = (self.provider_name.clone(), self.url.clone());
-        Some(Outage { workload: workload.to_owned(), name, url, started_at: *since, reason: reason.clone() })
+        let (name, url) = (self.provider_name.clone(), self.provider_url.clone());
+        Some(Outage {
+            workload_name: workload.to_owned(),
+            provider_name: name,
+            provider_url: url,
+            started_at: *since,
+            reason: reason.clone(),
+        })
     }
 
     fn lock_outage_state(&self) -> MutexGuard<'_, Option<OutageState>> {

@@ -20,7 +20,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use orbweave_model::uses::Destination;
-use orbweave_wasm::{Caller, HttpBody, HttpError, HttpFailure, Timeouts};
+use orbweave_wasm::{CallingInstance, HttpBody, HttpError, HttpFailure, Timeouts};
 use pool::{ConnectionPool, PooledConnection};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,7 +37,7 @@ pub(crate) struct WorkloadHttpClient(Arc<HttpClientInner>);
 struct HttpClientInner {
     allowed_destinations: Vec<Destination>,
     egress: Arc<WorkloadEgress>,
-    tls: Arc<TlsClient>,
+    tls_client: Arc<TlsClient>,
     pool: Arc<ConnectionPool>,
     runtime: Handle,
 }
@@ -87,7 +87,7 @@ impl WorkloadHttpClient {
         Self(Arc::new(HttpClientInner {
             allowed_destinations: destinations,
             egress: Arc::clone(egress),
-            tls: Arc::clone(tls),
+            tls_client: Arc::clone(tls),
             pool: ConnectionPool::new(egress),
             runtime: Handle::current(),
         }))
@@ -122,7 +122,7 @@ impl HttpClientInner {
         }
         let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
-        if let Some(Caller(first)) = request.extensions_mut().remove() {
+        if let Some(CallingInstance(first)) = request.extensions_mut().remove() {
             let waited = timeout_at(deadline, self.egress.resource_quota.acquire_request_permit(first)).await;
             permit = Some(waited.ok().flatten().ok_or_else(|| {
                 from_connect_error(ConnectError::LimitReached(ConnectionLimit::ParallelRequests))
@@ -146,7 +146,7 @@ impl HttpClientInner {
         let connected = self.egress.connect(target.connect_request(&self.allowed_destinations), deadline);
         let (stream, permit) = connected.await.map_err(from_connect_error)?;
         let (sender, driver) = if target.is_https {
-            let handshake = timeout_at(deadline, self.tls.handshake(&target.host, stream)).await;
+            let handshake = timeout_at(deadline, self.tls_client.handshake(&target.host, stream)).await;
             let stream = handshake.map_err(|_| HttpError::ConnectionTimeout)?.map_err(from_tls_error)?;
             self.http_handshake(stream, permit).await?
         } else {
@@ -182,11 +182,11 @@ impl HttpClientInner {
     ) -> Result<Response<HttpBody>, (HttpFailure, Option<Request<HttpBody>>)> {
         // If the server responded before reading the whole previous request, that request may still be in
         // transit.
-        let ready = timeout(limit::HTTP_REUSE.min(timeouts.connect), connection.sender.ready());
+        let ready = timeout(limit::HTTP_REUSE.min(timeouts.connect), connection.request_sender.ready());
         if !matches!(ready.await, Ok(Ok(()))) {
             return Err((HttpError::ConnectionTerminated.into(), Some(request)));
         }
-        let sent = timeout(timeouts.first_byte, connection.sender.try_send_request(request)).await;
+        let sent = timeout(timeouts.first_byte, connection.request_sender.try_send_request(request)).await;
         match sent {
             Err(_) => Err((HttpError::HttpResponseTimeout.into(), None)),
             Ok(Err(mut error)) => {

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
 
 /// A reference to credentials: the directory of the node's login files, and the name of a file or secret.
-pub(crate) type SecretRef = (PathBuf, String);
+pub(crate) type CredentialsRef = (PathBuf, String);
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct LoginCredentials {
@@ -55,15 +55,15 @@ impl LoginCredentials {
 enum LoginFileError {
     #[error("{name:?} is not a valid secret name")]
     InvalidName { name: String },
-    #[error("the secret {} cannot be used: {why}", .path.display())]
-    Unusable { path: PathBuf, why: LoginFileProblem },
+    #[error("the secret {} cannot be used: {problem}", .path.display())]
+    Unusable { path: PathBuf, problem: LoginFileProblem },
 }
 
 /// The problem with a login file. `format` describes the expected content.
 #[derive(Debug, thiserror::Error)]
 enum LoginFileProblem {
-    #[error("{error}; {format}")]
-    OpenFailed { error: io::Error, format: String },
+    #[error("{error}; {format_help}")]
+    OpenFailed { error: io::Error, format_help: String },
     #[error(transparent)]
     MetadataUnreadable(io::Error),
     #[error("the file is not a regular file")]
@@ -74,15 +74,18 @@ enum LoginFileProblem {
     TooLarge,
     #[error("the file is not valid UTF-8")]
     NotUtf8,
-    #[error("{format}")]
-    Malformed { format: String },
+    #[error("{format_help}")]
+    Malformed { format_help: String },
     #[error(
         "the file lists no workloads: write `for: NAME`, or `for: *` for all workloads, on its second line"
     )]
     NoWorkloadsListed,
-    #[error("the file's second line does not name this workload")]
+    #[error("the file's second line does not name this workload: add the workload's name after `for:`")]
     WorkloadNotListed,
-    #[error("the file is for another server than the one in the manifest")]
+    #[error(
+        "the file is for another server than the one in the manifest: correct the address on the file's \
+         first line, or in the manifest"
+    )]
     ServerMismatch,
 }
 
@@ -104,7 +107,7 @@ fn login_file_format_help(servers: &[Server]) -> String {
 ///
 /// The error is shown to the guest. Details of problems with a file appear only in the node's log.
 pub(crate) async fn read_credentials(
-    (dir, name): &SecretRef,
+    (dir, name): &CredentialsRef,
     servers: &[Server],
     egress: &WorkloadEgress,
 ) -> Result<LoginCredentials, String> {
@@ -137,12 +140,12 @@ fn read_login_file(
         return Err(LoginFileError::InvalidName { name: name.to_owned() });
     }
     let path = dir.join(name);
-    let unusable = |reason| LoginFileError::Unusable { path: path.clone(), why: reason };
+    let unusable = |reason| LoginFileError::Unusable { path: path.clone(), problem: reason };
     // Do not block on a FIFO or follow a symbolic link.
     let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
     let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
     let file = opened.map_err(|error| {
-        unusable(LoginFileProblem::OpenFailed { error, format: login_file_format_help(servers) })
+        unusable(LoginFileProblem::OpenFailed { error, format_help: login_file_format_help(servers) })
     })?;
     let metadata = file.metadata().map_err(|e| unusable(LoginFileProblem::MetadataUnreadable(e)))?;
     if !metadata.is_file() {
@@ -160,10 +163,9 @@ fn read_login_file(
         .map_err(|_| unusable(LoginFileProblem::NotUtf8))?;
     // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
-    let (login, allowed) = lines
-        .next()
-        .and_then(parse_login_url)
-        .ok_or_else(|| unusable(LoginFileProblem::Malformed { format: login_file_format_help(servers) }))?;
+    let (login, allowed) = lines.next().and_then(parse_login_url).ok_or_else(|| {
+        unusable(LoginFileProblem::Malformed { format_help: login_file_format_help(servers) })
+    })?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
     let names = names.ok_or_else(|| unusable(LoginFileProblem::NoWorkloadsListed))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {

@@ -21,12 +21,12 @@ const METADATA_ADDRESSES: [IpAddr; 2] = [
 impl Policy {
     /// Returns whether workloads may reach `address` through a host name.
     pub fn allows(&self, address: IpAddr) -> bool {
-        self.is_in_operator_allowed_range(address) || (is_public(address) && !is_local(address))
+        self.is_in_operator_allowed_range(address) || (is_public(address) && !is_own_address(address))
     }
 
     /// Returns whether a workload may reach `address` if its manifest lists that exact address.
     pub fn allows_named(&self, address: IpAddr) -> bool {
-        self.allows(address) || (is_private(address) && !is_local(address))
+        self.allows(address) || (is_private(address) && !is_own_address(address))
     }
 
     fn is_in_operator_allowed_range(&self, address: IpAddr) -> bool {
@@ -37,7 +37,7 @@ impl Policy {
 /// Returns whether `address` belongs to this machine. Traffic to such an address bypasses external firewalls.
 ///
 /// The check binds a socket, which succeeds only for local addresses and sends nothing.
-fn is_local(address: IpAddr) -> bool {
+fn is_own_address(address: IpAddr) -> bool {
     let bound = UdpSocket::bind((address.to_canonical(), 0));
     // Any other error is inconclusive, so treat the address as local to be safe.
     let is_not_local = |error: Errno| matches!(error, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT);
@@ -179,7 +179,10 @@ mod tests {
 
     #[test]
     fn local_addresses_are_detected() {
-        assert!(is_local("127.0.0.1".parse().unwrap()) && is_local("::ffff:127.0.0.1".parse().unwrap()));
-        assert!(!is_local("203.0.113.9".parse().unwrap()));
+        assert!(
+            is_own_address("127.0.0.1".parse().unwrap())
+                && is_own_address("::ffff:127.0.0.1".parse().unwrap())
+        );
+        assert!(!is_own_address("203.0.113.9".parse().unwrap()));
     }
 }

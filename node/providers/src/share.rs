@@ -13,7 +13,7 @@ pub(crate) trait IdleConnectionPool: Send + Sync {
 
 /// A limit on the number of connections. Idle connections are closed when a new one needs a permit.
 pub(crate) struct ConnectionLimiter {
-    capacity: usize,
+    connections_max: usize,
     permits: Arc<Semaphore>,
     waiter_count: AtomicUsize,
     idle_connection_pools: Mutex<Vec<Weak<dyn IdleConnectionPool>>>,
@@ -22,7 +22,7 @@ pub(crate) struct ConnectionLimiter {
 impl ConnectionLimiter {
     pub fn new(capacity: usize) -> Self {
         Self {
-            capacity,
+            connections_max: capacity,
             permits: Arc::new(Semaphore::new(capacity)),
             waiter_count: AtomicUsize::new(0),
             idle_connection_pools: Mutex::default(),
@@ -96,12 +96,12 @@ pub(crate) enum ConnectionLimit {
          replicas on more nodes",
         limit::CONNECTIONS_EACH_MAX
     )]
-    Workload,
+    PerWorkload,
     #[error(
         "the node's limit of {0} connections for all workloads is reached: spread the workloads over more \
          nodes"
     )]
-    Node(usize),
+    PerNode(usize),
 }
 
 /// One workload's share of the node's connections, lookups and buffers.
@@ -135,9 +135,9 @@ impl WorkloadResourceQuota {
         let is_workload_limit = self.workload_limiter.permits.available_permits() == 0
             || self.node_limiter.permits.available_permits() > 0;
         if is_workload_limit {
-            ConnectionLimit::Workload
+            ConnectionLimit::PerWorkload
         } else {
-            ConnectionLimit::Node(self.node_limiter.capacity)
+            ConnectionLimit::PerNode(self.node_limiter.connections_max)
         }
     }
 
@@ -189,7 +189,7 @@ impl WorkloadResourceQuota {
     /// for new connections.
     pub fn may_keep_idle_connection(&self) -> bool {
         let has_spare_permits =
-            self.node_limiter.permits.available_permits() >= self.node_limiter.capacity / 4;
+            self.node_limiter.permits.available_permits() >= self.node_limiter.connections_max / 4;
         has_spare_permits && !self.workload_limiter.has_waiters() && !self.node_limiter.has_waiters()
     }
 

@@ -34,7 +34,7 @@ pub(crate) type OpenStoreFn<'a> = &'a dyn Fn(&str, &StoreUse) -> Option<Arc<dyn 
 /// workload as long as they refer to the same data.
 pub(crate) struct StoreBinding {
     pub provider_switch: Arc<StoreProviderSwitch>,
-    provider: StoreUse,
+    store_use: StoreUse,
     migration_run: Option<(Arc<MigrationRun>, AbortOnDropTask)>,
 }
 
@@ -51,17 +51,17 @@ impl StoreBinding {
         if let Some(previous) = &mut previous {
             previous.finish_obsolete_migration(provider, migration);
         }
-        let mut binding = match previous.filter(|previous| previous.provider.url == provider.url) {
-            Some(previous) if previous.provider == *provider => previous,
+        let mut binding = match previous.filter(|previous| previous.store_use.url == provider.url) {
+            Some(previous) if previous.store_use == *provider => previous,
             // Only the size or login changed. Keep the switch, so that a later migration still sees in-flight
             // calls.
             Some(previous) => {
                 previous.provider_switch.replace_store(open(name, provider)?);
-                Self { provider: provider.clone(), ..previous }
+                Self { store_use: provider.clone(), ..previous }
             }
             None => Self {
                 provider_switch: StoreProviderSwitch::new(open(name, provider)?),
-                provider: provider.clone(),
+                store_use: provider.clone(),
                 migration_run: None,
             },
         };
@@ -106,7 +106,7 @@ impl StoreBinding {
         let has_moved = to.url == provider.url;
         self.provider_switch.finish_migration(*id, has_moved.then_some(&run.new_provider.data_store));
         if self.provider_switch.uses_store(&run.new_provider.data_store) {
-            self.provider = to.clone();
+            self.store_use = to.clone();
         }
     }
 

@@ -47,7 +47,7 @@ fn pattern(seed: usize, length: usize) -> Vec<u8> {
 fn write_backup(path: &Path, records: impl IntoIterator<Item = Record>) {
     let mut file = File::create(path).unwrap();
     let mut writer = Writer::new(&mut file).unwrap();
-    writer.write(&Record::Origin { created_ms: 0, source: "test".into() }).unwrap();
+    writer.write(&Record::Header { created_ms: 0, workload_name: "test".into() }).unwrap();
     records.into_iter().chain([Record::End]).for_each(|record| writer.write(&record).unwrap());
 }
 
@@ -58,13 +58,13 @@ fn summarize_backup(path: &Path) -> Vec<String> {
     let digest = |bytes: &[u8]| orbweave_model::Hash::of(bytes).to_string();
     loop {
         let record = reader.read_record().unwrap();
-        if let Record::Data(bytes) = &record {
+        if let Record::ObjectChunk(bytes) = &record {
             object.get_or_insert_default().extend_from_slice(bytes);
             continue;
         }
         lines.extend(object.take().map(|bytes| digest(&bytes)));
         match record {
-            Record::Origin { .. } => {}
+            Record::Header { .. } => {}
             Record::End => return lines,
             Record::Entry(key, value) => lines.push(format!("{key:?} = {}", digest(&value))),
             other => lines.push(format!("{other:?}")),
@@ -127,10 +127,11 @@ async fn an_export_restores_into_a_new_mesh() {
     // More data than fits in one response from the core.
     let large = (0..36).map(|n| Record::Entry(format!("{n:02}"), pattern(n, MIB / 2)));
     let large_object = |n: usize| {
-        let data = (0..large_mib).map(move |mib| Record::Data(pattern(n + mib, MIB)));
+        let data = (0..large_mib).map(move |mib| Record::ObjectChunk(pattern(n + mib, MIB)));
         [Record::Object(format!("large-{n}"))].into_iter().chain(data)
     };
-    let small_object = |n: usize| [Record::Object(format!("small/{n:04}")), Record::Data(pattern(n, 999))];
+    let small_object =
+        |n: usize| [Record::Object(format!("small/{n:04}")), Record::ObjectChunk(pattern(n, 999))];
     let objects = [Record::Container("objects".into()), Record::Object("empty".into())].into_iter();
     let objects = objects.chain((0..4).flat_map(large_object)).chain((0..small).flat_map(small_object));
     write_backup(&seed, default.chain([Record::Store("large".into())]).chain(large).chain(objects));
@@ -237,7 +238,8 @@ async fn a_failed_import_or_export_changes_nothing() {
     assert_eq!(store(&["keys", "shop/large", "-o", "json"]).await.ok(), "[]\n");
 
     // An object that no node has is skipped only with `--skip-unreadable`.
-    let object = [Record::Container("objects".into()), Record::Object("lost".into()), Record::Data(vec![1])];
+    let object =
+        [Record::Container("objects".into()), Record::Object("lost".into()), Record::ObjectChunk(vec![1])];
     write_backup(Path::new(&bad), object);
     store(&["import", "shop", &bad]).await.ok();
     std::fs::remove_dir_all(node.dir.objects()).unwrap();

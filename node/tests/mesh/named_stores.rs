@@ -184,7 +184,7 @@ async fn kept_data_reserves_the_workload_name_until_it_is_deleted() {
     assert!(error.contains("belongs to the namespace red"), "{error}");
     node.run(&["delete", "shop"]).await.ok();
     let (spec, kept) = fetch_spec(node, "shop-web").await;
-    assert_eq!((spec.namespace().as_str(), kept.across_zones), ("red", Some(true)));
+    assert_eq!((spec.namespace().as_str(), kept.spread_voters_across_zones), ("red", Some(true)));
     assert_eq!(kept.uses.unwrap().stores["default"].bytes_max, Some(8 << 20));
     let error = apply(node, "deploy", &blue).await.failed();
     assert!(error.contains("`orbweave delete shop-web --data`"), "{error}");

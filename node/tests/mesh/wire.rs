@@ -7,7 +7,7 @@ use minicbor::{Decode, Encode};
 use orbweave_golden::pinned;
 use orbweave_model::{MeshId, NodeId, wire};
 use orbweave_node::api::handshake::{Hello, JoinRequest, JoinResponse, mesh_of_hello};
-use orbweave_node::doctor::pairs::LinkList;
+use orbweave_node::doctor::pairs::NodeLinkReport;
 use orbweave_node::ingress::frame::{
     HEAD_BYTES_MAX, Header, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead,
     WireFailure, abort_body, close_body, head_bytes, read_chunk, read_head, write_chunk,
@@ -39,7 +39,7 @@ fn handshake_messages_keep_their_encoding() {
 
 #[test]
 fn a_list_of_links_keeps_its_encoding() {
-    let list = LinkList { is_relay: true, linked_peers: [NodeId([1; 32]), NodeId([2; 32])].into() };
+    let list = NodeLinkReport { is_relay: true, linked_peers: [NodeId([1; 32]), NodeId([2; 32])].into() };
     let golden = pinned!("link-list", &wire::encode(&list));
     assert_eq!(wire::decode_open("a list of links", &golden, golden.len()), Ok(list));
 }

@@ -122,7 +122,7 @@ pub enum CallError {
         limit_bytes: u64,
     },
     /// No instance became available before the deadline. No guest code has run.
-    #[error("no capacity: every instance was busy until the deadline")]
+    #[error("no capacity: every instance was busy until the deadline; try again, or run more replicas")]
     NoCapacity,
     /// The component returned an error code instead of an HTTP response.
     #[error("the component refused the request: {0}")]

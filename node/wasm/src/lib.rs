@@ -64,7 +64,7 @@ pub use providers::blobstore::{Chunks, Container, Containers, Names, Object, Obj
 pub use providers::config::Config;
 pub use providers::data::Data;
 #[doc(hidden)]
-pub use providers::http::Caller;
+pub use providers::http::CallingInstance;
 pub use providers::http::{HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
 pub use providers::keyvalue::{KeyPage, Store, Stores};
 pub use providers::messaging::{Message, Messaging, MessagingError, Urgency};

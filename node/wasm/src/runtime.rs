@@ -12,7 +12,7 @@ use crate::cpu::ticker::EpochTicker;
 use crate::error::{LoadError, RuntimeError, StartError};
 use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
-use crate::host::engines::{EngineWithLinker, Engines};
+use crate::host::engines::{EngineWithLinker, WasmtimeEngines};
 use crate::host::{linker, links};
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
@@ -38,7 +38,7 @@ const WASM_PAGE_BYTES: u64 = 64 * 1024;
 /// The WebAssembly runtime of a node, which loads components and starts them as services. It may be created
 /// inside or outside a tokio runtime, but calls to guests require a tokio runtime.
 pub struct Runtime {
-    engines: Engines,
+    engines: WasmtimeEngines,
     loader: CodeLoader,
     concurrent_instances_max: u32,
     resources: Arc<RuntimeResources>,
@@ -48,7 +48,7 @@ impl Runtime {
     /// Creates a runtime and starts its threads: one for the epoch ticker, and one per core for CPU-heavy
     /// guests.
     pub fn new(config: RuntimeConfig) -> Result<Arc<Self>, RuntimeError> {
-        let store = CacheDirs::private_only(&config)
+        let store = CacheDirs::with_private_dir_only(&config)
             .map_err(|source| RuntimeError::Cache { path: config.cache_dir.clone(), source })?;
         Self::with_cache_dirs(config, store)
     }
@@ -65,8 +65,8 @@ impl Runtime {
 
     fn with_cache_dirs(config: RuntimeConfig, cache_dirs: CacheDirs) -> Result<Arc<Self>, RuntimeError> {
         let engine_error = |e: wasmtime::Error| RuntimeError::Engine(format!("{e:#}"));
-        let hosts = Engines::new(config.instances_max).map_err(engine_error)?;
-        let instances = hosts.non_concurrent_engine().pool_size.instances;
+        let hosts = WasmtimeEngines::new(config.instances_max).map_err(engine_error)?;
+        let instances = hosts.non_concurrent_engine().pool_size.instance_count;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
             loader: CodeLoader::new(config, cache_dirs),
@@ -100,7 +100,7 @@ impl Runtime {
             code = run_blocking(hash, move || Hash::of(packed.bytes_without_assets())).await?;
         }
         let wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::bytes_without_assets);
-        let request = LoadRequest { key: cache_key(&code, host), component_hash: hash, wasm };
+        let request = LoadRequest { cache_key: code_cache_key(&code, host), component_hash: hash, wasm };
         let engine = host.engine.clone();
         let ((component, bytes), from_cache) =
             self.loader.load(request, move |code| deserialize_machine_code(&engine, code)).await?;
@@ -113,7 +113,7 @@ impl Runtime {
             hash,
             from_cache,
             compile_time,
-            code_bytes: bytes,
+            machine_code_bytes: bytes,
         })
     }
 
@@ -198,13 +198,13 @@ impl Runtime {
         let pre = linker.instantiate_pre(&loaded.component).map_err(link)?;
         let table = ExportTable::from_component(&loaded.component, &host.engine);
         let assets = loaded.assets.clone();
-        let inputs = ServiceInputs { env, logs, slot_store: data, messaging, providers, assets };
+        let inputs = ServiceInputs { env, log_sink: logs, slot_store: data, messaging, providers, assets };
         Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, inputs).map_err(link)
     }
 }
 
 /// Returns the cache key of a component's machine code for the given engine.
-fn cache_key(component: &Hash, engine: &EngineWithLinker) -> Hash {
+fn code_cache_key(component: &Hash, engine: &EngineWithLinker) -> Hash {
     let mut key = blake3::Hasher::new_derive_key(CACHE_KEY_CONTEXT);
     key.update(component.as_bytes()).update(&engine.compatibility_hash);
     Hash(*key.finalize().as_bytes())
@@ -217,7 +217,11 @@ fn check_component_fits_limits(component: &Component, limits: &InstanceLimits) -
         return Err("the limit on concurrent calls is zero".into());
     }
     let Some(needs) = component.resources_required() else {
-        return Err("the component imports core modules, so its resource needs are unknown".into());
+        return Err(
+            "the component imports core modules, so its resource needs are unknown: build it with those \
+             modules embedded"
+                .into(),
+        );
     };
     if needs.num_memories > limit::MEMORIES_PER_COMPONENT_MAX {
         let max = limit::MEMORIES_PER_COMPONENT_MAX;

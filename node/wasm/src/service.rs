@@ -46,7 +46,7 @@ struct EntryPoints {
 /// The environment and bindings that the host provides to a service's guests.
 pub(crate) struct ServiceInputs {
     pub env: Vec<(String, String)>,
-    pub logs: LogSink,
+    pub log_sink: LogSink,
     pub slot_store: Option<Arc<dyn Data>>,
     pub messaging: Option<Arc<dyn Messaging>>,
     pub providers: Providers,
@@ -65,7 +65,7 @@ impl Service {
         pre: InstancePre<InstanceState>,
         table: ExportTable,
         limits: InstanceLimits,
-        ServiceInputs { env, logs, slot_store: data, messaging, providers, assets }: ServiceInputs,
+        ServiceInputs { env, log_sink: logs, slot_store: data, messaging, providers, assets }: ServiceInputs,
     ) -> wasmtime::Result<Self> {
         let (proxy, command) =
             (HttpHandler::from_exports(&pre, &table)?, ProgramEntryPoint::from_exports(&pre, &table)?);
@@ -77,7 +77,7 @@ impl Service {
         let imports = pre.component().component_type().imports(pre.engine()).len();
         let imports_nothing = imports == 0 && !loaded.component_summary.needs_concurrency;
         let shared = ServiceState {
-            runtime,
+            runtime_resources: runtime,
             release_name: loaded.release_name.clone(),
             instance_pre: pre,
             export_table: table,

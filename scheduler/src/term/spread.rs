@@ -73,11 +73,11 @@ fn spread_label_value(over: &str, candidate: &CandidateContext) -> Option<String
 
 fn spread_score(choice: &Choice, candidate: &CandidateContext) -> i64 {
     let mut weight = SAME_DOMAIN_PENALTY;
-    let mut sum = SAME_NODE_PENALTY * i64::from(ReplicaCount::on_node(candidate).active());
+    let mut sum = SAME_NODE_PENALTY * i64::from(ReplicaCount::on_node(candidate).non_terminating_count());
     for domain_replicas in &candidate.domain_replicas[..choice.spread_domains.len()] {
         // A node without the label scores like one in a full domain.
-        let domain_replicas =
-            domain_replicas.map_or(SCORED_REPLICAS_MAX, |at| at.active().min(SCORED_REPLICAS_MAX));
+        let domain_replicas = domain_replicas
+            .map_or(SCORED_REPLICAS_MAX, |at| at.non_terminating_count().min(SCORED_REPLICAS_MAX));
         sum += weight * i64::from(domain_replicas);
         weight /= 5;
     }

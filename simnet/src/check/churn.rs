@@ -52,7 +52,7 @@ pub struct Churn {
     recent_holders: BTreeMap<(String, u32), [Option<HolderAndClaimTime>; 2]>,
     tracked_departure: Option<Departure>,
     /// How long the cluster had been stable at the previous event.
-    stable_for: Duration,
+    previous_stable_duration: Duration,
     next_check_at: Mono,
     last_checked_host: usize,
     traffic_window: Option<TrafficWindow>,
@@ -61,7 +61,7 @@ pub struct Churn {
 /// The departure of a node from a stable cluster.
 #[derive(Debug)]
 struct Departure {
-    host: usize,
+    host_index: usize,
     left_at: Mono,
     slots_held: u32,
     slot_move_count: u32,
@@ -80,18 +80,23 @@ impl Checker for Churn {
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
-        let stable_for = std::mem::replace(&mut self.stable_for, cluster.calm_for());
+        let stable_for = std::mem::replace(&mut self.previous_stable_duration, cluster.calm_for());
         match event {
             Observed::Killed | Observed::Leaving => {
                 let is_same_departure =
-                    self.tracked_departure.as_ref().is_some_and(|departure| departure.host == host);
+                    self.tracked_departure.as_ref().is_some_and(|departure| departure.host_index == host);
                 if !is_same_departure {
                     self.tracked_departure = (stable_for >= STABLE_TIME_MIN
                         && cluster.is_honest()
                         && updates_spread_immediately(cluster))
                     .then(|| {
                         let share = cluster.hosts[host].instances.len() as u32;
-                        Departure { host, left_at: cluster.time, slots_held: share, slot_move_count: 0 }
+                        Departure {
+                            host_index: host,
+                            left_at: cluster.time,
+                            slots_held: share,
+                            slot_move_count: 0,
+                        }
                     });
                 }
                 Ok(())
@@ -102,7 +107,7 @@ impl Checker for Churn {
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::HandedOver => {
                 // A node that joined earlier is receiving its share. The departure did not cause this move.
                 if let Some(departure) =
-                    self.tracked_departure.as_mut().filter(|departure| departure.host != host)
+                    self.tracked_departure.as_mut().filter(|departure| departure.host_index != host)
                 {
                     departure.slot_move_count = departure.slot_move_count.saturating_sub(1);
                 }
@@ -146,7 +151,9 @@ impl Churn {
 
     fn check_new_claim(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
         let now = cluster.time;
-        if let Some(departure) = self.tracked_departure.as_mut().filter(|departure| departure.host != host) {
+        if let Some(departure) =
+            self.tracked_departure.as_mut().filter(|departure| departure.host_index != host)
+        {
             departure.slot_move_count += 1;
         }
         let holders = self.recent_holders.entry(slot.clone()).or_default();
@@ -174,7 +181,7 @@ impl Churn {
         let has_settled = |departure: &mut Departure| {
             cluster.time.since(departure.left_at) >= SLOT_MOVE_WINDOW_AFTER_DEPARTURE
         };
-        let Some(Departure { host, left_at: at, slots_held: share, slot_move_count: moves }) =
+        let Some(Departure { host_index: host, left_at: at, slots_held: share, slot_move_count: moves }) =
             self.tracked_departure.take_if(has_settled)
         else {
             return Ok(());

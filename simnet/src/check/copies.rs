@@ -108,7 +108,7 @@ fn check_disk_has_items(
 
 impl Cluster {
     /// Returns the workloads listed in the scenario's `[data]` table.
-    pub(crate) fn data_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
+    pub(crate) fn storage_test_workloads(&self) -> impl Iterator<Item = &WorkloadName> {
         self.storage_clients
             .iter()
             .flat_map(|data| data.written_by_workload.keys().chain(&data.exclusive_workloads))
@@ -150,7 +150,7 @@ impl Cluster {
 /// read all data back.
 pub(crate) fn check_data_fully_replicated(cluster: &Cluster) -> Result<(), String> {
     let Some(data) = &cluster.storage_clients else { return Ok(()) };
-    for workload in cluster.data_workloads() {
+    for workload in cluster.storage_test_workloads() {
         let newest = cluster.newest_voters(workload);
         let is_voter = |host: &&Host| newest.is_some_and(|voters| voters.lenders().contains(&host.id));
         let voters: Vec<&Host> = cluster.hosts.iter().filter(is_voter).collect();

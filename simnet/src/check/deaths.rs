@@ -35,7 +35,7 @@ pub struct Deaths {
     /// The members that each host recently declared down, and when.
     declared_down_by_host: BTreeMap<usize, BTreeMap<NodeId, Mono>>,
     /// For each host, when it last started to suspect its own isolation, and whether it still does.
-    isolation_suspicions: BTreeMap<usize, (Mono, bool)>,
+    self_doubt_by_host: BTreeMap<usize, (Mono, bool)>,
     /// Hosts that left gracefully.
     departed_hosts: BTreeSet<usize>,
     /// The time at which each host was wrongly declared down because two of its watchers (heartbeat monitors)
@@ -54,12 +54,12 @@ impl Checker for Deaths {
             Observed::Started => {
                 self.departed_hosts.remove(&host);
                 self.declared_down_by_host.remove(&host);
-                self.isolation_suspicions.remove(&host);
+                self.self_doubt_by_host.remove(&host);
             }
             Observed::Output(Output::Notify(event)) if !cluster.is_controlled(host) => match event.kind {
-                EventKind::SelfDoubt => drop(self.isolation_suspicions.insert(host, (cluster.time, true))),
+                EventKind::SelfDoubt => drop(self.self_doubt_by_host.insert(host, (cluster.time, true))),
                 EventKind::SelfDoubtOver => {
-                    if let Some((_, is_active)) = self.isolation_suspicions.get_mut(&host) {
+                    if let Some((_, is_active)) = self.self_doubt_by_host.get_mut(&host) {
                         *is_active = false;
                     }
                 }
@@ -141,7 +141,7 @@ impl Deaths {
         let (Some(node), Some(dead)) = (cluster.hosts[host].node.as_ref(), event.about) else {
             return Ok(());
         };
-        let doubt = self.isolation_suspicions.get(&host);
+        let doubt = self.self_doubt_by_host.get(&host);
         if doubt.is_some_and(|(_, on)| *on) {
             return Err(format!(
                 "the node suspects that it is isolated, but declared a member down: {}",

@@ -18,7 +18,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct Jobs {
     /// Accepted jobs, each with the job whose output it reads, if any.
-    accepted_jobs: BTreeMap<String, Option<String>>,
+    input_job_by_job: BTreeMap<String, Option<String>>,
     /// The last reported outcome of each batch.
     reported_outcomes: BTreeMap<(String, u32), Conclusion>,
     /// Batches that a worker has started.
@@ -71,7 +71,7 @@ impl Checker for Jobs {
                 let submitted = cluster.hosts[host].submission(id.0).and_then(|bytes| cluster.read(bytes));
                 if let Some(ticket) = submitted.filter(|record| record.id().kind == RecordKind::JOB) {
                     let source = JobSpec::of(&ticket).ok().and_then(|spec| spec.source.clone());
-                    self.accepted_jobs
+                    self.input_job_by_job
                         .insert(ticket.id().key.clone(), source.map(|source| source.job.to_string()));
                 }
             }
@@ -117,9 +117,9 @@ impl Checker for Jobs {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        for (job, source) in &self.accepted_jobs {
+        for (job, source) in &self.input_job_by_job {
             // A job whose source job was never accepted waits for it until its own deadline.
-            if source.as_ref().is_some_and(|source| !self.accepted_jobs.contains_key(source)) {
+            if source.as_ref().is_some_and(|source| !self.input_job_by_job.contains_key(source)) {
                 continue;
             }
             let Some((told, batch_count)) = told(cluster, job) else {

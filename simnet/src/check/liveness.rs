@@ -164,7 +164,7 @@ impl<'a> ZoneSlots<'a> {
     fn host_view<'b>(&'b self, authority: &'b Authority) -> HostView<'b> {
         HostView {
             cluster: self.cluster,
-            host: self.representative_host,
+            host_index: self.representative_host,
             record_scope: RecordScope::DurableAndPending,
             authority,
         }
@@ -329,7 +329,7 @@ fn would_admit_replica(
     let is_malicious = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
     // A satellite accepts slots only during a contact.
     !host.is_scheduled()
-        && cluster.cordon_state_on_host(view.host, view.record_scope, host.id, view.authority)
+        && cluster.cordon_state_on_host(view.host_index, view.record_scope, host.id, view.authority)
             == Service::Open
         && view.conflicting_workload(name.as_str(), host.id, spec).is_none()
         && satisfies_spread(cluster, host, spec, slot, holders)

@@ -169,10 +169,10 @@ impl Checker for Messages {
         let now = Mono(0) + cluster.time();
         // A workload that runs only on satellites receives its messages at the next pass.
         let runs = |workload: &&WorkloadName| {
-            cluster.hosts_running(workload.as_str()).iter().any(|host| !cluster.is_satellite(*host))
+            cluster.hosts_running_workload(workload.as_str()).iter().any(|host| !cluster.is_satellite(*host))
         };
         let running: Vec<&WorkloadName> = self.topic_history.keys().filter(runs).collect();
-        for (message, PublishedMessage { published_at: at, publication, host }) in
+        for (message, PublishedMessage { published_at: at, publication, publisher_host: host }) in
             cluster.message_log.acknowledged_messages()
         {
             if *at + publication.lifetime <= now
@@ -200,8 +200,9 @@ impl Checker for Messages {
 pub fn messages_arrived(cluster: &Cluster) -> Result<(), String> {
     for (_, host) in cluster.up() {
         for queue in host.up().map(|node| node.message_queues()).unwrap_or_default() {
-            let workload =
-                queue.workload.filter(|workload| !cluster.hosts_running(workload.as_str()).is_empty());
+            let workload = queue
+                .workload
+                .filter(|workload| !cluster.hosts_running_workload(workload.as_str()).is_empty());
             if let Some(workload) = workload.filter(|_| !host.is_scheduled()) {
                 return Err(format!(
                     "{} messages for {workload} are still queued on {}",

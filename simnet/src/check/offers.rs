@@ -56,7 +56,7 @@ fn check_offered_slot_not_held(cluster: &Cluster, host: usize, offer: &Event) ->
         else {
             return Vec::new();
         };
-        let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
+        let view = HostView { cluster, host_index: host, record_scope: record_set, authority: &authority };
         let claims = cluster.peer_claims_on_host(host, record_set, workload.as_str());
         let holds = |(holder, claim): &(NodeId, Claim)| {
             claim.at(slot).is_some_and(|range| range.phase != Phase::Draining)

@@ -35,7 +35,7 @@ pub struct Placement {
     unchecked_instance_starts: Vec<Start>,
     /// Workloads in which the host is claiming new slots, each with the number of slots that the host already
     /// holds. They are checked once the node has emitted all its outputs.
-    unchecked_claims: Vec<(String, u32)>,
+    workloads_being_claimed: Vec<(String, u32)>,
     /// The resources that each running instance uses, by host index and instance id.
     resources_by_instance: BTreeMap<(usize, InstanceId), Resources>,
     /// The resources that each slot needed when its host accepted the slot. They are kept because a slot is
@@ -60,14 +60,15 @@ impl Checker for Placement {
             Observed::Output(Output::Persist { writes, .. }) => {
                 self.record_claims(cluster, host, writes);
                 if !cluster.is_controlled(host) {
-                    self.unchecked_claims.extend(workloads_with_new_slots(cluster, host, writes));
+                    self.workloads_being_claimed.extend(workloads_with_new_slots(cluster, host, writes));
                 }
             }
             Observed::Killed => self.resources_by_instance.retain(|(i, _), _| *i != host),
             Observed::Settled
-                if !(self.unchecked_instance_starts.is_empty() && self.unchecked_claims.is_empty()) =>
+                if !(self.unchecked_instance_starts.is_empty()
+                    && self.workloads_being_claimed.is_empty()) =>
             {
-                for (name, held_count) in std::mem::take(&mut self.unchecked_claims) {
+                for (name, held_count) in std::mem::take(&mut self.workloads_being_claimed) {
                     let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
                     if let (Some(why), Some(_)) =
                         (refusal(RecordScope::DurableAndPending), refusal(RecordScope::Durable))
@@ -289,7 +290,7 @@ fn rejection_reason(
         return Some("the host is cordoned".into());
     }
     let spec = cluster.effective_spec_on_host(host, record_set, name, &authority)?;
-    let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
+    let view = HostView { cluster, host_index: host, record_scope: record_set, authority: &authority };
     if let Some(other) = view.conflicting_workload(name, me, &spec) {
         return Some(format!("the host holds {other}, which must be kept apart from the claimed workload"));
     }

@@ -27,7 +27,7 @@ pub struct Rollouts {
     /// The revision that has settled (run for the rollout's settle time) in each slot since its host last
     /// started, by host, workload and slot. The checker tracks it because a new claim on the slot may not
     /// report the revision yet, although the host still uses it.
-    settled_revisions: BTreeMap<(usize, String, u32), u64>,
+    settled_revision_by_slot: BTreeMap<(usize, String, u32), u64>,
 }
 
 impl Checker for Rollouts {
@@ -41,11 +41,11 @@ impl Checker for Rollouts {
                 self.unchecked_instance_starts.push(Start::clone(start));
             }
             Observed::Durable { records, .. } => self.record_settled_revisions(cluster, host, records),
-            Observed::Started => self.settled_revisions.retain(|(holder, ..), _| *holder != host),
+            Observed::Started => self.settled_revision_by_slot.retain(|(holder, ..), _| *holder != host),
             Observed::Settled if !self.unchecked_instance_starts.is_empty() => {
                 for start in std::mem::take(&mut self.unchecked_instance_starts) {
                     let slot = (host, start.workload.as_str().to_owned(), start.slot);
-                    let settled_here = self.settled_revisions.get(&slot).copied();
+                    let settled_here = self.settled_revision_by_slot.get(&slot).copied();
                     let judge =
                         |record_set| check_started_revision(cluster, host, &start, record_set, settled_here);
                     if let (Err(why), Err(_)) =
@@ -71,13 +71,13 @@ impl Rollouts {
             let Ok(claim) = Claim::decode(record.body()) else { continue };
             let name = &record.id().key;
             // For slots that it has released, the host has only other nodes' claims.
-            self.settled_revisions.retain(|(holder, workload, slot), _| {
+            self.settled_revision_by_slot.retain(|(holder, workload, slot), _| {
                 (*holder, workload) != (host, name) || claim.at(*slot).is_some()
             });
             for range in &claim.ranges {
                 for slot in range.slots.start..range.slots.end {
                     let slot = (host, name.clone(), slot);
-                    self.settled_revisions.extend(range.settled.map(|mark| (slot, mark)));
+                    self.settled_revision_by_slot.extend(range.settled.map(|mark| (slot, mark)));
                 }
             }
         }

@@ -134,7 +134,7 @@ fn has_reason_to_release(
         return true;
     }
     let rule = spec.reconcile.unwrap_or_default();
-    let view = HostView { cluster, host, record_scope: record_set, authority: &authority };
+    let view = HostView { cluster, host_index: host, record_scope: record_set, authority: &authority };
     let yields = view.should_yield(name, slot, me, &spec);
     if spec.is_on_each_node() {
         let own = cluster.latest_own_claim(host, name).unwrap_or_default();

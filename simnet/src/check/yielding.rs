@@ -18,7 +18,7 @@ use orbweave_trust::Authority;
 /// A host's view of the mesh, derived from its records.
 pub(super) struct HostView<'a> {
     pub cluster: &'a Cluster,
-    pub host: usize,
+    pub host_index: usize,
     pub record_scope: RecordScope,
     pub authority: &'a Authority,
 }
@@ -33,7 +33,7 @@ impl Cluster {
 impl HostView<'_> {
     /// Returns whether the slot should move away from `holder`.
     pub fn should_yield(&self, name: &str, slot: u32, holder: NodeId, spec: &WorkloadSpec) -> bool {
-        self.cluster.cordon_state_on_host(self.host, self.record_scope, holder, self.authority)
+        self.cluster.cordon_state_on_host(self.host_index, self.record_scope, holder, self.authority)
             == Service::Drained
             || !self.cluster.has_required_labels(&holder, spec)
             || self.exceeds_spread_limit(name, slot, holder, spec)
@@ -43,10 +43,12 @@ impl HostView<'_> {
     /// Returns the first workload on `holder`, in name order, that must not share a node with the workload
     /// `name`. The specification of either workload may impose this rule.
     pub fn conflicting_workload(&self, name: &str, holder: NodeId, spec: &WorkloadSpec) -> Option<String> {
-        let held = self.cluster.workloads_held_by_node(self.host, self.record_scope, holder).into_iter();
+        let held =
+            self.cluster.workloads_held_by_node(self.host_index, self.record_scope, holder).into_iter();
         let apart = |other: &String| {
-            let theirs =
-                || self.cluster.effective_spec_on_host(self.host, self.record_scope, other, self.authority);
+            let theirs = || {
+                self.cluster.effective_spec_on_host(self.host_index, self.record_scope, other, self.authority)
+            };
             let names = |spec: &WorkloadSpec, name: &str| {
                 !spec.deleted && spec.policy().apart_from.iter().any(|n| n.as_str() == name)
             };
@@ -75,14 +77,14 @@ impl HostView<'_> {
     /// Returns the claims on a workload by the nodes that the host considers live, including the host's own
     /// claim.
     fn live_claims(&self, name: &str) -> Vec<(NodeId, Claim)> {
-        let node = self.cluster.hosts[self.host].node.as_ref();
-        let mut claims = self.cluster.peer_claims_on_host(self.host, self.record_scope, name);
+        let node = self.cluster.hosts[self.host_index].node.as_ref();
+        let mut claims = self.cluster.peer_claims_on_host(self.host_index, self.record_scope, name);
         claims.retain(|(holder, _)| node.is_some_and(|node| node.counts(*holder)));
         let own = match self.record_scope {
-            RecordScope::DurableAndPending => self.cluster.latest_own_claim(self.host, name),
-            RecordScope::Durable => self.cluster.durable_claim(self.host, name),
+            RecordScope::DurableAndPending => self.cluster.latest_own_claim(self.host_index, name),
+            RecordScope::Durable => self.cluster.durable_claim(self.host_index, name),
         };
-        claims.extend(own.map(|claim| (self.cluster.hosts[self.host].id, claim)));
+        claims.extend(own.map(|claim| (self.cluster.hosts[self.host_index].id, claim)));
         claims
     }
 

@@ -1,7 +1,7 @@
 //! The [`Adversary`] trait, and the methods with which the cluster runs adversaries.
 
 use super::{Cluster, QueuedEvent};
-use crate::trace::Trace;
+use crate::trace::OutputHasher;
 use orbweave_core::Output;
 use orbweave_model::Mono;
 
@@ -38,7 +38,7 @@ impl Cluster {
     pub fn admit_adversary(&mut self, adversary: Box<dyn Adversary>) {
         self.malicious_hosts.extend((0..self.hosts.len()).filter(|i| adversary.controls(*i)));
         self.adversaries.push(Some(adversary));
-        self.event_queues[0].put(self.time, QueuedEvent::AdversaryAction(self.adversaries.len() - 1));
+        self.event_queues[0].put(self.time, QueuedEvent::AdversaryActionDue(self.adversaries.len() - 1));
     }
 
     /// Removes all adversaries, and returns the hosts that they controlled.
@@ -52,7 +52,7 @@ impl Cluster {
         // Take the adversary out of the cluster, so that it can borrow the cluster mutably.
         let Some(mut adversary) = self.adversaries.get_mut(index).and_then(Option::take) else { return };
         if let Some(next) = adversary.act(self) {
-            self.event_queues[0].put(next.max(self.time), QueuedEvent::AdversaryAction(index));
+            self.event_queues[0].put(next.max(self.time), QueuedEvent::AdversaryActionDue(index));
         }
         if let Some(entry) = self.adversaries.get_mut(index) {
             *entry = Some(adversary);
@@ -64,13 +64,13 @@ impl Cluster {
         if !self.is_controlled(i) {
             return self.apply_node_output(i, output);
         }
-        let honest = Trace::hash_output(&output);
+        let honest = OutputHasher::hash_output(&output);
         let mut outputs = vec![output];
         for adversary in self.adversaries.iter_mut().flatten().filter(|a| a.controls(i)) {
             outputs = outputs.into_iter().flat_map(|output| adversary.intercept(i, output)).collect();
         }
         self.adversary_action_count +=
-            u64::from(!matches!(&outputs[..], [same] if Trace::hash_output(same) == honest));
+            u64::from(!matches!(&outputs[..], [same] if OutputHasher::hash_output(same) == honest));
         for output in outputs {
             self.apply_node_output(i, output);
         }

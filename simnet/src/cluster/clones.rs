@@ -114,7 +114,11 @@ impl Cluster {
             return;
         };
         self.close_link(i, duplicate);
-        self.schedule_host_event(duplicate, SUPERSEDED_LINK_GRACE, HostEvent::LinkClosed { peer: i as u32 });
+        self.schedule_host_event(
+            duplicate,
+            SUPERSEDED_LINK_GRACE,
+            HostEvent::LinkClosed { peer_index: i as u32 },
+        );
     }
 
     /// Stops a host and closes its links if its node must exit because another process uses the same key.
@@ -126,7 +130,7 @@ impl Cluster {
                 self.schedule_host_event(
                     peer as usize,
                     LINK_CLOSE_DELAY,
-                    HostEvent::LinkClosed { peer: i as u32 },
+                    HostEvent::LinkClosed { peer_index: i as u32 },
                 );
             }
         }

@@ -173,7 +173,7 @@ impl Cluster {
                 self.schedule_host_event(
                     i,
                     self.faults.notice_after,
-                    HostEvent::LinkTimeout { peer, incarnation },
+                    HostEvent::LinkTimeout { peer_index: peer, peer_incarnation: incarnation },
                 );
             }
         }
@@ -289,7 +289,7 @@ impl Cluster {
     pub fn submit_record(&mut self, i: usize, record: Vec<u8>) -> u64 {
         self.last_command_id += 1;
         self.observe(i, &Observed::Submitted { command: self.last_command_id, record: &record });
-        self.hosts[i].submitted_records.insert(self.last_command_id, record.clone());
+        self.hosts[i].submitted_records_by_command.insert(self.last_command_id, record.clone());
         self.feed(i, Input::Submit { id: CommandId(self.last_command_id), bytes: record });
         self.last_command_id
     }

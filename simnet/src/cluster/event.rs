@@ -26,17 +26,17 @@ pub(crate) enum HostEvent {
     /// A batch of a job has finished.
     BatchFinished((WorkloadName, u32), Result<LotOutput, String>),
     HandshakeFinished {
-        peer: u32,
+        peer_index: u32,
     },
     /// The timeout of the link to one incarnation of a peer. The link is closed unless the peer has become
     /// reachable again.
     LinkTimeout {
-        peer: u32,
-        incarnation: u32,
+        peer_index: u32,
+        peer_incarnation: u32,
     },
     /// A peer closed its end of the link. Ignored if a new link has been established since.
     LinkClosed {
-        peer: u32,
+        peer_index: u32,
     },
     SyncStreamFailed(SyncId),
     /// The timer of the host's transport has expired. Occurs only in runs with a `[paths]` table.
@@ -56,7 +56,7 @@ pub(crate) enum StorageClientStep {
     UploadTransferFinished {
         upload_number: u64,
         target_host: usize,
-        incarnation: Option<u32>,
+        target_incarnation: Option<u32>,
     },
     CommitUpload(u64),
     /// A download of an object has ended. `source` is the source host and its incarnation. `fetch_id` is the
@@ -64,7 +64,7 @@ pub(crate) enum StorageClientStep {
     DownloadFinished {
         workload: WorkloadName,
         upload_number: u64,
-        source: (usize, u32),
+        source_host_and_incarnation: (usize, u32),
         fetch_id: Option<u64>,
     },
     ReportFetchOutcome(u64, FetchOutcome),

@@ -31,7 +31,7 @@ pub(crate) struct MessageLog {
 /// A message that an instance published, with its host and time.
 #[derive(Debug, Clone)]
 pub(crate) struct PublishedMessage {
-    pub host: usize,
+    pub publisher_host: usize,
     pub published_at: Mono,
     pub publication: Publication,
 }
@@ -75,7 +75,8 @@ impl Cluster {
         let number = self.last_command_id.to_le_bytes();
         publication.body.resize(publication.body.len().max(number.len()), 0);
         publication.body[..number.len()].copy_from_slice(&number);
-        let sent = PublishedMessage { host: i, published_at: self.time, publication: publication.clone() };
+        let sent =
+            PublishedMessage { publisher_host: i, published_at: self.time, publication: publication.clone() };
         self.message_log.published_by_command.insert(self.last_command_id, sent);
         self.feed(
             i,
@@ -102,7 +103,7 @@ impl Cluster {
     }
 
     /// Returns the indices of the hosts that are up and run a workload, in ascending order.
-    pub(crate) fn hosts_running(&self, workload: &str) -> Vec<usize> {
+    pub(crate) fn hosts_running_workload(&self, workload: &str) -> Vec<usize> {
         let runs = |x: &crate::Instance| x.running && x.workload.as_str() == workload;
         let hosts = self.up().filter(|(_, host)| host.instances.values().any(runs));
         hosts.map(|(i, _)| i).collect()

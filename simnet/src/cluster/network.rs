@@ -26,15 +26,15 @@ const STREAM_CLOSE_BYTES: u32 = 4;
 /// session number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId {
-    pub initiator: u32,
-    pub incarnation: u32,
+    pub initiator_host: u32,
+    pub initiator_incarnation: u32,
     pub session_number: u64,
 }
 
 /// A reconciliation stream: its responder, and whether each end is closed (initiator first).
 #[derive(Debug)]
 pub(crate) struct SyncStream {
-    pub responder: u32,
+    pub responder_host: u32,
     pub is_end_closed: [bool; 2],
 }
 
@@ -150,8 +150,8 @@ impl Cluster {
     /// Forwards a gossip message to a host's mesh peers, except `source`.
     fn forward_gossip(&mut self, host: usize, source: u32, id: u64) {
         let bytes = self.gossip.message_size_bytes(id);
-        for k in 0..self.gossip.mesh_peers(host as u32).len() {
-            let peer = self.gossip.mesh_peers(host as u32)[k];
+        for k in 0..self.gossip.forwarding_peers(host as u32).len() {
+            let peer = self.gossip.forwarding_peers(host as u32)[k];
             if peer != source {
                 self.send_packet(host, peer, Care::Lossy, bytes, Packet::Gossip(id));
             }
@@ -165,7 +165,7 @@ impl Cluster {
         if id.ours && self.connected(i, peer) {
             self.reconciliation_streams
                 .entry(stream)
-                .or_insert(SyncStream { responder: peer as u32, is_end_closed: [false, false] });
+                .or_insert(SyncStream { responder_host: peer as u32, is_end_closed: [false, false] });
         }
         if self.reconciliation_streams.contains_key(&stream) {
             self.send_packet(
@@ -185,7 +185,7 @@ impl Cluster {
             return;
         };
         let Some(entry) = self.reconciliation_streams.get_mut(&stream) else { return };
-        entry.is_end_closed[usize::from(i as u32 != stream.initiator)] = true;
+        entry.is_end_closed[usize::from(i as u32 != stream.initiator_host)] = true;
         self.send_packet(i, peer as u32, Care::Ordered, STREAM_CLOSE_BYTES, Packet::SyncStreamClosed(stream));
     }
 
@@ -230,17 +230,18 @@ impl Cluster {
     /// Returns the `SyncId` by which a host refers to its end of a reconciliation stream, if that end is
     /// open.
     fn sync_id_if_open(&self, stream: StreamId, host: usize) -> Option<SyncId> {
-        let ours = host as u32 == stream.initiator;
-        let SyncStream { responder: to, is_end_closed: closed } = self.reconciliation_streams.get(&stream)?;
+        let ours = host as u32 == stream.initiator_host;
+        let SyncStream { responder_host: to, is_end_closed: closed } =
+            self.reconciliation_streams.get(&stream)?;
         if closed[usize::from(!ours)] {
             return None;
         }
         let number = if ours {
             stream.session_number
         } else {
-            u64::from(stream.incarnation) << SESSION_NUMBER_BITS | stream.session_number
+            u64::from(stream.initiator_incarnation) << SESSION_NUMBER_BITS | stream.session_number
         };
-        let peer = self.hosts[(if ours { *to } else { stream.initiator }) as usize].id;
+        let peer = self.hosts[(if ours { *to } else { stream.initiator_host }) as usize].id;
         Some(SyncId { peer, ours, number })
     }
 
@@ -248,16 +249,16 @@ impl Cluster {
     pub(crate) fn resolve_stream(&self, host: usize, id: SyncId) -> Option<StreamId> {
         if id.ours {
             return Some(StreamId {
-                initiator: host as u32,
-                incarnation: self.hosts[host].life,
+                initiator_host: host as u32,
+                initiator_incarnation: self.hosts[host].life,
                 session_number: id.number,
             });
         }
         let initiator = self.resolve_peer(host, &id.peer)? as u32;
         let incarnation = u32::try_from(id.number >> SESSION_NUMBER_BITS).ok()?;
         Some(StreamId {
-            initiator,
-            incarnation,
+            initiator_host: initiator,
+            initiator_incarnation: incarnation,
             session_number: id.number & ((1 << SESSION_NUMBER_BITS) - 1),
         })
     }
@@ -286,7 +287,7 @@ impl Cluster {
             self.schedule_host_event(
                 i,
                 round_trip * HANDSHAKE_ROUND_TRIPS,
-                HostEvent::HandshakeFinished { peer },
+                HostEvent::HandshakeFinished { peer_index: peer },
             );
         }
     }
@@ -334,7 +335,7 @@ impl Cluster {
                     self.schedule_host_event(
                         me,
                         ends.since(self.time),
-                        HostEvent::LinkTimeout { peer: other as u32, incarnation },
+                        HostEvent::LinkTimeout { peer_index: other as u32, peer_incarnation: incarnation },
                     );
                 }
             }
@@ -376,7 +377,7 @@ impl Cluster {
             self.schedule_host_event(
                 peer as usize,
                 Duration::from_millis(1),
-                HostEvent::LinkTimeout { peer: i as u32, incarnation: u32::MAX },
+                HostEvent::LinkTimeout { peer_index: i as u32, peer_incarnation: u32::MAX },
             );
         }
     }
@@ -389,7 +390,7 @@ impl Cluster {
         }
         self.gossip.handle_link_down(a as u32, b as u32);
         for host in [a, b] {
-            if self.gossip.mesh_peers(host as u32).len() < model.degree {
+            if self.gossip.forwarding_peers(host as u32).len() < model.degree {
                 let all = self.hosts[host].links.peers().copied();
                 let zone = &self.hosts[host].options.zone;
                 let partner = |peer: &u32| {
@@ -399,7 +400,7 @@ impl Cluster {
                         && self.can_connect_directly(host, *peer as usize)
                 };
                 let peers: Vec<u32> = all.filter(partner).collect();
-                self.gossip.fill_mesh(model, &mut self.gossip_rng, host as u32, &peers);
+                self.gossip.fill_forwarding_peers(model, &mut self.gossip_rng, host as u32, &peers);
             }
         }
     }
@@ -412,12 +413,12 @@ impl Cluster {
             self.links.reset(i as u32, peer);
             self.remove_gossip_peers(i, peer as usize);
             if self.hosts[peer as usize].links.contains_peer(&(i as u32)) {
-                let silent = HostEvent::LinkTimeout { peer: i as u32, incarnation };
+                let silent = HostEvent::LinkTimeout { peer_index: i as u32, peer_incarnation: incarnation };
                 self.schedule_host_event(peer as usize, self.faults.notice_after, silent);
             }
         }
         self.reconciliation_streams
-            .retain(|id, stream| id.initiator != i as u32 && stream.responder != i as u32);
+            .retain(|id, stream| id.initiator_host != i as u32 && stream.responder_host != i as u32);
     }
 
     fn close_sync_streams_between(&mut self, a: usize, b: usize) {
@@ -425,16 +426,16 @@ impl Cluster {
         self.links.reset(a, b);
         let mut gone = Vec::new();
         for (initiator, other) in [(a, b), (b, a)] {
-            let first = StreamId { initiator, incarnation: 0, session_number: 0 };
-            let after = StreamId { initiator: initiator + 1, ..first };
+            let first = StreamId { initiator_host: initiator, initiator_incarnation: 0, session_number: 0 };
+            let after = StreamId { initiator_host: initiator + 1, ..first };
             let streams = self
                 .reconciliation_streams
                 .range(first..after)
-                .filter(|(_, stream)| stream.responder == other);
-            gone.extend(streams.map(|(id, stream)| (*id, stream.responder)));
+                .filter(|(_, stream)| stream.responder_host == other);
+            gone.extend(streams.map(|(id, stream)| (*id, stream.responder_host)));
         }
         for (id, to) in gone {
-            for host in [id.initiator as usize, to as usize] {
+            for host in [id.initiator_host as usize, to as usize] {
                 if let Some(sync) = self.sync_id_if_open(id, host)
                     && self.hosts[host].node.is_some()
                 {

@@ -3,7 +3,7 @@
 use super::event::HostEvent;
 use super::{Cluster, QueuedEvent};
 use crate::host::Instance;
-use crate::transfer::{CompletionTimer, HostBandwidth};
+use crate::transfer::{HostBandwidth, TransferCompletionTimer};
 use orbweave_core::io::{LotInput, LotOutput, RunLot, Start, Write};
 use orbweave_core::job::ticket::Pack;
 use orbweave_core::{ExecutorEvent, Output};
@@ -107,30 +107,30 @@ impl Cluster {
             && (host.shared_job_blobs.contains(hash) || !self.job_blobs.contains(hash))
     }
 
-    fn schedule_transfers(&mut self, due: Vec<(Mono, CompletionTimer)>) {
+    fn schedule_transfers(&mut self, due: Vec<(Mono, TransferCompletionTimer)>) {
         for (at, ticket) in due {
-            self.event_queues[self.island_by_host[ticket.to as usize]]
+            self.event_queues[self.island_by_host[ticket.receiver_host as usize]]
                 .put(at, QueuedEvent::TransferCompletion(ticket));
         }
     }
 
     /// Completes a blob transfer, unless the transfer has slowed down since its completion timer was
     /// scheduled.
-    pub(crate) fn finish_transfer(&mut self, ticket: CompletionTimer) {
+    pub(crate) fn finish_transfer(&mut self, ticket: TransferCompletionTimer) {
         let (done, due) = self.blob_transfers.handle_completion_timer(self.time, ticket);
         self.schedule_transfers(due);
         let Some(done) = done else { return };
-        let (to, from) = (done.to as usize, done.from as usize);
+        let (to, from) = (done.receiver_host as usize, done.sender_host as usize);
         self.event_count += 1;
         if self.has_data_path(to, from) && self.hosts[from].node.is_some() {
-            let round_trip = self.links.round_trip(self.time, done.to, done.from);
+            let round_trip = self.links.round_trip(self.time, done.receiver_host, done.sender_host);
             self.schedule_host_event(
                 to,
                 round_trip * FETCH_ROUND_TRIPS,
-                HostEvent::BlobFetched(done.hash, Ok(())),
+                HostEvent::BlobFetched(done.blob_hash, Ok(())),
             );
         } else {
-            self.fail_transfer(to, done.hash);
+            self.fail_transfer(to, done.blob_hash);
         }
     }
 
@@ -138,8 +138,8 @@ impl Cluster {
     pub(crate) fn abort_transfers(&mut self, i: usize) {
         let (lost, due) = self.blob_transfers.abort_host_transfers(self.time, i as u32);
         self.schedule_transfers(due);
-        for transfer in lost.into_iter().filter(|transfer| transfer.to as usize != i) {
-            self.fail_transfer(transfer.to as usize, transfer.hash);
+        for transfer in lost.into_iter().filter(|transfer| transfer.receiver_host as usize != i) {
+            self.fail_transfer(transfer.receiver_host as usize, transfer.blob_hash);
         }
     }
 

@@ -29,13 +29,13 @@ impl Cluster {
                     self.handle_packet_arrival(parcel);
                 }
             }
-            QueuedEvent::Host { host, incarnation, event: job } => {
+            QueuedEvent::Host { host_index: host, incarnation, event: job } => {
                 if self.hosts[host as usize].life == incarnation && self.hosts[host as usize].node.is_some() {
                     self.event_count += 1;
                     self.handle_host_event(host as usize, job);
                 }
             }
-            QueuedEvent::AdversaryAction(which) => self.run_adversary_action(which),
+            QueuedEvent::AdversaryActionDue(which) => self.run_adversary_action(which),
             QueuedEvent::TransferCompletion(ticket) => self.finish_transfer(ticket),
         }
         true
@@ -86,7 +86,7 @@ impl Cluster {
     pub(crate) fn schedule_host_event(&mut self, host: usize, after: Duration, event: HostEvent) {
         let incarnation = self.hosts[host].life;
         self.event_queues[self.island_by_host[host]]
-            .put(self.time + after, QueuedEvent::Host { host: host as u32, incarnation, event });
+            .put(self.time + after, QueuedEvent::Host { host_index: host as u32, incarnation, event });
     }
 
     fn handle_host_event(&mut self, i: usize, job: HostEvent) {
@@ -149,9 +149,11 @@ impl Cluster {
                 self.feed(i, Input::Lot { job, lot: batch_index, outcome });
             }
             HostEvent::TransportTimer => self.handle_endpoint_timer(i),
-            HostEvent::HandshakeFinished { peer } => self.finish_handshake(i, peer as usize),
-            HostEvent::LinkTimeout { peer, incarnation } => self.handle_link_timeout(i, peer, incarnation),
-            HostEvent::LinkClosed { peer } => {
+            HostEvent::HandshakeFinished { peer_index: peer } => self.finish_handshake(i, peer as usize),
+            HostEvent::LinkTimeout { peer_index: peer, peer_incarnation: incarnation } => {
+                self.handle_link_timeout(i, peer, incarnation)
+            }
+            HostEvent::LinkClosed { peer_index: peer } => {
                 if self.hosts[i].links.contains_peer(&peer) && !self.connected(i, peer as usize) {
                     self.close_link(i, peer as usize);
                 }

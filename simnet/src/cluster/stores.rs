@@ -35,9 +35,9 @@ type PendingCall = ((usize, InstanceId), (WorkloadName, u64), usize);
 #[derive(Debug, Default)]
 pub(crate) struct SharedStoreHistory {
     calls_by_key: BTreeMap<(WorkloadName, u64), Vec<Call>>,
-    pending_calls: BTreeMap<u64, PendingCall>,
+    pending_calls_by_command: BTreeMap<u64, PendingCall>,
     /// Last observed value of each key.
-    last_values: BTreeMap<(WorkloadName, u64), Option<u64>>,
+    last_value_by_key: BTreeMap<(WorkloadName, u64), Option<u64>>,
     /// Instances whose last operation failed, with the error.
     last_errors: BTreeMap<(usize, InstanceId), StoreError>,
     completed_operation_count: u64,
@@ -117,7 +117,7 @@ impl Cluster {
             |(host, caller): &(usize, InstanceId)| self.hosts[*host].instances.contains_key(caller);
         let waiting = self
             .store_history
-            .pending_calls
+            .pending_calls_by_command
             .values()
             .filter(|(caller, key, _)| *key == name && is_alive(caller));
         if waiting.count() >= CONCURRENT_OPERATIONS_MAX {
@@ -125,11 +125,11 @@ impl Cluster {
         }
         self.last_command_id += 1;
         let (fresh, last) =
-            (self.last_command_id, self.store_history.last_values.get(&name).copied().flatten());
+            (self.last_command_id, self.store_history.last_value_by_key.get(&name).copied().flatten());
         let op = match (key, self.hosts[i].rng.below(10)) {
             (_, 0..4) => RegisterOperation::Read(None),
             (0, _) => RegisterOperation::Add(1, 0),
-            (_, 4..6) => RegisterOperation::Swap(last, fresh, false),
+            (_, 4..6) => RegisterOperation::CompareAndSwap(last, fresh, false),
             (_, 6) => RegisterOperation::Write(None),
             _ => RegisterOperation::Write(Some(fresh)),
         };
@@ -137,12 +137,14 @@ impl Cluster {
         let operation = match op {
             RegisterOperation::Read(_) => StoreOperation::Get(vec![text]),
             RegisterOperation::Write(value) => StoreOperation::Set(vec![(text, value.map(digits))]),
-            RegisterOperation::Swap(was, new, _) => StoreOperation::Swap(text, was.map(digits), digits(new)),
+            RegisterOperation::CompareAndSwap(was, new, _) => {
+                StoreOperation::Swap(text, was.map(digits), digits(new))
+            }
             RegisterOperation::Add(delta, _) => StoreOperation::Add(text, delta as i64),
         };
         let calls = self.store_history.calls_by_key.entry(name.clone()).or_default();
         calls.push(Call { begin: self.time.0, end: None, op });
-        self.store_history.pending_calls.insert(fresh, ((i, instance), name, calls.len() - 1));
+        self.store_history.pending_calls_by_command.insert(fresh, ((i, instance), name, calls.len() - 1));
         let request = StoreRequest {
             workload,
             store: STORE_NAME.to_owned(),
@@ -158,7 +160,7 @@ impl Cluster {
         id: CommandId,
         result: Result<StoreOutcome, StoreError>,
     ) {
-        let Some((instance, key, index)) = self.store_history.pending_calls.remove(&id.0) else {
+        let Some((instance, key, index)) = self.store_history.pending_calls_by_command.remove(&id.0) else {
             return self.queue_storage_response(i, id, result);
         };
         let Some(call) = self.store_history.calls_by_key.get_mut(&key).and_then(|calls| calls.get_mut(index))
@@ -187,8 +189,8 @@ impl Cluster {
             (RegisterOperation::Write(value), StoreOutcome::Done) => {
                 (RegisterOperation::Write(value), Some(value))
             }
-            (RegisterOperation::Swap(was, new, _), StoreOutcome::Swapped(done)) => {
-                (RegisterOperation::Swap(was, new, done), done.then_some(Some(new)))
+            (RegisterOperation::CompareAndSwap(was, new, _), StoreOutcome::Swapped(done)) => {
+                (RegisterOperation::CompareAndSwap(was, new, done), done.then_some(Some(new)))
             }
             (RegisterOperation::Add(delta, _), StoreOutcome::Number(sum)) => {
                 (RegisterOperation::Add(delta, sum as u64), None)
@@ -197,7 +199,7 @@ impl Cluster {
         };
         call.op = op;
         if let Some(value) = seen {
-            self.store_history.last_values.insert(key, value);
+            self.store_history.last_value_by_key.insert(key, value);
         }
     }
 }

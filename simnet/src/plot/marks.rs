@@ -1,6 +1,6 @@
 //! Groups the events of a run into rows of timeline markers, such as power, links and operator actions.
 
-use super::recording::Recording;
+use super::recording::RunRecording;
 use crate::schedule::{Action, Schedule};
 
 /// A marker for one event on the timeline.
@@ -14,7 +14,7 @@ pub(super) struct EventMarker {
 /// Returns the rows of event markers. Empty rows are omitted.
 pub(super) fn event_rows(
     schedule: &Schedule,
-    recording: &Recording,
+    recording: &RunRecording,
 ) -> Vec<(&'static str, Vec<EventMarker>)> {
     const ROW_LABELS: [&str; 6] = ["power", "links", "link quality", "machines", "attacks", "operators"];
     let mut rows: Vec<(&'static str, Vec<EventMarker>)> = ROW_LABELS.map(|name| (name, Vec::new())).into();

@@ -18,7 +18,7 @@ mod style;
 
 use crate::run::{Report, Run};
 use crate::schedule::Schedule;
-use recording::{Recorder, Recording};
+use recording::{RunRecorder, RunRecording};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -39,8 +39,8 @@ pub fn story(schedule: Schedule, seed: u64) -> Story {
 /// Executes a run and plots it.
 #[doc(hidden)]
 pub fn execute_and_plot(run: Run) -> Story {
-    let recording = Rc::new(RefCell::new(Recording::default()));
-    let run = run.watched_also_by(Box::new(Recorder(recording.clone())));
+    let recording = Rc::new(RefCell::new(RunRecording::default()));
+    let run = run.watched_also_by(Box::new(RunRecorder(recording.clone())));
     let schedule = run.schedule().clone();
     let report = run.execute();
     let svg = panels::render_svg(&schedule, &report, &recording.borrow());

@@ -2,7 +2,7 @@
 
 use super::axis::{LEFT_MARGIN, PLOT_WIDTH, RIGHT_MARGIN, TimeAxis, VerticalScale, round_to_tenth};
 use super::marks::{EventMarker, event_rows};
-use super::recording::{HostState, Recording, Timestamped};
+use super::recording::{HostState, RunRecording, Timestamped};
 use super::style::{LEGEND_STATES, STYLE_SHEET, host_state_css_class, state_label};
 use crate::run::{Recovery, Report};
 use crate::schedule::Schedule;
@@ -33,12 +33,12 @@ const PHASE_LABEL_WIDTH: f64 = 62.0;
 const TRAFFIC_WINDOW_SAMPLES: usize = 5;
 
 /// Renders a run as an SVG document.
-pub(super) fn render_svg(schedule: &Schedule, report: &Report, recording: &Recording) -> String {
+pub(super) fn render_svg(schedule: &Schedule, report: &Report, recording: &RunRecording) -> String {
     let end_ms = (report.virtual_s * 1_000.0) as u64;
     let mut page = PlotBuilder {
         time_axis: TimeAxis { end_ms },
         cursor_y: 0.0,
-        panel_bounds: Vec::new(),
+        panel_y_ranges: Vec::new(),
         background: Group::new(),
         foreground: Group::new(),
     };
@@ -56,7 +56,7 @@ struct PlotBuilder {
     time_axis: TimeAxis,
     cursor_y: f64,
     /// The top and bottom y coordinates of each panel.
-    panel_bounds: Vec<(f64, f64)>,
+    panel_y_ranges: Vec<(f64, f64)>,
     /// The background layer, which holds the panels and the grid.
     background: Group,
     foreground: Group,
@@ -106,11 +106,11 @@ impl PlotBuilder {
             self.background.append(svg_line("grid", (x, top), (x, top + height)));
         }
         self.cursor_y += height + PANEL_GAP;
-        self.panel_bounds.push((top, top + height));
+        self.panel_y_ranges.push((top, top + height));
         top
     }
 
-    fn draw_events(&mut self, schedule: &Schedule, recording: &Recording) {
+    fn draw_events(&mut self, schedule: &Schedule, recording: &RunRecording) {
         const ROW_HEIGHT: f64 = 17.0;
         let rows = event_rows(schedule, recording);
         let legend = [
@@ -136,7 +136,7 @@ impl PlotBuilder {
         }
     }
 
-    fn draw_membership(&mut self, schedule: &Schedule, recording: &Recording) {
+    fn draw_membership(&mut self, schedule: &Schedule, recording: &RunRecording) {
         let names = schedule.host_names();
         let lane = (HOST_ROWS_TOTAL_HEIGHT / names.len().max(1) as f64)
             .clamp(HOST_ROW_HEIGHT_RANGE.0, HOST_ROW_HEIGHT_RANGE.1);
@@ -186,14 +186,14 @@ impl PlotBuilder {
         }
     }
 
-    fn draw_workloads(&mut self, recording: &Recording) {
-        let count = recording.replica_counts.len().min(PLOTTED_WORKLOADS_MAX);
+    fn draw_workloads(&mut self, recording: &RunRecording) {
+        let count = recording.running_and_desired_replicas.len().min(PLOTTED_WORKLOADS_MAX);
         let legend = [("running", "running replicas"), ("wanted", "desired replicas")];
-        let more = recording.replica_counts.len() - count;
+        let more = recording.running_and_desired_replicas.len() - count;
         let name =
             if more == 0 { "Replicas".to_owned() } else { format!("Replicas ({more} more workloads)") };
         let top = self.start_panel(&name, WORKLOAD_ROW_HEIGHT * count.max(1) as f64, &legend);
-        for ((name, changes), k) in recording.replica_counts.iter().zip(0..count as u32) {
+        for ((name, changes), k) in recording.running_and_desired_replicas.iter().zip(0..count as u32) {
             let max = changes.iter().map(|(_, (runs, wanted))| *runs.max(wanted)).max().unwrap_or(0).max(1);
             let bottom = top + WORKLOAD_ROW_HEIGHT * f64::from(k + 1) - 2.0;
             let scale = VerticalScale {
@@ -222,7 +222,7 @@ impl PlotBuilder {
         }
     }
 
-    fn draw_traffic(&mut self, recording: &Recording) {
+    fn draw_traffic(&mut self, recording: &RunRecording) {
         let rates = send_rates(&recording.bytes_sent);
         let max = rates.iter().map(|(_, (_, busiest))| *busiest).max().unwrap_or(0).max(1);
         let legend = [("mean", "mean of all hosts"), ("busiest", "the busiest host")];
@@ -296,7 +296,7 @@ impl PlotBuilder {
     /// Draws a vertical line at one point in time across all panels.
     fn draw_time_marker(&mut self, class: &str, at_ms: u64, label: &str) {
         let x = self.time_axis.x_position(at_ms);
-        for (top, bottom) in &self.panel_bounds {
+        for (top, bottom) in &self.panel_y_ranges {
             let mark = svg_line(class, (x, *top), (x, *bottom));
             self.foreground.append(mark.add(Title::new(label)));
         }

@@ -36,11 +36,11 @@ pub(super) type Timestamped<T> = (u64, T);
 
 /// The data recorded during a run.
 #[derive(Debug, Default)]
-pub(super) struct Recording {
+pub(super) struct RunRecording {
     /// The state changes of each host.
     pub host_states: Vec<Vec<Timestamped<HostState>>>,
     /// Changes in the running and desired replica counts of each workload.
-    pub replica_counts: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
+    pub running_and_desired_replicas: BTreeMap<String, Vec<Timestamped<(u32, u32)>>>,
     /// The times at which the network went from having no cut links to having some (`true`), or back
     /// (`false`).
     pub link_cut_changes: Vec<Timestamped<bool>>,
@@ -52,16 +52,16 @@ pub(super) struct Recording {
     pub host_stops: Vec<Timestamped<String>>,
     /// Names of the hosts that restarted, with the times. A host's first start is excluded.
     pub host_restarts: Vec<Timestamped<String>>,
-    desired_replicas: BTreeMap<String, (u64, u32)>,
+    generation_and_desired_replicas: BTreeMap<String, (u64, u32)>,
     hosts_suspecting_isolation: BTreeSet<usize>,
     started_hosts: BTreeSet<usize>,
     next_sample_at: Mono,
 }
 
 /// A checker that records a run for plotting.
-pub(super) struct Recorder(pub Rc<RefCell<Recording>>);
+pub(super) struct RunRecorder(pub Rc<RefCell<RunRecording>>);
 
-impl Checker for Recorder {
+impl Checker for RunRecorder {
     fn name(&self) -> &'static str {
         "recorder"
     }
@@ -71,18 +71,18 @@ impl Checker for Recorder {
         recording.record_event(cluster, host, event);
         if cluster.time >= recording.next_sample_at {
             recording.next_sample_at = cluster.time + SAMPLE_INTERVAL;
-            recording.sample(cluster);
+            recording.sample_cluster(cluster);
         }
         Ok(())
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        self.0.borrow_mut().sample(cluster);
+        self.0.borrow_mut().sample_cluster(cluster);
         Ok(())
     }
 }
 
-impl Recording {
+impl RunRecording {
     fn record_event(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) {
         let (now, machine) = (cluster.time().as_millis() as u64, &cluster.hosts[host]);
         match event {
@@ -104,7 +104,8 @@ impl Recording {
                     && let Ok(spec) = WorkloadSpec::decode(record.body())
                 {
                     let wanted = (spec.generation, if spec.deleted { 0 } else { spec.replicas });
-                    let newest = self.desired_replicas.entry(record.id().key.clone()).or_default();
+                    let newest =
+                        self.generation_and_desired_replicas.entry(record.id().key.clone()).or_default();
                     *newest = wanted.max(*newest);
                 }
             }
@@ -112,7 +113,7 @@ impl Recording {
         }
     }
 
-    fn sample(&mut self, cluster: &Cluster) {
+    fn sample_cluster(&mut self, cluster: &Cluster) {
         let at = cluster.time().as_millis() as u64;
         self.host_states.resize(cluster.hosts.len(), Vec::new());
         for i in 0..cluster.hosts.len() {
@@ -128,9 +129,13 @@ impl Recording {
         for instance in cluster.up().flat_map(|(_, host)| host.instances.values()) {
             *running.entry(instance.workload.as_str()).or_default() += u32::from(instance.running);
         }
-        for (name, (_, wanted)) in &self.desired_replicas {
+        for (name, (_, wanted)) in &self.generation_and_desired_replicas {
             let running = running.get(name.as_str()).copied().unwrap_or(0);
-            push_if_changed(self.replica_counts.entry(name.clone()).or_default(), at, (running, *wanted));
+            push_if_changed(
+                self.running_and_desired_replicas.entry(name.clone()).or_default(),
+                at,
+                (running, *wanted),
+            );
         }
         let sent = |i: usize| cluster.meter().total(i as u32);
         self.bytes_sent.push((at, (0..cluster.hosts.len()).map(sent).collect()));

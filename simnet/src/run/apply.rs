@@ -45,9 +45,9 @@ pub(super) struct OperatorLog {
     /// Submitted jobs, by name.
     pub jobs: BTreeMap<String, JobSpec>,
     /// Time of each workload's last submission.
-    pub submitted_at: BTreeMap<String, Wall>,
+    pub submission_time_by_workload: BTreeMap<String, Wall>,
     /// Host and command ID of the latest submission of each record.
-    pub submissions: BTreeMap<RecordId, (usize, u64)>,
+    pub host_and_command_by_record: BTreeMap<RecordId, (usize, u64)>,
 }
 
 impl ActiveRun {
@@ -380,8 +380,11 @@ impl ActiveRun {
         let previous = self.operator_log.workload_specs.get(workload);
         spec.generation = previous.map_or(0, |previous| previous.generation) + 1;
         let now = self.cluster.wall();
-        spec.grow_from(previous.zip(self.operator_log.submitted_at.get(workload).copied()), now);
-        self.operator_log.submitted_at.insert(workload.to_owned(), now);
+        spec.grow_from(
+            previous.zip(self.operator_log.submission_time_by_workload.get(workload).copied()),
+            now,
+        );
+        self.operator_log.submission_time_by_workload.insert(workload.to_owned(), now);
         spec.origin = Some(self.cluster.hosts[i].id);
         let options = self.operator_log.workload_options.get(workload).cloned().unwrap_or_default();
         let command = self.cluster.submit_with(i, workload, &spec, &options);
@@ -502,9 +505,9 @@ impl ActiveRun {
         let Some(record) = read((i, command)) else { return };
         // Of two records from the same millisecond, nodes keep the one that sorts higher, which may be the
         // earlier one.
-        let previous = self.operator_log.submissions.get(record.id()).copied().and_then(read);
+        let previous = self.operator_log.host_and_command_by_record.get(record.id()).copied().and_then(read);
         if previous.is_none_or(|previous| record_precedence(&record) >= record_precedence(&previous)) {
-            self.operator_log.submissions.insert(record.id().clone(), (i, command));
+            self.operator_log.host_and_command_by_record.insert(record.id().clone(), (i, command));
         }
     }
 

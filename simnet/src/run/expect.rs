@@ -111,7 +111,7 @@ impl ActiveRun {
                 None => Err("the mesh did not converge".into()),
             },
             Expect::Recovered { p50_ms, p99_ms } => {
-                measured.recovery_ms().check_limits("recovery", *p50_ms, *p99_ms)
+                measured.recovery_quantiles_ms().check_limits("recovery", *p50_ms, *p99_ms)
             }
             Expect::FirstPlacerKnew { p50_ms, p99_ms } => measured
                 .host_failures

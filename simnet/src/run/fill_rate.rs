@@ -25,7 +25,7 @@ pub struct Filled {
 pub(super) struct PlacementRateTracker {
     /// The baseline at the first workload submission: the virtual time, and the total real seconds that nodes
     /// had spent processing inputs.
-    first_submission: Option<(Mono, f64)>,
+    baseline_at_first_submission: Option<(Mono, f64)>,
     started_slots: BTreeMap<WorkloadName, Slots>,
     measurement: Filled,
 }
@@ -33,12 +33,13 @@ pub(super) struct PlacementRateTracker {
 impl PlacementRateTracker {
     /// Records that a workload was submitted.
     pub fn record_submission(&mut self, cluster: &Cluster) {
-        self.first_submission.get_or_insert((cluster.time, cluster.processing_timer.total_seconds()));
+        self.baseline_at_first_submission
+            .get_or_insert((cluster.time, cluster.processing_timer.total_seconds()));
     }
 
     /// Records that a slot has started.
     pub fn record_start(&mut self, cluster: &Cluster, workload: &WorkloadName, slot: u32) {
-        let Some((since, deciding)) = self.first_submission else { return };
+        let Some((since, deciding)) = self.baseline_at_first_submission else { return };
         let ran = self.started_slots.entry(workload.clone()).or_default();
         if ran.contains(slot) {
             return;

@@ -53,7 +53,7 @@ impl ActiveRun {
         let islands = 0..self.cluster.islands();
         let entries: Vec<Option<usize>> =
             islands.map(|island| self.submission_host_for_island(island)).collect();
-        for (host, command) in self.operator_log.submissions.clone().into_values() {
+        for (host, command) in self.operator_log.host_and_command_by_record.clone().into_values() {
             let accepted = matches!(self.cluster.hosts[host].replies.get(&command), Some(Ok(())));
             let Some(entry) = entries[self.cluster.island_by_host[host]] else { continue };
             if accepted && self.still_has_submitted_record(host, command) {
@@ -88,7 +88,7 @@ impl ActiveRun {
     /// Resubmits records that were rejected for a temporary reason. For example, a node that has just started
     /// considers most peers lost, and rejects changes of voters.
     pub fn resubmit_rejected_records(&mut self) {
-        for (host, command) in check::refused(&self.cluster, &self.operator_log.submissions) {
+        for (host, command) in check::refused(&self.cluster, &self.operator_log.host_and_command_by_record) {
             let record = self.cluster.hosts[host].submission(command).map(<[u8]>::to_vec);
             if let (Some(entry), Some(record)) =
                 (self.submission_host_for_island(self.cluster.island_by_host[host]), record)
@@ -143,7 +143,7 @@ impl ActiveRun {
     /// Checks that nodes agree on membership, hold the same records, and run the desired workloads.
     pub fn check_converged(&self) -> Result<(), String> {
         (0..self.cluster.islands()).try_for_each(|island| self.check_desired_state(island))?;
-        check::known(&self.cluster, &self.operator_log.submissions)?;
+        check::known(&self.cluster, &self.operator_log.host_and_command_by_record)?;
         self.check_no_pending_action()?;
         check::whole(&self.cluster)?;
         check::check_data_fully_replicated(&self.cluster)?;

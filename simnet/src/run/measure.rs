@@ -185,7 +185,7 @@ impl RunMetrics {
     }
 
     /// Returns the time from a host's failure until its slots ran again, in milliseconds.
-    pub fn recovery_ms(&self) -> Quantiles {
+    pub fn recovery_quantiles_ms(&self) -> Quantiles {
         Quantiles::from_samples(self.recoveries.iter().map(|recovery| recovery.ms).collect())
     }
 

@@ -118,7 +118,7 @@ impl Run {
 
     /// Creates a run from a complete scenario, including its `[paths]` and `[data]` tables.
     #[doc(hidden)]
-    pub fn of_scenario(scenario: Scenario, seed: u64) -> Self {
+    pub fn from_scenario(scenario: Scenario, seed: u64) -> Self {
         let Scenario { mut schedule, paths, data } = scenario;
         let end_ms = paths
             .as_ref()

@@ -56,9 +56,10 @@ impl ActiveRun {
     /// last accepted deploy nor the current voters. A repeated command succeeds because it reads the current
     /// voters.
     pub(super) fn repeat_rejected_deploys(&mut self) {
-        let refused = check::refused(&self.cluster, &self.operator_log.submissions);
-        for name in self.cluster.data_workloads().cloned().collect::<Vec<_>>() {
-            let last = self.operator_log.submissions.iter().find(|(id, _)| id.key == name.as_str());
+        let refused = check::refused(&self.cluster, &self.operator_log.host_and_command_by_record);
+        for name in self.cluster.storage_test_workloads().cloned().collect::<Vec<_>>() {
+            let last =
+                self.operator_log.host_and_command_by_record.iter().find(|(id, _)| id.key == name.as_str());
             let Some((_, (host, _))) = last.filter(|(_, submission)| refused.contains(submission)) else {
                 continue;
             };
@@ -67,7 +68,7 @@ impl ActiveRun {
                 .operator_log
                 .workload_options
                 .get(name.as_str())
-                .and_then(|options| options.across_zones);
+                .and_then(|options| options.spread_voters_across_zones);
             let kind = match (&spec.exclusive, across_zones) {
                 (Some(_), _) => DataKind::Exclusive,
                 (None, Some(true)) => DataKind::StoresAcrossZones,
@@ -84,7 +85,7 @@ impl ActiveRun {
         let Some((entry, node)) = self.cluster.up().find_map(|(i, host)| Some((i, host.up()?))) else {
             return;
         };
-        let lost = self.operator_log.submissions.iter().filter(|(id, (host, _))| {
+        let lost = self.operator_log.host_and_command_by_record.iter().filter(|(id, (host, _))| {
             id.kind == RecordKind::CORDON
                 && self.operator_log.lost_hosts.contains(host)
                 && node.records().all(|held| held.id() != *id)
@@ -128,7 +129,7 @@ impl ActiveRun {
                 let entry = self.host_for_operator_command(at)?;
                 let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
                 let knows_all =
-                    self.cluster.data_workloads().all(|name| queried.current_voters(name).is_some());
+                    self.cluster.storage_test_workloads().all(|name| queried.current_voters(name).is_some());
                 // The queried node may be out of date, so the command also queries the drained node.
                 let drained =
                     self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer_objects(entry, i));
@@ -192,7 +193,7 @@ impl ActiveRun {
             (is_exclusive && voters.iter().all(is_elsewhere))
                 || (voters.len() >= TARGET_COPY_COUNT && voters.iter().all(exists))
         };
-        cluster.data_workloads().all(is_safe)
+        cluster.storage_test_workloads().all(is_safe)
     }
 
     /// Deploys a workload with stored data. Returns `false` if no host can receive the command.
@@ -237,7 +238,7 @@ impl ActiveRun {
             let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
             (options.uses, options.stores) =
                 (Some(mesh_storage_declaration()), Some(StoreVoters { voters, since }));
-            options.across_zones = across_zones.then_some(true);
+            options.spread_voters_across_zones = across_zones.then_some(true);
             if let Some(data) = &mut self.cluster.storage_clients {
                 data.written_by_workload.entry(name.clone()).or_default();
             }

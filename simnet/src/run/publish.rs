@@ -12,7 +12,7 @@ impl ActiveRun {
     /// Publishes messages from a workload's instances in round-robin order. Returns whether any instance is
     /// running.
     pub(super) fn publish_messages(&mut self, line: &PublishLine) -> bool {
-        let running = self.cluster.hosts_running(&line.workload);
+        let running = self.cluster.hosts_running_workload(&line.workload);
         let Ok(workload) = line.workload.parse() else { return false };
         let mut publication = Publication::new(workload, &*line.topic, vec![0; line.bytes as usize]);
         (publication.lifetime, publication.urgency) =

@@ -41,7 +41,7 @@ pub struct Reunion {
 /// A reconvergence measurement in progress.
 #[derive(Debug)]
 pub(super) struct ReconvergenceTracker {
-    partition_side: BTreeSet<usize>,
+    hosts_on_one_side: BTreeSet<usize>,
     healed_at: Duration,
     initial_measurement: Reunion,
     sessions: BTreeMap<StreamId, SessionTraffic>,
@@ -97,7 +97,7 @@ impl ReconvergenceTracker {
             session_bytes: 0,
         };
         Self {
-            partition_side: side,
+            hosts_on_one_side: side,
             healed_at: cluster.time(),
             initial_measurement: reunion,
             sessions: BTreeMap::new(),
@@ -110,7 +110,7 @@ impl ReconvergenceTracker {
         let Some(stream) = cluster.resolve_stream(host, id) else { return };
         // Ignore sessions that started before the partition healed.
         let is_measured = id.ours || self.sessions.contains_key(&stream);
-        if self.partition_side.contains(&host) == self.partition_side.contains(&peer) || !is_measured {
+        if self.hosts_on_one_side.contains(&host) == self.hosts_on_one_side.contains(&peer) || !is_measured {
             return;
         }
         let session = self.sessions.entry(stream).or_default();

@@ -182,7 +182,7 @@ impl ActiveRun {
             trace: cluster.trace().to_string(),
             violations,
             converged: unconverged.is_none(),
-            recovery_ms: measured.recovery_ms(),
+            recovery_ms: measured.recovery_quantiles_ms(),
             delivery_ms: Quantiles::from_samples(cluster.delivery_ms(None)),
             bytes_per_node_s: whole.bytes_per_node_s,
             first_placer_ms: measured.host_failures.detection_by_top_placer_ms(),

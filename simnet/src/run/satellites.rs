@@ -149,7 +149,7 @@ impl ContactTimes {
     }
 
     /// Returns the contact time of all satellites combined, up to `now`.
-    pub fn total(&self, now: Mono) -> Duration {
+    pub fn total_contact_time(&self, now: Mono) -> Duration {
         let contact_time = |(links, since, total): &(u32, Mono, Duration)| {
             *total + if *links > 0 { now.since(*since) } else { Duration::ZERO }
         };

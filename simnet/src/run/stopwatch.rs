@@ -86,7 +86,7 @@ impl Stopwatch {
             event_count: cluster.events(),
             ground_link_bytes: sent(Class::Lan) + sent(Class::Wan),
             satellite_link_bytes: sent(Class::Orbit),
-            total_contact_time: contact_times.total(Mono(0) + cluster.time()),
+            total_contact_time: contact_times.total_contact_time(Mono(0) + cluster.time()),
             running_host_count: cluster.up().count(),
             satellite_count: cluster.up().filter(|(_, host)| host.is_scheduled()).count(),
         }

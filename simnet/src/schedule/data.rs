@@ -106,7 +106,7 @@ pub enum DataKind {
 
 impl DataAction {
     /// Returns the names of the hosts that this action refers to.
-    fn hosts(&self) -> Vec<&String> {
+    fn referenced_hosts(&self) -> Vec<&String> {
         match self {
             Self::Deploy { at: node, .. } | Self::Lose(node) => vec![node],
             Self::Retire { node, at } | Self::Revoke { node, at } => vec![node, at],
@@ -115,7 +115,7 @@ impl DataAction {
     }
 
     fn validate(&self, hosts: &[String]) -> Result<(), String> {
-        if let Some(unknown) = self.hosts().into_iter().find(|name| !hosts.contains(name)) {
+        if let Some(unknown) = self.referenced_hosts().into_iter().find(|name| !hosts.contains(name)) {
             return Err(format!("there is no host {unknown:?}"));
         }
         if let Self::Deploy { workload, .. } | Self::Order { workload, .. } = self {
@@ -140,7 +140,8 @@ impl StorageTestPlan {
     /// Removes events that refer to hosts missing from a shrunk schedule.
     pub fn retain_known_hosts(&mut self, schedule: &Schedule) {
         let names = schedule.host_names();
-        self.events.retain(|event| event.action.hosts().into_iter().all(|name| names.contains(name)));
+        self.events
+            .retain(|event| event.action.referenced_hosts().into_iter().all(|name| names.contains(name)));
     }
 
     /// Validates the plan against a schedule.

@@ -11,7 +11,7 @@ fn data_metric(report: &Report, name: &str) -> u64 {
 
 #[test]
 fn replacing_every_machine_loses_nothing_and_pauses_writes_for_under_a_second() {
-    let report = Run::of_scenario(Scenario::parse(REPLACE_EVERY_MACHINE).expect("a scenario"), 1).execute();
+    let report = Run::from_scenario(Scenario::parse(REPLACE_EVERY_MACHINE).expect("a scenario"), 1).execute();
     assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
     assert_eq!(data_metric(&report, "retired"), 3);
     assert!(
@@ -23,7 +23,7 @@ fn replacing_every_machine_loses_nothing_and_pauses_writes_for_under_a_second() 
 #[test]
 fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
     let scenario = Scenario::parse(include_str!("../../scenarios/data/missed-writes.toml"));
-    let report = Run::of_scenario(scenario.expect("a scenario"), 1).execute();
+    let report = Run::from_scenario(scenario.expect("a scenario"), 1).execute();
     assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
     assert!(data_metric(&report, "keys-written") > 1_000, "{report:#?}");
 }
@@ -35,7 +35,7 @@ fn a_voter_gets_the_writes_that_a_lossy_network_dropped() {
 fn retired_machines_delay_neither_a_quorum_nor_a_drain() {
     let options = FaultOptions { faults_s: 300, ..FaultOptions::default() };
     for seed in [6_135, 6_096, 7_007] {
-        let report = Run::of_scenario(Scenario::generate_with_stored_data(seed, &options), seed).execute();
+        let report = Run::from_scenario(Scenario::generate_with_stored_data(seed, &options), seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
     }
 }
@@ -46,7 +46,7 @@ fn random_drains_losses_and_revocations_end_with_three_copies() {
     let run = |seed| {
         let scenario = Scenario::generate_with_stored_data(seed, &options);
         assert_eq!(Scenario::parse(&scenario.to_toml()).as_ref(), Ok(&scenario));
-        let report = Run::of_scenario(scenario, seed).execute();
+        let report = Run::from_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
         report
     };

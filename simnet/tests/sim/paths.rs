@@ -28,13 +28,15 @@ fn started_cluster(count: usize, paths: &str, seed: u64) -> Cluster {
         "name = 'x'\n[links]\nbetween = 'wan'\nbetween-ms = 10\n\
          [[hosts]]\nname = 'node'\ncount = {count}\nspread = {count}\n[paths]\n{paths}"
     );
-    let mut cluster = Run::of_scenario(Scenario::parse(&text).expect("a scenario"), seed).into_cluster();
+    let mut cluster = Run::from_scenario(Scenario::parse(&text).expect("a scenario"), seed).into_cluster();
     cluster.run(secs(15));
     cluster
 }
 
 fn relay(cluster: &Cluster, from: usize, to: usize) -> Option<usize> {
-    let Some(PathKind::Relayed { via, .. }) = cluster.selected_path(from, to) else { return None };
+    let Some(PathKind::Relayed { first_relay: via, .. }) = cluster.selected_path(from, to) else {
+        return None;
+    };
     cluster.host_of(&via)
 }
 
@@ -56,7 +58,7 @@ fn published_addresses(cluster: &Cluster, observer: usize, subject: usize) -> Ve
 fn every_committed_scenario_with_paths_passes() {
     for scenario in committed_scenarios() {
         let seed = scenario.schedule.seed.unwrap_or(0);
-        let report = Run::of_scenario(scenario, seed).execute();
+        let report = Run::from_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "{report:#?}\n{}", report.story);
     }
 }
@@ -70,7 +72,7 @@ fn without_path_selection_the_checker_finds_duplicates() {
     for mut scenario in scenarios {
         scenario.paths.iter_mut().for_each(|paths| paths.disabled = true);
         scenario.schedule.healed = false;
-        let report = Run::of_scenario(scenario, 0).execute();
+        let report = Run::from_scenario(scenario, 0).execute();
         let is_duplicate =
             |message: &str| message.contains("has run on both") || message.contains("in place of");
         let found = report.violations.iter().any(|v| v.checker == "surplus" && is_duplicate(&v.words));
@@ -85,7 +87,7 @@ fn random_runs_with_paths_pass_and_round_trip_through_toml() {
     for seed in 0..6 {
         let scenario = Scenario::generate_with_paths(seed, 7, &options);
         assert_eq!(Scenario::parse(&scenario.to_toml()).as_ref(), Ok(&scenario));
-        let report = Run::of_scenario(scenario, seed).execute();
+        let report = Run::from_scenario(scenario, seed).execute();
         assert_eq!(report.failure(), None, "seed {seed}: {report:#?}\n{}", report.story);
         seen.extend(report.coverage.0.into_keys());
     }

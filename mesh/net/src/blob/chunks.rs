@@ -38,7 +38,7 @@ impl BlobStore {
         chunks: impl Stream<Item = io::Result<Bytes>> + Send + Sync + 'static,
     ) -> Result<Hash, NetError> {
         self.store.reopen_if_failed().await?;
-        let store = self.store.current();
+        let store = self.store.current_store();
         let added = store.blobs().add_stream(chunks).await;
         let tag = added.temp_tag().await.map_err(|e| NetError::Blobs(e.to_string()))?;
         let hash = Hash(*tag.hash().as_bytes());
@@ -48,7 +48,7 @@ impl BlobStore {
 
     pub(crate) fn read_chunks(&self, hash: Hash, range: Range<u64>) -> BlobPieces {
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
-        let blobs = self.store.current().blobs().clone();
+        let blobs = self.store.current_store().blobs().clone();
         let integrity = Arc::clone(&self.integrity_tracker);
         if !range.is_empty() {
             tokio::spawn(async move {

@@ -61,14 +61,14 @@ impl IntegrityTracker {
 
 impl BlobStore {
     /// Records a use of the blob, which restarts the grace period during which garbage collection keeps it.
-    pub(super) async fn record_use(&self, hash: Hash) {
+    pub(super) async fn restart_grace_period(&self, hash: Hash) {
         self.last_use_times.lock().await.insert(hash, Instant::now());
     }
 
     /// Returns whether a blob is complete and matches its hash, and deletes it if it is damaged. The caller
     /// must hold the blob's lock.
     pub(super) async fn verify(&self, hash: Hash) -> Result<bool, BlobStoreError> {
-        let BlobStatus::Complete { size } = self.store.status(to_iroh_hash(hash)).await? else {
+        let BlobStatus::Complete { size } = self.store.blob_status(to_iroh_hash(hash)).await? else {
             return Ok(false);
         };
         if self.integrity_tracker.is_verified(hash) {
@@ -103,7 +103,8 @@ impl BlobStore {
     }
 
     async fn read_and_verify(&self, hash: Hash) -> io::Result<()> {
-        let items = self.store.current().blobs().export_bao(to_iroh_hash(hash), ChunkRanges::all()).stream();
+        let items =
+            self.store.current_store().blobs().export_bao(to_iroh_hash(hash), ChunkRanges::all()).stream();
         let mut items = std::pin::pin!(items);
         // A truncated stream ends with an error.
         while let Some(item) = items.next().await {
@@ -168,7 +169,7 @@ impl BlobStore {
 
     async fn list_hashes(&self) -> Result<BTreeSet<Hash>, BlobStoreError> {
         self.store.reopen_if_failed().await?;
-        let store = self.store.current();
+        let store = self.store.current_store();
         let hashes = store.blobs().list().hashes().await.map_err(BlobStoreError::other)?;
         // A store that fails during the listing, for example on a full disk, returns an empty list and no
         // error.
@@ -186,7 +187,7 @@ impl BlobStore {
         let others = stored.iter().chain(last_uses.keys()).filter(|hash| !hashes.contains(hash));
         let keep: HashSet<_> = others.copied().map(to_iroh_hash).collect();
         self.integrity_tracker.lock_state().verified_blobs.retain(|hash| !hashes.contains(hash));
-        self.store.garbage_collector().sweep(keep, last_uses).await
+        self.store.garbage_collector().delete_all_except(keep, last_uses).await
     }
 }
 

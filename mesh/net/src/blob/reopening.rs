@@ -32,7 +32,7 @@ impl AutoReopeningBlobStore {
 
     /// Returns the currently open store. A write must be synced through the store that received it: syncing a
     /// store opened later does not make the write durable.
-    pub fn current(&self) -> FsStore {
+    pub fn current_store(&self) -> FsStore {
         self.store_and_gc_handle.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
@@ -43,12 +43,12 @@ impl AutoReopeningBlobStore {
 
     /// Reopens the store if it has failed.
     pub async fn reopen_if_failed(&self) -> Result<(), BlobStoreError> {
-        self.status(iroh_blobs::Hash::from_bytes([0; 32])).await.map(drop)
+        self.blob_status(iroh_blobs::Hash::from_bytes([0; 32])).await.map(drop)
     }
 
     /// Returns the status of a blob, and reopens the store if it has failed.
-    pub async fn status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, BlobStoreError> {
-        let store = match self.current().blobs().status(hash).await {
+    pub async fn blob_status(&self, hash: iroh_blobs::Hash) -> Result<BlobStatus, BlobStoreError> {
+        let store = match self.current_store().blobs().status(hash).await {
             Ok(status) => return Ok(status),
             Err(_) => self.reopen(hash).await?,
         };
@@ -57,7 +57,7 @@ impl AutoReopeningBlobStore {
 
     async fn reopen(&self, hash: iroh_blobs::Hash) -> Result<FsStore, BlobStoreError> {
         let mut last_reopen = self.last_reopen_attempt_at.lock().await;
-        let store = self.current();
+        let store = self.current_store();
         if store.blobs().status(hash).await.is_ok() {
             return Ok(store);
         }
@@ -90,10 +90,11 @@ mod tests {
     async fn a_stopped_store_is_reopened_with_its_contents() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = AutoReopeningBlobStore::open(dir.path()).await.expect("opened");
-        let added = store.current().blobs().add_bytes(Bytes::from_static(b"kept")).await.expect("added");
-        store.current().shutdown().await.expect("shut down");
-        assert!(store.current().blobs().status(added.hash).await.is_err(), "nothing can be read");
-        assert!(matches!(store.status(added.hash).await, Ok(BlobStatus::Complete { size: 4 })));
-        assert!(store.current().blobs().get_bytes(added.hash).await.is_ok());
+        let added =
+            store.current_store().blobs().add_bytes(Bytes::from_static(b"kept")).await.expect("added");
+        store.current_store().shutdown().await.expect("shut down");
+        assert!(store.current_store().blobs().status(added.hash).await.is_err(), "nothing can be read");
+        assert!(matches!(store.blob_status(added.hash).await, Ok(BlobStatus::Complete { size: 4 })));
+        assert!(store.current_store().blobs().get_bytes(added.hash).await.is_ok());
     }
 }

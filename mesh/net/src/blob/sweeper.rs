@@ -56,7 +56,7 @@ impl GarbageCollectorHandle {
     }
 
     /// Deletes every blob that is not in `keep`, has no temporary tag and is not written during the sweep.
-    pub async fn sweep(
+    pub async fn delete_all_except(
         &self,
         keep: HashSet<Hash>,
         guard: impl Send + Sync + 'static,

@@ -77,7 +77,7 @@ pub(super) struct BdpController {
     old_path_bytes_in_flight: u64,
     /// The packets covered by the acknowledgement that quinn is currently reporting.
     ack_batch: AckBatch,
-    path: PathModel,
+    path_model: PathModel,
 }
 
 impl BdpController {
@@ -92,7 +92,7 @@ impl BdpController {
             bytes_in_flight_at_last_ack: 0,
             old_path_bytes_in_flight: 0,
             ack_batch: AckBatch::default(),
-            path: PathModel::new(now, INITIAL_WINDOW_PACKETS * mtu),
+            path_model: PathModel::new(now, INITIAL_WINDOW_PACKETS * mtu),
         }
     }
 
@@ -107,7 +107,7 @@ impl BdpController {
             self.restart_requested.store(false, Ordering::Relaxed);
             self.old_path_bytes_in_flight = self.bytes_in_flight;
             self.ack_batch = AckBatch::default();
-            self.path = PathModel::new(now, self.initial_window());
+            self.path_model = PathModel::new(now, self.initial_window());
         }
     }
 
@@ -126,24 +126,24 @@ impl Controller for BdpController {
         let possible =
             self.window().max(self.bytes_in_flight_at_last_ack) + LOSS_PROBE_PACKETS_MAX * self.mtu;
         self.bytes_in_flight = (self.bytes_in_flight + bytes).min(possible);
-        self.path.delivery_rate.on_sent(now, self.path.modelled_rtt());
+        self.path_model.delivery_rate.on_sent(now, self.path_model.modelled_rtt());
     }
 
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.restart_if_requested(now);
-        if sent < self.path.created_at {
+        if sent < self.path_model.created_at {
             self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.saturating_sub(bytes);
             return;
         }
         // The peer delays the acknowledgement of a lone packet. quinn's estimate excludes that delay.
         let elapsed = now.duration_since(sent);
         let sample =
-            if app_limited && self.path.base_rtt.is_some() { elapsed.min(rtt.get()) } else { elapsed };
+            if app_limited && self.path_model.base_rtt.is_some() { elapsed.min(rtt.get()) } else { elapsed };
         self.ack_batch.acked_bytes += bytes;
         self.ack_batch.rtt_samples.add(sample);
         self.ack_batch.newest_packet =
             Some(NewestAckedPacket { sent_at: sent, rtt: elapsed, smoothed_rtt: rtt.get() });
-        self.path.on_rtt_sample(sent, sample);
+        self.path_model.on_rtt_sample(sent, sample);
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, _: Option<u64>) {
@@ -152,55 +152,55 @@ impl Controller for BdpController {
         self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.min(in_flight);
         let batch = std::mem::take(&mut self.ack_batch);
         let Some(newest) = batch.newest_packet else { return };
-        if self.path.base_rtt.is_some() {
+        if self.path_model.base_rtt.is_some() {
             // The first acknowledgement on this path made quinn declare the older packets lost.
             self.old_path_bytes_in_flight = 0;
         }
         let in_flight = in_flight - self.old_path_bytes_in_flight;
-        let is_busy = !app_limited && in_flight + batch.acked_bytes >= self.path.window_bytes / 2;
+        let is_busy = !app_limited && in_flight + batch.acked_bytes >= self.path_model.window_bytes / 2;
         let drain_is_due = is_busy && self.advance_queue_drain_timer_if_due(now);
-        self.path.record_ack_batch(now, &batch, newest, is_busy);
-        match self.path.phase {
+        self.path_model.record_ack_batch(now, &batch, newest, is_busy);
+        match self.path_model.phase {
             CongestionPhase::Startup if !app_limited => {
-                self.path.continue_startup(batch.acked_bytes, newest, self.mtu)
+                self.path_model.continue_startup(batch.acked_bytes, newest, self.mtu)
             }
             CongestionPhase::Startup => {}
             CongestionPhase::Drain(drain) => {
-                self.path.continue_queue_drain(now, drain, newest.sent_at, in_flight)
+                self.path_model.continue_queue_drain(now, drain, newest.sent_at, in_flight)
             }
-            CongestionPhase::Steady if drain_is_due || self.path.has_bandwidth_collapsed() => {
-                self.path.start_queue_drain(Duration::MAX)
+            CongestionPhase::Steady if drain_is_due || self.path_model.has_bandwidth_collapsed() => {
+                self.path_model.start_queue_drain(Duration::MAX)
             }
             CongestionPhase::Steady => {}
         }
-        self.path.update_window(self.mtu);
+        self.path_model.update_window(self.mtu);
     }
 
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, is_persistent: bool, lost_bytes: u64) {
         self.restart_if_requested(now);
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(lost_bytes);
         self.old_path_bytes_in_flight = self.old_path_bytes_in_flight.saturating_sub(lost_bytes);
-        if sent < self.path.created_at {
+        if sent < self.path_model.created_at {
             return;
         }
         if is_persistent {
             self.old_path_bytes_in_flight = 0;
-            self.path = PathModel::new(now, WINDOW_PACKETS_MIN * self.mtu);
+            self.path_model = PathModel::new(now, WINDOW_PACKETS_MIN * self.mtu);
         } else {
-            self.path.on_loss(now, sent, lost_bytes, self.mtu);
+            self.path_model.on_loss(now, sent, lost_bytes, self.mtu);
         }
     }
 
     fn on_mtu_update(&mut self, mtu: u16) {
         self.mtu = mtu.into();
-        self.path.window_bytes = self.path.window_bytes.max(WINDOW_PACKETS_MIN * self.mtu);
+        self.path_model.window_bytes = self.path_model.window_bytes.max(WINDOW_PACKETS_MIN * self.mtu);
     }
 
     fn window(&self) -> u64 {
         if self.restart_requested.load(Ordering::Relaxed) {
             self.bytes_in_flight + self.initial_window()
         } else {
-            self.old_path_bytes_in_flight + self.path.window_bytes
+            self.old_path_bytes_in_flight + self.path_model.window_bytes
         }
     }
 
@@ -280,7 +280,7 @@ struct WindowCeiling {
 /// Statistics of one round trip. A round ends when a packet sent after its start is acknowledged.
 #[derive(Debug, Clone, Copy)]
 struct RoundTripStats {
-    start: Instant,
+    started_at: Instant,
     /// Whether the congestion window limited the sender during this round trip. Only such round trips can
     /// show that the bandwidth fell.
     is_window_limited: bool,
@@ -292,7 +292,7 @@ struct RoundTripStats {
 impl RoundTripStats {
     fn new(start: Instant) -> Self {
         Self {
-            start,
+            started_at: start,
             is_window_limited: false,
             acked_bytes: 0,
             lost_bytes: 0,
@@ -347,8 +347,8 @@ impl PathModel {
         self.current_round.is_window_limited |= is_busy;
         self.current_round.acked_bytes += batch.acked_bytes;
         self.current_round.rtt_samples.merge(batch.rtt_samples);
-        if newest.sent_at >= self.current_round.start
-            && now.duration_since(self.current_round.start) >= RTT_FLOOR
+        if newest.sent_at >= self.current_round.started_at
+            && now.duration_since(self.current_round.started_at) >= RTT_FLOOR
         {
             self.end_round_trip(now);
         }
@@ -364,9 +364,9 @@ impl PathModel {
         };
         self.update_base_rtt_if_lower(rtt);
         self.peak_bytes_per_s = self.peak_bytes_per_s.max(self.delivery_rate.bandwidth_estimate());
-        self.delivery_rate.end_round(rtt.div_duration_f64(self.modelled_rtt()) as usize);
+        self.delivery_rate.end_window_limited_round(rtt.div_duration_f64(self.modelled_rtt()) as usize);
         if let Some(ceiling) = &mut self.window_ceiling
-            && ceiling.set_at <= round.start
+            && ceiling.set_at <= round.started_at
             && ceiling.limit_bytes <= self.window_bytes
             && round.lost_bytes as f64 <= SUSTAINED_LOSS_TOLERANCE * round.acked_bytes as f64
         {

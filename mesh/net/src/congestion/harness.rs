@@ -43,7 +43,7 @@ pub(super) struct Simulation {
 pub(super) struct Policer {
     bytes_per_s: f64,
     burst_bytes: f64,
-    tokens: f64,
+    available_bytes: f64,
     last_refill: Duration,
 }
 
@@ -79,12 +79,12 @@ impl Simulation {
     }
 
     /// Adds a flow with the production configuration, and waits for its handshake.
-    pub(super) fn connect(&mut self) -> usize {
-        self.connect_with(|_| {})
+    pub(super) fn connect_flow(&mut self) -> usize {
+        self.connect_flow_with_config(|_| {})
     }
 
     /// Adds a flow whose sender's configuration is changed by `adjust`.
-    pub(super) fn connect_with(&mut self, adjust: impl FnOnce(&mut TransportConfig)) -> usize {
+    pub(super) fn connect_flow_with_config(&mut self, adjust: impl FnOnce(&mut TransportConfig)) -> usize {
         let index = self.flows.len();
         let secret = SecretKey::from_bytes([1; 32]);
         let tls = TlsConfigs::new(&secret).expect("a TLS configuration");
@@ -142,7 +142,7 @@ impl Simulation {
     }
 
     /// Transfers `bytes` on one flow, and returns the goodput in Mbit/s. Stops after two minutes.
-    pub(super) fn transfer(&mut self, flow: usize, bytes: u64) -> f64 {
+    pub(super) fn measure_transfer_goodput(&mut self, flow: usize, bytes: u64) -> f64 {
         let (start, before) = (self.now, self.flows[flow].received_bytes);
         self.flows[flow].unsent_bytes += bytes;
         self.run_until(start + Duration::from_secs(120), |sim| {
@@ -191,8 +191,8 @@ impl Simulation {
         let mut buffer = Vec::new();
         for (index, flow) in self.flows.iter_mut().enumerate() {
             flow.sender_and_receiver.iter_mut().for_each(|end| end.handle_events(now));
-            flow.write(self.now);
-            flow.read(self.now);
+            flow.send_heartbeat_and_data(self.now);
+            flow.receive_heartbeats_and_data(self.now);
             for (from, end) in (0..).zip(&mut flow.sender_and_receiver) {
                 let Some((_, connection)) = &mut end.connection else { continue };
                 while connection.poll_transmit(now, 1, &mut buffer).is_some() {
@@ -217,30 +217,31 @@ impl Policer {
         Self {
             bytes_per_s: mbit_per_s as f64 * 125_000.0,
             burst_bytes,
-            tokens: burst_bytes,
+            available_bytes: burst_bytes,
             last_refill: Duration::ZERO,
         }
     }
 
     fn try_admit(&mut self, now: Duration, bytes: usize) -> bool {
         let elapsed = now - std::mem::replace(&mut self.last_refill, now);
-        self.tokens = (self.tokens + elapsed.as_secs_f64() * self.bytes_per_s).min(self.burst_bytes);
-        let admits = self.tokens >= bytes as f64;
+        self.available_bytes =
+            (self.available_bytes + elapsed.as_secs_f64() * self.bytes_per_s).min(self.burst_bytes);
+        let admits = self.available_bytes >= bytes as f64;
         if admits {
-            self.tokens -= bytes as f64;
+            self.available_bytes -= bytes as f64;
         }
         admits
     }
 }
 
 impl Flow {
-    pub(super) fn sender(&mut self) -> &mut Connection {
+    pub(super) fn sender_connection(&mut self) -> &mut Connection {
         &mut self.sender_and_receiver[0].connection.as_mut().expect("the sender dials").1
     }
 
     /// Returns the fraction of the sender's packets that were lost.
     pub(super) fn loss_fraction(&mut self) -> f64 {
-        let path = self.sender().stats().path;
+        let path = self.sender_connection().stats().path;
         path.lost_packets as f64 / path.sent_packets as f64
     }
 
@@ -256,7 +257,7 @@ impl Flow {
         timers.map(|at| at - origin).fold(self.next_heartbeat, Duration::min)
     }
 
-    fn write(&mut self, now: Duration) {
+    fn send_heartbeat_and_data(&mut self, now: Duration) {
         let Some((_, sender)) = &mut self.sender_and_receiver[0].connection else { return };
         if now >= self.next_heartbeat {
             self.next_heartbeat = now + HEARTBEAT_PERIOD;
@@ -275,7 +276,7 @@ impl Flow {
         }
     }
 
-    fn read(&mut self, now: Duration) {
+    fn receive_heartbeats_and_data(&mut self, now: Duration) {
         let Some((_, receiver)) = &mut self.sender_and_receiver[1].connection else { return };
         while let Some(heartbeat) = receiver.datagrams().recv() {
             let sent_at = u64::from_be_bytes(heartbeat[..].try_into().expect("a timestamp"));

@@ -72,7 +72,7 @@ impl DeliveryRate {
     /// Ends a round trip in which the congestion window limited the sender. `weight` is its duration as a
     /// multiple of the RTT without queueing. Its delivery rate is recorded `weight` times, so that a
     /// bandwidth overestimate expires sooner once it has built a long queue.
-    pub(super) fn end_round(&mut self, weight: usize) {
+    pub(super) fn end_window_limited_round(&mut self, weight: usize) {
         let weight = weight.clamp(1, BANDWIDTH_FILTER_ROUNDS);
         self.past_round_peak_rates.rotate_right(weight);
         self.past_round_peak_rates[..weight].fill(std::mem::take(&mut self.current_round_peak_rate));

@@ -27,7 +27,7 @@ fn with_queue(queue_kib: u64, link: LinkModel) -> LinkModel {
 
 fn with_one_flow(link: LinkModel) -> Simulation {
     let mut sim = Simulation::new(1, link);
-    sim.connect();
+    sim.connect_flow();
     sim
 }
 
@@ -35,7 +35,7 @@ fn with_one_flow(link: LinkModel) -> Simulation {
 fn with_busy_flows(flows: usize, link: LinkModel) -> Simulation {
     let mut sim = Simulation::new(1, link);
     for _ in 0..flows {
-        let flow = sim.connect();
+        let flow = sim.connect_flow();
         sim.flows[flow].unsent_bytes = UNLIMITED_BYTES;
         sim.run(seconds(2));
     }
@@ -43,7 +43,7 @@ fn with_busy_flows(flows: usize, link: LinkModel) -> Simulation {
 }
 
 fn notify_of_path_change(sim: &mut Simulation) {
-    restart_controller(sim.flows[0].sender().congestion_state().clone_box());
+    restart_controller(sim.flows[0].sender_connection().congestion_state().clone_box());
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_transfer_fills_a_long_link_despite_random_loss_and_keeps_the_queue_short() 
     for (rtt_ms, mbit_per_s) in LONG_LINKS {
         for loss_ppm in [0, 10_000] {
             let mut sim = with_one_flow(link_model(rtt_ms, mbit_per_s, loss_ppm));
-            let share = sim.transfer(0, 100 * MB) / mbit_per_s as f64;
+            let share = sim.measure_transfer_goodput(0, 100 * MB) / mbit_per_s as f64;
             let queued = sim.flows[0].heartbeat_delay_percentile(95) - ms(rtt_ms / 2);
             let case = format!("{rtt_ms} ms, {loss_ppm} ppm: share {share:.3}, queued {queued:?}");
             assert!(share > 0.8 && queued < ms(rtt_ms / 2), "{case}");
@@ -63,17 +63,17 @@ fn a_transfer_fills_a_long_link_despite_random_loss_and_keeps_the_queue_short() 
 fn a_minute_of_heartbeats_neither_inflates_the_window_nor_slows_the_next_transfer() {
     let mut sim = with_one_flow(link_model(100, 100, 10_000));
     sim.run(seconds(60));
-    assert!(sim.flows[0].sender().stats().path.cwnd < 50_000);
-    let first = sim.transfer(0, 20 * MB);
+    assert!(sim.flows[0].sender_connection().stats().path.cwnd < 50_000);
+    let first = sim.measure_transfer_goodput(0, 20 * MB);
     sim.run(seconds(60));
-    let second = sim.transfer(0, 20 * MB);
+    let second = sim.measure_transfer_goodput(0, 20 * MB);
     assert!(first > 55.0 && second > 70.0, "{first} and {second} Mbit/s");
 }
 
 #[test]
 fn a_deep_queue_on_a_slow_link_stays_nearly_empty() {
     let mut sim = with_one_flow(link_model(50, 1, 0));
-    let goodput = sim.transfer(0, 4 * MB);
+    let goodput = sim.measure_transfer_goodput(0, 4 * MB);
     let worst = sim.flows[0].heartbeat_delay_percentile(100);
     assert!(goodput > 0.88 && worst < ms(600), "{goodput} Mbit/s, {worst:?}");
 }
@@ -89,14 +89,14 @@ fn a_shallow_queue_is_used_without_heavy_loss() {
 fn a_policer_is_used_without_heavy_loss() {
     let mut sim = with_one_flow(link_model(100, 1_000, 0));
     sim.policer = Some(Policer::new(10, 64 * 1024));
-    let (goodput, loss) = (sim.transfer(0, 20 * MB), sim.flows[0].loss_fraction());
+    let (goodput, loss) = (sim.measure_transfer_goodput(0, 20 * MB), sim.flows[0].loss_fraction());
     assert!(goodput > 8.0 && loss < 0.08, "{goodput} Mbit/s, loss {loss}");
 }
 
 #[test]
 fn a_lan_is_filled_and_heartbeats_wait_only_milliseconds() {
     let mut sim = with_one_flow(LinkModel::lan());
-    let goodput = sim.transfer(0, 50 * MB);
+    let goodput = sim.measure_transfer_goodput(0, 50 * MB);
     let worst = sim.flows[0].heartbeat_delay_percentile(100);
     assert!(goodput > 900.0 && worst < ms(15), "{goodput} Mbit/s, {worst:?}");
 }
@@ -125,7 +125,7 @@ fn many_flows_on_a_small_queue_back_off() {
 #[test]
 fn neither_this_controller_nor_cubic_starves_the_other() {
     let mut sim = with_busy_flows(1, with_queue(256, link_model(50, 20, 0)));
-    let cubic = sim.connect_with(|transport| {
+    let cubic = sim.connect_flow_with_config(|transport| {
         transport.congestion_controller_factory(Arc::new(CubicConfig::default()));
     });
     sim.flows[cubic].unsent_bytes = UNLIMITED_BYTES;
@@ -182,7 +182,7 @@ fn a_path_change_forgets_the_bandwidth_of_the_old_path() {
 fn sudden_heavy_loss_at_the_largest_window_stays_within_quinns_limit_of_gaps() {
     for loss_ppm in [200_000, 350_000, 500_000] {
         let mut sim = with_busy_flows(1, with_queue(8192, link_model(100, 500, 0)));
-        assert!(sim.flows[0].sender().stats().path.cwnd > 2_800_000);
+        assert!(sim.flows[0].sender_connection().stats().path.cwnd > 2_800_000);
         sim.set_link(with_queue(8192, link_model(100, 500, loss_ppm)));
         // The harness panics when a connection closes.
         assert!(sim.measure_goodput(seconds(3))[0] > 0.0);
@@ -214,12 +214,12 @@ fn compare_with_quinns_controllers() {
                 // A connection that closes ends only its own thread, which prints the reason.
                 let _ = std::thread::spawn(move || {
                     let mut sim = Simulation::new(1, link_model(rtt_ms, mbit_per_s, loss_ppm));
-                    sim.connect_with(|transport| {
+                    sim.connect_flow_with_config(|transport| {
                         if let Some(factory) = factory {
                             transport.congestion_controller_factory(factory);
                         }
                     });
-                    let share = 100.0 * sim.transfer(0, 100 * MB) / mbit_per_s as f64;
+                    let share = 100.0 * sim.measure_transfer_goodput(0, 100 * MB) / mbit_per_s as f64;
                     let queued = sim.flows[0].heartbeat_delay_percentile(99) - ms(rtt_ms / 2);
                     let loss = 100.0 * sim.flows[0].loss_fraction();
                     println!("  {share:.1} % of the line, {loss:.1} % lost, p99 queueing {queued:.0?}");

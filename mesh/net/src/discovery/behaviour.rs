@@ -48,7 +48,7 @@ pub(crate) type GossipBehaviour = gossipsub::Behaviour<IdentityTransform, Whitel
 /// A node's libp2p behaviours. Field order matters: routing first records the addresses to be dialled, then
 /// the allow-list rejects unlisted peers, and only then do the other behaviours see a connection.
 #[derive(NetworkBehaviour)]
-pub(crate) struct Behaviour {
+pub(crate) struct DiscoveryBehaviour {
     pub(crate) routing: RoutingBehaviour,
     pub(crate) allowed: allow_block_list::Behaviour<AllowedPeers>,
     limits: connection_limits::Behaviour,
@@ -84,7 +84,7 @@ pub(crate) fn build_swarm(
     tunnels: mpsc::Sender<TcpStream>,
     with_mdns: bool,
     with_gossip: bool,
-) -> Result<Swarm<Behaviour>, NetError> {
+) -> Result<Swarm<DiscoveryBehaviour>, NetError> {
     let peer = key.public().to_peer_id();
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(LIBP2P_STREAMS_MAX);
@@ -104,7 +104,7 @@ pub(crate) fn build_swarm(
         .transpose()
         .map_err(|e| setup_error(format!("mDNS: {e}")))?;
     let gossip = with_gossip.then(|| build_gossip(key, &names.gossip_topic)).transpose()?;
-    let behaviour = Behaviour {
+    let behaviour = DiscoveryBehaviour {
         routing: build_routing(peer, &names.kad_protocol)?,
         allowed: allow_block_list::Behaviour::default(),
         limits: connection_limits::Behaviour::new(connection_limits()),

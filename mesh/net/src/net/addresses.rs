@@ -32,14 +32,14 @@ pub(crate) struct OwnAddresses {
 }
 
 struct AddressSources {
-    advertised: Vec<SocketAddr>,
+    advertised_addresses: Vec<SocketAddr>,
     interface_ips: Vec<IpAddr>,
 }
 
 impl OwnAddresses {
     pub(crate) fn new(listen: SocketAddr, fallback_port: Option<u16>) -> Self {
         let sources = Mutex::new(AddressSources {
-            advertised: Vec::new(),
+            advertised_addresses: Vec::new(),
             interface_ips: interface_addresses(listen.ip()),
         });
         Self { listen_address: listen, fallback_port, sources, published_addresses: watch::Sender::default() }
@@ -55,7 +55,7 @@ impl OwnAddresses {
     }
 
     pub(crate) fn set_advertised(&self, addresses: Vec<SocketAddr>) {
-        self.lock_sources().advertised = addresses;
+        self.lock_sources().advertised_addresses = addresses;
     }
 
     fn lock_sources(&self) -> MutexGuard<'_, AddressSources> {
@@ -68,7 +68,7 @@ pub(crate) fn refresh_own_addresses(shared: &SharedNetState) {
     let SharedNetState { own_addresses: addresses, socket, .. } = shared;
     addresses.published_addresses.send_if_modified(|published| {
         let (local, advertised) =
-            (addresses.interface_socket_addresses(), addresses.lock_sources().advertised.clone());
+            (addresses.interface_socket_addresses(), addresses.lock_sources().advertised_addresses.clone());
         let mut public = socket.with_paths(|paths, _| paths.public_addresses(&local));
         public.sort_unstable();
         let udp = dedup_addresses(advertised.into_iter().chain(public).chain(local));
@@ -94,7 +94,7 @@ pub(crate) fn ticket_addresses(
         let reached = match path.path {
             PathKind::Direct(address) if link.is_dialled_locally() => Some(address),
             PathKind::Direct(_) | PathKind::Tcp => None,
-            PathKind::Relayed { .. } | PathKind::None => return None,
+            PathKind::Relayed { .. } | PathKind::NoDataPath => return None,
         };
         // The record of a member that has just joined may not have arrived yet.
         let others = published.get(&path.peer).map_or(link.listen_address.as_slice(), Vec::as_slice);

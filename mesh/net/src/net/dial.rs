@@ -57,7 +57,7 @@ async fn dial(shared: &Arc<SharedNetState>, to: &PeerAddress, via: AllowedDialPa
         }
         handle_handshake(shared, to.node, &connection);
         let admitted =
-            hello::run_as_dialler(&connection, to.node, shared.local_info, &*shared.authorizer).await?;
+            hello::run_as_dialler(&connection, to.node, shared.local_hello_info, &*shared.authorizer).await?;
         establish_link(shared, connection, admitted, shared.node_id, None).await;
         Ok(())
     };
@@ -126,7 +126,7 @@ async fn connect_via_tunnel(shared: &SharedNetState, to: &PeerAddress) -> Option
 async fn try_handshake(shared: &SharedNetState, peer: NodeId, address: SocketAddr) -> Option<Connection> {
     // The peer's own dial may have succeeded in the meantime.
     let path = shared.socket.with_paths(|paths, now| paths.path_of(now, peer));
-    if path.is_some_and(|path| path.path != PathKind::None) {
+    if path.is_some_and(|path| path.path != PathKind::NoDataPath) {
         return None;
     }
     let connected = endpoint::connect_to_address(&shared.endpoint, address, &tls::server_name(&peer)).await;

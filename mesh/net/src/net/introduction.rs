@@ -61,7 +61,7 @@ async fn open_issuer_stream(
     match recv.read_u8().await {
         Ok(REPLY_TICKET_TOKEN_KNOWN) => Ok((send, recv)),
         Ok(_) => Err("the issuer does not recognise this ticket, or the ticket has expired"),
-        Err(_) => Err("the ticket's issuer is busy"),
+        Err(_) => Err("the ticket's issuer is busy; try again"),
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) async fn accept_relayed_join(
     let mut stream = timeout(2 * HELLO_DEADLINE, handshake).await??;
     let joiner = tls::stream_peer_id(stream.get_ref().1).ok_or(io::ErrorKind::InvalidData)?;
     let exchange = async {
-        hello::serve_relayed_join(&mut stream, joiner, shared.local_info, &*shared.authorizer)
+        hello::serve_relayed_join(&mut stream, joiner, shared.local_hello_info, &*shared.authorizer)
             .await
             .map_err(io::Error::other)?;
         stream.shutdown().await

@@ -67,7 +67,7 @@ async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming
         links.know(peer, None, peer_udp_address(&connection).as_slice());
     }
     handle_handshake(shared, peer, &connection);
-    match hello::run_as_acceptor(&connection, peer, shared.local_info, &*shared.authorizer).await {
+    match hello::run_as_acceptor(&connection, peer, shared.local_hello_info, &*shared.authorizer).await {
         Ok(AcceptOutcome::PeerAdmitted(admitted, verdict)) => {
             // Discard datagrams that were sent before admission.
             while let Some(Ok(_)) = connection.read_datagram().now_or_never() {}
@@ -133,7 +133,7 @@ pub(crate) async fn establish_link(
         if installed != LinkInstallOutcome::NewConnectionKeptAsSpare
             && shared.options.emulated_links.is_none()
         {
-            let zone = shared.local_info.features.map(|own| own.zone_hash);
+            let zone = shared.local_hello_info.own_features.map(|own| own.zone_hash);
             let accepts_pushes =
                 link.features.is_some_and(|peer| peer.accepts_gossip && Some(peer.zone_hash) == zone);
             shared.discovery.admit_peer(Arc::clone(&link), accepts_pushes).await;
@@ -161,10 +161,11 @@ fn register_link_for_path_selection(
     let session = link.features.and_then(|features| {
         let mut secret = [0; 32];
         link.connection.export_keying_material(&mut secret, PATH_SESSION_EXPORTER_LABEL, b"").ok()?;
-        let is_remote = shared.local_info.features.is_some_and(|own| own.zone_hash != features.zone_hash);
+        let is_remote =
+            shared.local_hello_info.own_features.is_some_and(|own| own.zone_hash != features.zone_hash);
         Some(FrameSessionInfo {
-            secret,
-            is_relay: features.is_relay,
+            shared_secret: secret,
+            peer_is_relay: features.is_relay,
             is_in_other_zone: is_remote,
             observed_address: features.observed_address,
         })
@@ -181,7 +182,7 @@ fn register_link_for_path_selection(
     shared.socket.set_local_ip(home, link.connection.local_ip());
     shared.socket.with_paths(|paths, now| match (installed, &info.frame_session) {
         (LinkInstallOutcome::NewConnectionKeptAsSpare, Some(session)) => {
-            paths.add_duplicate_connection_keys(peer, &session.secret)
+            paths.add_duplicate_connection_keys(peer, &session.shared_secret)
         }
         (LinkInstallOutcome::NewConnectionKeptAsSpare | LinkInstallOutcome::Refused, _) => {}
         _ => {

@@ -106,8 +106,8 @@ fn handle_path_change(shared: &SharedNetState, peer: NodeId) {
     let (description, address) = match path.path {
         PathKind::Direct(address) => (format!("direct to {address}"), Some(address)),
         PathKind::Tcp => ("over TCP".to_owned(), None),
-        PathKind::Relayed { via, .. } => (format!("relayed by {}", via.short()), None),
-        PathKind::None => return,
+        PathKind::Relayed { first_relay: via, .. } => (format!("relayed by {}", via.short()), None),
+        PathKind::NoDataPath => return,
     };
     info!("the link to {} is now {description}", peer.short());
     shared.discovery.reconnect(peer, address);

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tower_service::Service;
 
 /// The proxy settings from `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
-static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
+static PROXY_SETTINGS: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 const LISTEN_BACKLOG: i32 = 128;
 
 /// Listens for tunnels. `::` also accepts IPv4.
@@ -57,11 +57,11 @@ pub fn configured_proxy_url() -> Option<String> {
 
 fn proxy_for(address: SocketAddr) -> Option<(Intercept, Uri)> {
     let target: Uri = format!("https://{address}").parse().ok().filter(|_| !address.ip().is_loopback())?;
-    Some((PROXIES.intercept(&target)?, target))
+    Some((PROXY_SETTINGS.intercept(&target)?, target))
 }
 
 async fn connect_via_proxy(proxy: Intercept, target: Uri) -> Result<TcpStream, Failure> {
-    let failed = |cause| Failure::Proxy { proxy: proxy.uri().to_string(), cause };
+    let failed = |cause| Failure::ProxyFailed { proxy: proxy.uri().to_string(), cause };
     if proxy.uri().scheme_str() != Some("http") {
         return Err(failed(ProxyError::UnsupportedScheme));
     }

@@ -81,10 +81,10 @@ async fn a_stream_survives_switches_between_two_relays_and_a_direct_path() {
 
     let payload: Vec<u8> = (0..1_000_000_u32).map(|n| (n % 251) as u8).collect();
     let stages: [(&[(u8, u8)], PathKind); 4] = [
-        (&[(1, 4), (1, 3)], PathKind::Relayed { via: b.id, relay_count: 1 }),
-        (&[(1, 4), (2, 4)], PathKind::Relayed { via: c.id, relay_count: 1 }),
+        (&[(1, 4), (1, 3)], PathKind::Relayed { first_relay: b.id, relay_count: 1 }),
+        (&[(1, 4), (2, 4)], PathKind::Relayed { first_relay: c.id, relay_count: 1 }),
         (&[], PathKind::Direct(d.address)),
-        (&[(1, 4), (3, 4)], PathKind::Relayed { via: b.id, relay_count: 1 }),
+        (&[(1, 4), (3, 4)], PathKind::Relayed { first_relay: b.id, relay_count: 1 }),
     ];
     for (cuts, expected) in stages {
         set_cuts(cuts);
@@ -189,8 +189,12 @@ async fn a_member_introduces_only_joining_nodes_whose_ticket_the_issuer_recognis
 
     for address in [member.address, tcp_forwarder(member.address).await] {
         let joined = join(issuer.id, address, b"token", b"token").await.expect("a certificate");
-        assert_eq!(joined.response, secret(9).node_id().as_bytes(), "the issuer saw the joiner's own key");
-        assert_eq!(joined.relay, Some(PeerAddress { node: member.id, addresses: vec![address] }));
+        assert_eq!(
+            joined.issuer_response,
+            secret(9).node_id().as_bytes(),
+            "the issuer saw the joiner's own key"
+        );
+        assert_eq!(joined.relaying_member, Some(PeerAddress { node: member.id, addresses: vec![address] }));
     }
     let used_up = join(issuer.id, member.address, b"token", b"old token").await.expect_err("refused");
     assert_eq!(used_up.to_string(), "refused: by the peer: this token was used up");

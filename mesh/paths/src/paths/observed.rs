@@ -16,7 +16,7 @@ pub enum NatType {
     /// The NAT type is unknown, because no peer has reported the address at which it observes this node.
     Unknown,
     /// There is no NAT: peers observe this node's own addresses.
-    None,
+    NoNat,
     /// A NAT with a consistent mapping: all peers observe the same translated address.
     ConsistentMapping,
     /// There is a NAT, but its type is not known yet. Classifying it takes reports from two peers. So far
@@ -65,7 +65,7 @@ impl Paths {
             }
             [only] if !matches_a_local_port(local, *only) => NatType::PresentButUnclassified,
             _ if self.nat_translated_observations(local).next().is_some() => NatType::ConsistentMapping,
-            _ if self.address_observations().next().is_some() => NatType::None,
+            _ if self.address_observations().next().is_some() => NatType::NoNat,
             _ => NatType::Unknown,
         }
     }

@@ -37,22 +37,23 @@ const PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH: Duration = Duration::from_millis(1_50
 pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
 const PENDING_PROBE_TTL: Duration = Duration::from_secs(6);
 const PENDING_PROBES_PER_PEER_MAX: usize = 192;
-const REDIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: Duration::from_secs(30) };
+const REDIAL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_secs(2), max_delay: Duration::from_secs(30) };
 const TUNNEL_OPEN_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(300) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(300) };
 
 impl Paths {
     /// Runs all timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Mono) {
-        while let Some(&(at, id)) = self.timers.first()
+        while let Some(&(at, id)) = self.peer_timers.first()
             && at <= now
         {
-            self.timers.pop_first();
+            self.peer_timers.pop_first();
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             peer.timer_due_at = None;
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
-                    peer.link.as_ref().and_then(|link| link.silence_deadline).is_some_and(|at| at <= now);
+                    peer.link.as_ref().and_then(|link| link.becomes_suspect_at).is_some_and(|at| at <= now);
                 match &peer.current_probe_round {
                     Some(_) => self.continue_probe_round(now, id),
                     None if is_silent => self.mark_path_suspect(now, id),
@@ -221,7 +222,7 @@ impl Paths {
         let usable = links().filter(|(relay, link)| {
             *relay != id && current != Some(Path::Relay(*relay)) && link.neighbour_address().is_some()
         });
-        let mut usable: Vec<_> = usable.map(|(relay, link)| (relay, link.is_relay)).collect();
+        let mut usable: Vec<_> = usable.map(|(relay, link)| (relay, link.peer_is_relay)).collect();
         usable.shuffle(&mut self.rng);
         let proven = usable.iter().map(|(relay, _)| *relay).find(|relay| in_use.contains(relay));
         usable.sort_by_key(|(relay, relays)| (Some(*relay) != hint, Some(*relay) != proven, !relays));
@@ -270,7 +271,7 @@ impl Paths {
             }
         } else if link.health != PathHealth::Lost {
             (link.health, peer.probed_peer_count) = (PathHealth::Lost, 0);
-            peer.redial_retry = RetryState::not_before(now + PEER_TRIGGERED_ROUND_INTERVAL_MIN);
+            peer.redial_retry = RetryState::with_first_attempt_at(now + PEER_TRIGGERED_ROUND_INTERVAL_MIN);
             self.mark_paths_via_relay_suspect(now, id);
         } else {
             if link.has_session() {
@@ -300,7 +301,7 @@ impl Paths {
     }
 
     pub(crate) fn send_ping(&mut self, now: Mono, id: ShortId, path: Path, wants_probes: bool) {
-        let Some(hop) = self.first_hop(Kind::Control, id, path) else { return };
+        let Some(hop) = self.first_hop(Kind::PathProbe, id, path) else { return };
         let nonce = self.rng.random();
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.pending_probes.retain(|probe| now.since(probe.sent_at) < PENDING_PROBE_TTL);

@@ -14,7 +14,7 @@ use std::time::Duration;
 const LOST_NEIGHBOUR_REDIALS_MAX: usize = 8;
 const LOST_NEIGHBOUR_REDIAL_DURATION: Duration = Duration::from_secs(15 * 60);
 const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(15) };
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(15) };
 
 impl Paths {
     /// Handles the loss of the link to a peer that is still a member, after a close, restart or timeout.
@@ -31,7 +31,7 @@ impl Paths {
         self.handle_link_down(now, peer);
         let Some(published) = addresses else { return };
         let (id, until) = (ShortId::from(peer), now + LOST_NEIGHBOUR_REDIAL_DURATION);
-        let next_round = Some(now + LOST_NEIGHBOUR_REDIAL_BACKOFF.initial);
+        let next_round = Some(now + LOST_NEIGHBOUR_REDIAL_BACKOFF.initial_delay);
         let entry = Peer {
             published_addresses: published,
             redial_until: until,

@@ -35,9 +35,9 @@ const PROBE_FAN_OUT_HOPS_MAX: u8 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameAction<'a> {
     /// No action: the frame failed authentication.
-    Rejected,
+    AuthenticationFailed,
     /// No action: the frame was a probe, or it was dropped.
-    Consumed,
+    NothingToDo,
     /// Pass the packet to QUIC as if it came from this address.
     Deliver {
         /// The home address of the packet's connection, which is the remote address of its handshake.
@@ -58,10 +58,10 @@ pub enum FrameAction<'a> {
 /// that node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LearnedRoute {
-    pub via: ShortId,
+    pub via_neighbour: ShortId,
     pub is_probe_only: bool,
     /// Whether a signed probe response arrived on this route.
-    is_verified: bool,
+    has_signed_response: bool,
     updated_at: Mono,
     /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
     /// delivery.
@@ -84,9 +84,17 @@ impl LearnedRoutes {
 
     /// Records a route to `node` through the neighbour `via`. Any member can falsely claim to forward a
     /// node's frames, so a recent route is replaced only by a route that is at least as good.
-    pub fn learn(&mut self, now: Mono, node: ShortId, via: ShortId, is_probe_only: bool, is_proven: bool) {
+    pub fn record_route(
+        &mut self,
+        now: Mono,
+        node: ShortId,
+        via: ShortId,
+        is_probe_only: bool,
+        is_proven: bool,
+    ) {
         if let Some(route) = self.0.get_mut(&node) {
-            if route.is_recent(now) && (!is_probe_only, is_proven) < (!route.is_probe_only, route.is_verified)
+            if route.is_recent(now)
+                && (!is_probe_only, is_proven) < (!route.is_probe_only, route.has_signed_response)
             {
                 route.last_frame_from = (via, now);
                 return;
@@ -94,14 +102,14 @@ impl LearnedRoutes {
         } else if self.0.len() >= LEARNED_ROUTES_MAX {
             // Routes in use are restored by the next frame. Verified routes lead to peers, of which there are
             // fewer than the limit.
-            self.0.retain(|_, route| route.is_verified && route.is_recent(now));
+            self.0.retain(|_, route| route.has_signed_response && route.is_recent(now));
         }
         self.0.insert(
             node,
             LearnedRoute {
-                via,
+                via_neighbour: via,
                 is_probe_only,
-                is_verified: is_proven,
+                has_signed_response: is_proven,
                 updated_at: now,
                 last_frame_from: (via, now),
             },
@@ -122,29 +130,29 @@ impl Paths {
     /// Handles a frame from a UDP address or a tunnel. A frame has no effect unless a linked peer
     /// authenticated it.
     pub fn handle_frame<'a>(&mut self, now: Mono, from: SocketAddr, frame: &'a [u8]) -> FrameAction<'a> {
-        let Some((header, payload)) = Header::parse(frame) else { return FrameAction::Rejected };
-        let sender = if header.relay_count == 0 {
+        let Some((header, payload)) = Header::parse(frame) else { return FrameAction::AuthenticationFailed };
+        let sender = if header.relays_traversed == 0 {
             Some(header.source)
         } else {
             self.neighbour_by_source_address.get(&from).copied()
         };
         let Some((sender, link)) = sender.and_then(|id| Some((id, self.link_mut(id)?))) else {
-            return FrameAction::Rejected;
+            return FrameAction::AuthenticationFailed;
         };
-        if !link.sessions.iter_mut().any(|session| session.accept_frame(frame)) {
-            return FrameAction::Rejected;
+        if !link.frame_sessions.iter_mut().any(|session| session.accept_frame(frame)) {
+            return FrameAction::AuthenticationFailed;
         }
-        let is_control = header.kind == Kind::Control;
+        let is_control = header.kind == Kind::PathProbe;
         if (is_control && !link.probe_rate_limiter.try_take(now, frame.len(), 0))
             || header.source == self.short_id
         {
-            return FrameAction::Consumed;
+            return FrameAction::NothingToDo;
         }
         if self.add_source_address(sender, from) {
             self.handle_new_source_address(now, sender, from);
         }
-        if header.relay_count > 0 {
-            self.relay_routes.learn(now, header.source, sender, header.is_probe_only, false);
+        if header.relays_traversed > 0 {
+            self.relay_routes.record_route(now, header.source, sender, header.is_probe_only, false);
         }
         if is_control {
             match Message::decode(payload) {
@@ -156,7 +164,7 @@ impl Paths {
                 }
                 None => {}
             }
-            return FrameAction::Consumed;
+            return FrameAction::NothingToDo;
         }
         self.record_received_traffic(now, sender);
         if header.destination == self.short_id {
@@ -164,7 +172,7 @@ impl Paths {
         }
         match self.forward_data(now, sender, header, frame.len()) {
             Some(hop) => FrameAction::Forward { hop, packet: payload },
-            None => FrameAction::Consumed,
+            None => FrameAction::NothingToDo,
         }
     }
 
@@ -178,10 +186,10 @@ impl Paths {
         // A relayed frame does not show that a direct path works, and its source is not authenticated.
         let is_direct =
             |link: &Link| matches!(link.path, Path::Direct(_)) && link.health == PathHealth::Working;
-        if header.relay_count > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
+        if header.relays_traversed > 0 && from == home && !self.link(header.source).is_some_and(is_direct) {
             self.record_received_traffic(now, header.source);
         }
-        from.map_or(FrameAction::Consumed, |from| FrameAction::Deliver { from, packet })
+        from.map_or(FrameAction::NothingToDo, |from| FrameAction::Deliver { from, packet })
     }
 
     fn forward_data(&mut self, now: Mono, sender: ShortId, header: Header, bytes: usize) -> Option<Hop> {
@@ -190,10 +198,10 @@ impl Paths {
         let reserve =
             if bytes <= SMALL_PACKET_BYTES_MAX { 0 } else { RELAY_BYTES_RESERVED_FOR_SMALL_PACKETS };
         if !self.link_mut(sender)?.relay_rate_limiter.try_take(now, bytes, reserve) {
-            self.totals.relay_dropped_packets += 1;
+            self.counters.relay_dropped_packets += 1;
             return None;
         }
-        self.totals.relayed_bytes += bytes as u64;
+        self.counters.relayed_bytes += bytes as u64;
         self.record_sent_packets(now, hop.neighbour, 1);
         Some(hop)
     }
@@ -221,7 +229,7 @@ impl Paths {
         // destination has failed.
         if is_ping && next.is_some_and(|hop| hop.neighbour == header.destination) {
             self.record_sent_packets(now, header.destination, 1);
-        } else if header.relay_count == 0 && !is_ping {
+        } else if header.relays_traversed == 0 && !is_ping {
             self.record_received_traffic(now, sender);
         }
         // If this node's own relayed path is idle, its failure would go unnoticed while the prober depends on it.
@@ -231,7 +239,7 @@ impl Paths {
         // Gateways of two zones may have no neighbour in common.
         let is_known = self.peers.get(&header.destination).is_some_and(|peer| peer.link.is_some())
             || self.relay_routes.get(now, header.destination).is_some_and(|route| route.is_recent(now));
-        if !is_ping || is_known || header.relay_count >= PROBE_FAN_OUT_HOPS_MAX {
+        if !is_ping || is_known || header.relays_traversed >= PROBE_FAN_OUT_HOPS_MAX {
             return;
         }
         let skipped = [Some(sender), Some(header.source), next.map(|hop| hop.neighbour)];
@@ -243,7 +251,11 @@ impl Paths {
         remote.shuffle(&mut self.rng);
         for (neighbour, to) in remote.into_iter().take(PROBE_FAN_OUT) {
             self.send_frame(
-                &Hop { to, neighbour, header: Header { relay_count: header.relay_count + 1, ..header } },
+                &Hop {
+                    to,
+                    neighbour,
+                    header: Header { relays_traversed: header.relays_traversed + 1, ..header },
+                },
                 payload,
             );
         }
@@ -254,7 +266,7 @@ impl Paths {
     /// this node's own path is not working.
     fn reverse_path_hop(&self, now: Mono, sender: ShortId, header: Header, is_ping: bool) -> Option<Hop> {
         let own = self.link(header.destination).filter(|link| link.health == PathHealth::Working);
-        if header.relay_count >= HOPS_MAX
+        if header.relays_traversed >= HOPS_MAX
             || own.is_some_and(|link| is_ping || matches!(link.path, Path::Direct(_)))
         {
             return None;
@@ -263,21 +275,21 @@ impl Paths {
         let (neighbour, at) = route.last_frame_from;
         // A probe must not advertise a route that data cannot take.
         let is_probe_only =
-            header.is_probe_only || (is_ping && (route.is_probe_only || route.via != neighbour));
+            header.is_probe_only || (is_ping && (route.is_probe_only || route.via_neighbour != neighbour));
         let is_usable =
             now.since(at) < RECENT_ROUTE_AGE_MAX && neighbour != sender && neighbour != header.source;
         let to = self.neighbour_address(neighbour).filter(|_| is_usable)?;
         Some(Hop {
             to,
             neighbour,
-            header: Header { relay_count: header.relay_count + 1, is_probe_only, ..header },
+            header: Header { relays_traversed: header.relays_traversed + 1, is_probe_only, ..header },
         })
     }
 
     /// Returns the next hop on this node's own path to the destination, or else on a learned route. In both
     /// cases the next hop is a linked peer, at a verified address.
     fn next_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
-        if header.relay_count >= HOPS_MAX {
+        if header.relays_traversed >= HOPS_MAX {
             return None;
         }
         let through = |neighbour: ShortId, is_probe_only: bool| {
@@ -288,7 +300,7 @@ impl Paths {
             Some(Hop {
                 to,
                 neighbour,
-                header: Header { relay_count: header.relay_count + 1, is_probe_only, ..header },
+                header: Header { relays_traversed: header.relays_traversed + 1, is_probe_only, ..header },
             })
         };
         let link = self.link(header.destination).filter(|link| link.health != PathHealth::Lost);
@@ -297,7 +309,9 @@ impl Paths {
             Path::Relay(relay) => through(relay, false),
         });
         own.or_else(|| {
-            self.relay_routes.get(now, header.destination).and_then(|r| through(r.via, r.is_probe_only))
+            self.relay_routes
+                .get(now, header.destination)
+                .and_then(|r| through(r.via_neighbour, r.is_probe_only))
         })
     }
 
@@ -307,17 +321,17 @@ impl Paths {
             return false;
         }
         let Some(link) = self.link_mut(id) else { return false };
-        link.source_addresses.retain(|known| *known != address);
-        link.source_addresses.insert(0, address);
-        if link.source_addresses.len() > SOURCE_ADDRESSES_MAX {
+        link.frame_source_addresses.retain(|known| *known != address);
+        link.frame_source_addresses.insert(0, address);
+        if link.frame_source_addresses.len() > SOURCE_ADDRESSES_MAX {
             // Never evict the address in use.
             let in_use = |address: &SocketAddr| link.path == Path::Direct(*address);
             let oldest = link
-                .source_addresses
+                .frame_source_addresses
                 .iter()
                 .rposition(|address| !in_use(address))
                 .unwrap_or(SOURCE_ADDRESSES_MAX);
-            let oldest = link.source_addresses.remove(oldest);
+            let oldest = link.frame_source_addresses.remove(oldest);
             self.remove_source_address(id, oldest);
         }
         true

@@ -16,7 +16,7 @@ pub struct PeerPath {
     /// The path in use.
     pub path: PathKind,
     /// The reason why this path is in use.
-    pub reason: Reason,
+    pub selection_reason: Reason,
     /// The path's round-trip time when it was last probed.
     pub rtt: Option<Duration>,
 }
@@ -31,12 +31,12 @@ pub enum PathKind {
     /// Relayed through other members.
     Relayed {
         /// The first relaying member on the path.
-        via: NodeId,
+        first_relay: NodeId,
         /// The number of relays.
         relay_count: u8,
     },
     /// No path carries data.
-    None,
+    NoDataPath,
 }
 
 /// The reason why a link uses its current path.
@@ -78,7 +78,7 @@ impl Paths {
         self.peers.values().filter_map(|peer| self.describe_path(now, peer)).collect()
     }
 
-    /// Returns the path to `peer`. Returns `None` unless the peer is linked, or recently responded on a path
+    /// Returns the path to `peer`. Returns `NoDataPath` unless the peer is linked, or recently responded on a path
     /// that forwards probes but not data.
     pub fn path_of(&self, now: Mono, peer: NodeId) -> Option<PeerPath> {
         self.describe_path(now, self.peer(peer)?)
@@ -86,7 +86,7 @@ impl Paths {
 
     /// Returns the cumulative counters.
     pub fn counters(&self) -> PathCounters {
-        self.totals
+        self.counters
     }
 
     fn describe_path(&self, now: Mono, peer: &Peer) -> Option<PeerPath> {
@@ -101,17 +101,17 @@ impl Paths {
                 Path::Direct(address) => (PathKind::Direct(address), Reason::FoundByProbing),
                 Path::Relay(relay) => match self.peers.get(&relay) {
                     Some(via) => (
-                        PathKind::Relayed { via: via.id, relay_count: link.relay_count },
+                        PathKind::Relayed { first_relay: via.id, relay_count: link.relay_count },
                         Reason::NoDirectPath,
                     ),
-                    None => (PathKind::None, Reason::NoResponse),
+                    None => (PathKind::NoDataPath, Reason::NoResponse),
                 },
             },
-            (_, Some((by, _))) => (PathKind::None, Reason::RelayingDisabledOnPath { first_relay: by }),
-            (Some(_), None) => (PathKind::None, Reason::NoResponse),
+            (_, Some((by, _))) => (PathKind::NoDataPath, Reason::RelayingDisabledOnPath { first_relay: by }),
+            (Some(_), None) => (PathKind::NoDataPath, Reason::NoResponse),
             (None, None) => return None,
         };
-        let rtt = peer.link.as_ref().filter(|_| path != PathKind::None).map(|link| link.rtt);
-        Some(PeerPath { peer: peer.id, path, reason, rtt })
+        let rtt = peer.link.as_ref().filter(|_| path != PathKind::NoDataPath).map(|link| link.rtt);
+        Some(PeerPath { peer: peer.id, path, selection_reason: reason, rtt })
     }
 }

@@ -22,7 +22,7 @@ impl Paths {
         header: &Header,
         message: Message,
     ) {
-        match (header.relay_count, message) {
+        match (header.relays_traversed, message) {
             (0, Message { ping: Some(ping), .. }) => self.handle_direct_ping(now, sender, from, ping),
             (_, Message { ping: Some(ping), .. }) => self.handle_relayed_ping(now, sender, header, ping),
             (0, Message { pong: Some(pong), .. }) => self.handle_pong(now, sender, pong),
@@ -62,8 +62,8 @@ impl Paths {
             probed_peer_count: self.probed_peer_count,
         };
         let is_better = link.health != PathHealth::Working
-            || Path::Direct(from).rank(0) < link.path.rank(link.relay_count);
-        if let Some(hop) = self.first_hop(Kind::Control, id, Path::Direct(from)) {
+            || Path::Direct(from).preference_rank(0) < link.path.preference_rank(link.relay_count);
+        if let Some(hop) = self.first_hop(Kind::PathProbe, id, Path::Direct(from)) {
             self.send_frame(&hop, &Message { pong: Some(pong), ..Message::default() }.encode());
         }
         if ping.requests_return_probes {
@@ -79,16 +79,16 @@ impl Paths {
         let pong = RelayedPong {
             nonce: ping.nonce,
             boot_id: is_linked.then_some(self.config.boot_id),
-            relay_count: header.relay_count,
+            relays_traversed: header.relays_traversed,
             is_probe_only: header.is_probe_only,
             last_relay_short_id: relay.0,
             // Addresses are useless without a link, and this node may not have admitted the prober.
-            addresses: if is_linked { self.hole_punching_addresses() } else { Vec::new() },
+            responder_addresses: if is_linked { self.hole_punching_addresses() } else { Vec::new() },
             prober_short_id: header.source.0,
             probed_peer_count: self.probed_peer_count,
         };
-        if let Some(hop) = self.first_hop(Kind::Control, header.source, Path::Relay(relay)) {
-            let signed_pong = Some(pong.sign(&self.config.key));
+        if let Some(hop) = self.first_hop(Kind::PathProbe, header.source, Path::Relay(relay)) {
+            let signed_pong = Some(pong.sign(&self.config.node_key));
             self.send_frame(&hop, &Message { signed_pong, ..Message::default() }.encode());
         }
         if let Some(peer) = self.peers.get_mut(&header.source).filter(|_| ping.requests_return_probes) {
@@ -127,10 +127,10 @@ impl Paths {
         let Some(probe @ Probe { path: Path::Relay(relay), .. }) = take_probe(peer, pong.nonce) else {
             return;
         };
-        let addresses = pong.addresses.iter().rev().copied().filter(|address| is_unicast(*address));
+        let addresses = pong.responder_addresses.iter().rev().copied().filter(|address| is_unicast(*address));
         let new: Vec<_> = addresses.filter(|address| peer.add_address(*address)).collect();
         peer.probed_peer_count = pong.probed_peer_count;
-        self.relay_routes.learn(now, id, relay, pong.is_probe_only, true);
+        self.relay_routes.record_route(now, id, relay, pong.is_probe_only, true);
         if pong.is_probe_only {
             self.handle_probe_only_response(now, id, relay);
         } else {
@@ -172,12 +172,12 @@ impl Paths {
 
     fn handle_pong_via_data_relay(&mut self, now: Mono, id: ShortId, probe: Probe, pong: &RelayedPong) {
         let shortcut = Some(ShortId(pong.last_relay_short_id))
-            .filter(|relay| pong.relay_count > 1 && self.neighbour_address(*relay).is_some());
+            .filter(|relay| pong.relays_traversed > 1 && self.neighbour_address(*relay).is_some());
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.preferred_relay = shortcut.or(peer.preferred_relay);
         match &mut peer.link {
             Some(link) if pong.boot_id == Some(link.peer_boot_id) => {
-                self.handle_path_response(now, id, probe, pong.relay_count, false)
+                self.handle_path_response(now, id, probe, pong.relays_traversed, false)
             }
             Some(link) if now.since(link.established_at) < NEW_LINK_GRACE => {
                 peer.current_probe_round
@@ -209,7 +209,7 @@ impl Paths {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(link) = &mut peer.link else { return };
         let is_current = link.path == probe.path;
-        let is_better = probe.path.rank(hops) < link.path.rank(link.relay_count);
+        let is_better = probe.path.preference_rank(hops) < link.path.preference_rank(link.relay_count);
         if !is_current && !is_better && link.health == PathHealth::Working {
             return;
         }
@@ -223,7 +223,7 @@ impl Paths {
         peer.last_probe_only_response = None;
         peer.current_probe_round.iter_mut().for_each(|round| round.is_path_confirmed = true);
         if matches!(probe.path, Path::Direct(_)) {
-            peer.tunnel_retry = RetryState::not_before(now + Duration::from_millis(250));
+            peer.tunnel_retry = RetryState::with_first_attempt_at(now + Duration::from_millis(250));
         }
         if !has_changed && !was_lost {
             return;
@@ -232,7 +232,7 @@ impl Paths {
         if !probe.path.is_udp() && link.observed_address.take().is_some() {
             self.outputs.push_back(Output::ObservedAddressesChanged);
         }
-        self.totals.path_change_count += u64::from(!is_current);
+        self.counters.path_change_count += u64::from(!is_current);
         self.outputs.push_back(Output::PathChanged(peer.id));
         if peer.current_probe_round.is_none() && !probe.path.is_udp() {
             self.probe_soon(now, id);

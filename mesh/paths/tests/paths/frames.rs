@@ -23,8 +23,8 @@ fn address(index: usize) -> SocketAddr {
 
 fn link(paths: &mut Paths, peer: usize, secret: u8) {
     let session = Some(FrameSessionInfo {
-        secret: [secret; 32],
-        is_relay: true,
+        shared_secret: [secret; 32],
+        peer_is_relay: true,
         is_in_other_zone: false,
         observed_address: None,
     });
@@ -87,12 +87,12 @@ fn messages() -> [Message; 3] {
     let relayed = RelayedPong {
         nonce: 7,
         boot_id: Some(9),
-        relay_count: 2,
+        relays_traversed: 2,
         is_probe_only: false,
         last_relay_short_id: 5,
         prober_short_id: 6,
         probed_peer_count: 3,
-        addresses,
+        responder_addresses: addresses,
     };
     [
         Message { ping: Some(Ping { nonce: 7, requests_return_probes: true }), ..Message::default() },
@@ -117,7 +117,11 @@ fn a_relay_forwards_once_and_only_while_both_ends_are_linked() {
         let frame = frame_for_node_2(&mut sender, b"packet");
         let received = relay.handle_frame(NOW, address(0), &frame);
         assert!(matches!(received, FrameAction::Forward { hop, packet: b"packet" } if hop.to == address(2)));
-        assert_eq!(relay.handle_frame(NOW, address(0), &frame), FrameAction::Rejected, "a replay");
+        assert_eq!(
+            relay.handle_frame(NOW, address(0), &frame),
+            FrameAction::AuthenticationFailed,
+            "a replay"
+        );
         relay.handle_link_down(NOW, key(gone).node_id());
         let frame = frame_for_node_2(&mut sender, b"packet");
         assert!(!matches!(relay.handle_frame(NOW, address(0), &frame), FrameAction::Forward { .. }));
@@ -135,7 +139,7 @@ fn an_unauthenticated_peer_gets_no_relaying_and_no_response() {
         let probes = take_sent_frames(&mut outsider).into_iter().map(|(_, frame)| frame);
         for frame in probes.chain(captured.clone()) {
             for from in [address(0), address(7)] {
-                assert_eq!(relay.handle_frame(NOW, from, &frame), FrameAction::Rejected);
+                assert_eq!(relay.handle_frame(NOW, from, &frame), FrameAction::AuthenticationFailed);
             }
         }
     }
@@ -187,7 +191,7 @@ proptest! {
         let ([_, mut relay, _], _) = three_node_chain();
         bytes[0] = kind;
         prop_assert_eq!(Header::parse(&bytes).is_some(), (1..=3).contains(&kind) && bytes.len() >= OVERHEAD_BYTES);
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &bytes), FrameAction::Rejected);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &bytes), FrameAction::AuthenticationFailed);
         prop_assert_eq!(take_sent_frames(&mut relay), []);
     }
 
@@ -199,8 +203,8 @@ proptest! {
         let frame = frame_for_node_2(&mut sender, &packet);
         let mut flipped = frame.clone();
         *at.get_mut(&mut flipped) ^= 1_u8 << bit;
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &flipped), FrameAction::Rejected);
-        prop_assert_eq!(relay.handle_frame(NOW, address(0), &frame[..at.index(frame.len())]), FrameAction::Rejected);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &flipped), FrameAction::AuthenticationFailed);
+        prop_assert_eq!(relay.handle_frame(NOW, address(0), &frame[..at.index(frame.len())]), FrameAction::AuthenticationFailed);
         let received = relay.handle_frame(NOW, address(0), &frame);
         let is_whole = matches!(received, FrameAction::Forward { packet: forwarded, .. } if forwarded == packet);
         prop_assert!(is_whole);
@@ -216,7 +220,7 @@ proptest! {
         if let Some(message) = Message::decode(&bytes) {
             prop_assert_eq!(Message::decode(&message.encode()), Some(message.clone()));
             if let Some(pong) = &message.signed_pong {
-                prop_assert!(pong.decode_unverified().is_none_or(|body| body.addresses.len() <= 16));
+                prop_assert!(pong.decode_unverified().is_none_or(|body| body.responder_addresses.len() <= 16));
                 prop_assert_eq!(pong.is_signed_by(key(0).node_id()), message.signed_pong == original.signed_pong);
             }
         }

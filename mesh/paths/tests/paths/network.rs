@@ -69,9 +69,9 @@ pub fn key(index: usize) -> SecretKey {
 
 pub fn new_paths(index: usize, boot: u64, relay_bytes_per_s: Option<u64>) -> Paths {
     Paths::new(Config {
-        key: key(index),
+        node_key: key(index),
         boot_id: boot,
-        seed: [index as u8 ^ boot as u8; 32],
+        rng_seed: [index as u8 ^ boot as u8; 32],
         relay_bytes_per_s,
     })
 }
@@ -150,8 +150,8 @@ impl Network {
             let Node { id: peer, relays, zone, address, .. } = self.nodes[other];
             let is_remote = zone != self.nodes[me].zone;
             let session = Some(FrameSessionInfo {
-                secret,
-                is_relay: relays,
+                shared_secret: secret,
+                peer_is_relay: relays,
                 is_in_other_zone: is_remote,
                 observed_address: Some(seen),
             });
@@ -225,7 +225,7 @@ impl Network {
 
     fn receive(&mut self, me: usize, source: SocketAddr, bytes: &[u8]) {
         if let Some((header, payload)) = Header::parse(bytes)
-            && header.relay_count > 0
+            && header.relays_traversed > 0
             && header.destination == self.nodes[me].id.into()
         {
             self.pings_received += usize::from(Message::decode(payload).is_some_and(|m| m.ping.is_some()));
@@ -239,7 +239,7 @@ impl Network {
                     paths.seal_frame(&hop, packet, &mut frame);
                     return self.transmit(me, hop.to, frame);
                 }
-                FrameAction::Rejected | FrameAction::Consumed => return,
+                FrameAction::AuthenticationFailed | FrameAction::NothingToDo => return,
             }
         } else {
             paths.handle_plain_quic_packets(self.now, source);
@@ -341,7 +341,7 @@ impl Network {
     }
 
     pub fn path(&self, a: usize, b: usize) -> PathKind {
-        self.nodes[a].paths.path_of(self.now, self.nodes[b].id).map_or(PathKind::None, |path| path.path)
+        self.nodes[a].paths.path_of(self.now, self.nodes[b].id).map_or(PathKind::NoDataPath, |path| path.path)
     }
 
     pub fn is_direct(&self, a: usize, b: usize) -> bool {

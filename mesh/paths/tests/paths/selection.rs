@@ -15,7 +15,7 @@ fn linked_network(kinds: &[Connectivity]) -> Network {
 }
 
 fn relay_between(net: &Network, a: usize, b: usize) -> usize {
-    let PathKind::Relayed { via, .. } = net.path(a, b) else { panic!("{:?}", net.path(a, b)) };
+    let PathKind::Relayed { first_relay: via, .. } = net.path(a, b) else { panic!("{:?}", net.path(a, b)) };
     net.index_of(via)
 }
 
@@ -34,7 +34,10 @@ fn hole_punching_connects_nodes_behind_two_home_routers() {
     assert!(net.run_until(2, |net| net.is_direct(1, 2)));
     net.nodes[0].is_up = false;
     assert!(net.exchange_heartbeats_within(1, &[(1, 2)]));
-    assert_eq!(net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().reason, Reason::FoundByProbing);
+    assert_eq!(
+        net.nodes[1].paths.path_of(net.now, net.nodes[2].id).unwrap().selection_reason,
+        Reason::FoundByProbing
+    );
 }
 
 #[test]
@@ -106,7 +109,7 @@ fn gateways_without_a_common_neighbour_find_the_link_between_their_zones() {
     assert!(net.exchange_heartbeats_within(3, &[(0, 3)]));
     net.run(Duration::from_secs(120));
     assert!(net.exchange_heartbeats_within(1, &[(0, 3)]));
-    assert_eq!(net.path(0, 3), PathKind::Relayed { via: net.nodes[1].id, relay_count: 2 });
+    assert_eq!(net.path(0, 3), PathKind::Relayed { first_relay: net.nodes[1].id, relay_count: 2 });
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn a_member_that_opted_out_relays_liveness_proofs_but_no_data() {
     let is_silent =
         |net: &Network| net.now.since(net.nodes[1].alive_without_path[&peer]) > Duration::from_secs(3);
     assert!(!net.run_until(200, is_silent));
-    let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().reason;
+    let reason = net.nodes[1].paths.path_of(net.now, peer).unwrap().selection_reason;
     assert_eq!(reason, Reason::RelayingDisabledOnPath { first_relay: net.nodes[0].id });
     assert!(!net.nodes[1].homes.contains_key(&2));
     assert_eq!(net.nodes[0].paths.counters().relayed_bytes, 0);
@@ -192,7 +195,7 @@ fn the_nat_type_and_public_address_are_learned_from_peers() {
     let net = linked_network(&[Public, Public, Home, Symmetric]);
     let private = ["192.168.1.2:8081".parse().unwrap()];
     let [public, _, home, symmetric] = &net.nodes[..] else { unreachable!() };
-    assert_eq!(public.paths.nat_type(&[public.address]), NatType::None);
+    assert_eq!(public.paths.nat_type(&[public.address]), NatType::NoNat);
     assert_eq!(
         (home.paths.nat_type(&private), home.paths.public_addresses(&private)),
         (NatType::ConsistentMapping, vec![home.address])

@@ -80,7 +80,7 @@ mod tests {
         let (mut a, b) = connected_pair();
         a.local_overload_score = 4;
         let heartbeat = Frame::Ack(super::super::wire::Probe {
-            generation: 1,
+            sender_generation: 1,
             nonce: HEARTBEAT_NONCE,
             load_report: None,
         })

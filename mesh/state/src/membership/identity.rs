@@ -9,14 +9,14 @@ use orbweave_model::NodeId;
 /// the node's next generation is a different identity, which replaces the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Identity {
+pub(super) struct SwimIdentity {
     #[n(0)]
     pub node: NodeId,
     #[n(1)]
     pub generation: u64,
 }
 
-impl foca::Identity for Identity {
+impl foca::Identity for SwimIdentity {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {
@@ -34,7 +34,7 @@ impl foca::Identity for Identity {
 
 /// One member's report about the state of another, spread by SWIM gossip.
 pub(super) struct MemberUpdate {
-    pub subject: Identity,
+    pub member: SwimIdentity,
     pub state: State,
 }
 
@@ -58,24 +58,24 @@ pub(super) enum SwimCodecError {
 #[cbor(map)]
 struct SwimWireHeader {
     #[n(0)]
-    src: Identity,
+    src: SwimIdentity,
     #[n(1)]
     src_incarnation: u16,
     #[n(2)]
-    dst: Identity,
+    dst: SwimIdentity,
     #[n(3)]
     message_kind: u8,
     #[n(4)]
     probe_number: Option<u8>,
     #[n(5)]
-    indirect_probe_peer: Option<Identity>,
+    indirect_probe_peer: Option<SwimIdentity>,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(array)]
 struct SwimWireMember {
     #[n(0)]
-    id: Identity,
+    id: SwimIdentity,
     #[n(1)]
     incarnation: u16,
     #[n(2)]
@@ -83,7 +83,7 @@ struct SwimWireMember {
 }
 
 impl SwimWireHeader {
-    fn from_header(header: &Header<Identity>) -> Self {
+    fn from_header(header: &Header<SwimIdentity>) -> Self {
         let (kind, probe, subject) = match &header.message {
             Message::Ping(n) => (0, Some(*n), None),
             Message::Ack(n) => (1, Some(*n), None),
@@ -108,7 +108,7 @@ impl SwimWireHeader {
         }
     }
 
-    fn into_header(self) -> Result<Header<Identity>, SwimCodecError> {
+    fn into_header(self) -> Result<Header<SwimIdentity>, SwimCodecError> {
         let message = match (self.message_kind, self.probe_number, self.indirect_probe_peer) {
             (0, Some(n), None) => Message::Ping(n),
             (1, Some(n), None) => Message::Ack(n),
@@ -143,7 +143,7 @@ fn read_cbor_item<'b, T: Decode<'b, ()>>(bytes: &mut &'b [u8]) -> Result<T, Swim
     Ok(value)
 }
 
-fn member_from_wire(wire: &SwimWireMember) -> Result<Member<Identity>, SwimCodecError> {
+fn member_from_wire(wire: &SwimWireMember) -> Result<Member<SwimIdentity>, SwimCodecError> {
     let state = match wire.state_code {
         0 => State::Alive,
         1 => State::Suspect,
@@ -156,7 +156,7 @@ fn member_from_wire(wire: &SwimWireMember) -> Result<Member<Identity>, SwimCodec
 /// Decodes a complete SWIM datagram into its header and its updates about other members.
 pub(super) fn decode_datagram(
     mut bytes: &[u8],
-) -> Result<(Header<Identity>, Vec<MemberUpdate>), SwimCodecError> {
+) -> Result<(Header<SwimIdentity>, Vec<MemberUpdate>), SwimCodecError> {
     let header = read_cbor_item::<SwimWireHeader>(&mut bytes)?.into_header()?;
     let mut updates = Vec::new();
     if let Some((count, rest)) = bytes.split_at_checked(2) {
@@ -165,25 +165,29 @@ pub(super) fn decode_datagram(
         // count ends in an error.
         for _ in 0..u16::from_be_bytes([count[0], count[1]]) {
             let member = member_from_wire(&read_cbor_item(&mut bytes)?)?;
-            updates.push(MemberUpdate { subject: *member.id(), state: member.state() });
+            updates.push(MemberUpdate { member: *member.id(), state: member.state() });
         }
     }
     if bytes.is_empty() { Ok((header, updates)) } else { Err(SwimCodecError::TrailingBytes) }
 }
 
 /// Encodes a datagram that has only the header and no member updates.
-pub(super) fn encode_header_only(header: &Header<Identity>) -> Vec<u8> {
+pub(super) fn encode_header_only(header: &Header<SwimIdentity>) -> Vec<u8> {
     orbweave_model::wire::encode(&SwimWireHeader::from_header(header))
 }
 
-impl foca::Codec<Identity> for SwimCodec {
+impl foca::Codec<SwimIdentity> for SwimCodec {
     type Error = SwimCodecError;
 
-    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), SwimCodecError> {
+    fn encode_header(
+        &mut self,
+        header: &Header<SwimIdentity>,
+        buf: impl BufMut,
+    ) -> Result<(), SwimCodecError> {
         write_cbor_item(&SwimWireHeader::from_header(header), buf)
     }
 
-    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Identity>, SwimCodecError> {
+    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<SwimIdentity>, SwimCodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
         let header = read_cbor_item::<SwimWireHeader>(&mut bytes)?.into_header()?;
@@ -192,7 +196,11 @@ impl foca::Codec<Identity> for SwimCodec {
         Ok(header)
     }
 
-    fn encode_member(&mut self, member: &Member<Identity>, buf: impl BufMut) -> Result<(), SwimCodecError> {
+    fn encode_member(
+        &mut self,
+        member: &Member<SwimIdentity>,
+        buf: impl BufMut,
+    ) -> Result<(), SwimCodecError> {
         let state = match member.state() {
             State::Alive => 0,
             State::Suspect => 1,
@@ -204,7 +212,7 @@ impl foca::Codec<Identity> for SwimCodec {
         )
     }
 
-    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Identity>, SwimCodecError> {
+    fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<SwimIdentity>, SwimCodecError> {
         let mut bytes = buf.chunk();
         let before = bytes.len();
         let member = member_from_wire(&read_cbor_item(&mut bytes)?)?;

@@ -4,7 +4,7 @@
 //! statement and not gossip. While the proof is valid, the peer is reported as a suspect that counts as
 //! alive, regardless of its status. Only peers that were seen directly are on the ring of watchers.
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 use super::peer::PeerStatus;
 use super::{DownCause, Event, Membership};
 use orbweave_model::{Mono, NodeId};
@@ -33,7 +33,7 @@ impl Membership {
         peer.unresponsive_reports.clear();
         peer.down_reports.clear();
         if had_sent_verdict {
-            self.retract_unresponsive_report(Identity { node, generation });
+            self.retract_unresponsive_report(SwimIdentity { node, generation });
         }
         if before.is_none() {
             if is_member {
@@ -67,7 +67,7 @@ impl Membership {
     #[doc(hidden)]
     pub fn is_alive_but_unreachable(&self, node: NodeId) -> bool {
         self.is_seen_indirectly(node)
-            && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.missing_since.is_some())
+            && self.peers.get(&node).is_some_and(|peer| !peer.is_alive() || peer.unresponsive_since.is_some())
     }
 
     pub(super) fn has_valid_liveness_proof(&self, node: NodeId) -> bool {
@@ -114,7 +114,7 @@ impl Membership {
         for (node, _) in expired {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             peer.clear_suspicion();
-            (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Down, None, Some(self.now));
+            (peer.status, peer.next_probe_at, peer.down_since) = (PeerStatus::Down, None, Some(self.now));
             let generation = peer.generation;
             self.next_down_peer_probe_at =
                 self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);

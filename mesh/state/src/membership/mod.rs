@@ -56,7 +56,7 @@ pub use ring::WATCHERS;
 pub use timing::{Timing, WatchTiming};
 pub use wire::{DatagramError, LOAD_BYTES_MAX};
 
-use identity::Identity;
+use identity::SwimIdentity;
 use orbweave_model::{Mono, NodeId, Wall, limit};
 use peer::{Peer, PeerStatus};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -207,12 +207,12 @@ pub struct Membership {
     peer_timers: BTreeSet<(Mono, NodeId)>,
     /// Peers whose timers may have changed. May contain duplicates.
     peers_needing_timer_update: Vec<NodeId>,
-    swim_timers: BTreeMap<(Mono, u64), foca::Timer<Identity>>,
+    swim_timers: BTreeMap<(Mono, u64), foca::Timer<SwimIdentity>>,
     swim_timer_sequence_number: u64,
     /// SWIM's gossip timer, held here instead of being scheduled while there are no updates to gossip.
-    paused_gossip_timer: Option<foca::Timer<Identity>>,
+    paused_gossip_timer: Option<foca::Timer<SwimIdentity>>,
     indirect_probe_delay: Duration,
-    load_report: Vec<u8>,
+    own_load_report: Vec<u8>,
     load_report_version: u64,
     /// A measure of how overloaded this node is, which rises with late timers and late responses. 0 is
     /// healthy; each point lengthens this node's timeouts by 50 %.
@@ -237,7 +237,7 @@ impl Membership {
             now,
             local_id: me,
             has_left: false,
-            swim: Swim::new(Identity { node: me, generation }, &timing, derive_rng(b"swim")),
+            swim: Swim::new(SwimIdentity { node: me, generation }, &timing, derive_rng(b"swim")),
             peers: BTreeMap::new(),
             down_peers: BTreeSet::new(),
             liveness_proof_expiries: BTreeMap::new(),
@@ -253,7 +253,7 @@ impl Membership {
             swim_timer_sequence_number: 0,
             paused_gossip_timer: None,
             indirect_probe_delay: timing.swim_timeout_min,
-            load_report: Vec::new(),
+            own_load_report: Vec::new(),
             load_report_version: 0,
             local_overload_score: 0,
             isolation: IsolationState::default(),
@@ -344,8 +344,8 @@ impl Membership {
 
     /// Sets this node's load report. A report longer than [`LOAD_BYTES_MAX`] bytes is ignored.
     pub fn set_load(&mut self, load: Vec<u8>) {
-        if load.len() <= LOAD_BYTES_MAX && load != self.load_report {
-            self.load_report = load;
+        if load.len() <= LOAD_BYTES_MAX && load != self.own_load_report {
+            self.own_load_report = load;
             self.load_report_version += 1;
         }
     }
@@ -372,7 +372,7 @@ impl Membership {
         let peer = self.peers.entry(to).or_insert_with(|| Peer::new_not_yet_seen(0, backoff));
         match peer.status {
             PeerStatus::NotYetSeen => {
-                (peer.should_announce, peer.announce_backoff, peer.probe_round) = (true, backoff, None);
+                (peer.needs_announcements, peer.announce_backoff, peer.probe_round) = (true, backoff, None);
                 self.probe_not_yet_seen_peer(to);
             }
             PeerStatus::Down => self.send_probe(to),
@@ -396,18 +396,19 @@ impl Membership {
         // Many nodes learn of a new node at the same time, so stagger their probes.
         let soon = self.now + self.random_jitter(backoff) + backoff / 4;
         let peer = self.peers.entry(node).or_insert_with(|| Peer::new_not_yet_seen(0, backoff));
-        let is_update = generation > peer.record_generation
+        let is_update = generation > peer.highest_signed_generation
             || (peer.status == PeerStatus::NotYetSeen && peer.next_probe_timer_at().is_none());
-        peer.record_generation = peer.record_generation.max(generation);
-        if is_update && peer.status != PeerStatus::Alive && peer.record_generation >= peer.generation {
-            if peer.record_generation > peer.generation {
-                (peer.status, peer.generation) = (PeerStatus::NotYetSeen, peer.record_generation);
+        peer.highest_signed_generation = peer.highest_signed_generation.max(generation);
+        if is_update && peer.status != PeerStatus::Alive && peer.highest_signed_generation >= peer.generation
+        {
+            if peer.highest_signed_generation > peer.generation {
+                (peer.status, peer.generation) = (PeerStatus::NotYetSeen, peer.highest_signed_generation);
             }
             if peer.status == PeerStatus::NotYetSeen {
                 let soon = peer.next_probe_at.map_or(soon, |at| at.min(soon));
                 (peer.announce_backoff, peer.probe_round, peer.next_probe_at) = (backoff, None, Some(soon));
             }
-        } else if peer.is_alive() && peer.record_generation > peer.generation {
+        } else if peer.is_alive() && peer.highest_signed_generation > peer.generation {
             self.start_probe_round(node);
         }
         self.peers_needing_timer_update.push(node);
@@ -422,7 +423,7 @@ impl Membership {
             self.liveness_proof_expiries.remove(&node);
             self.peer_timers.retain(|(_, other)| *other != node);
             self.watcher_ring.remove(node);
-            self.swim.remove_member(Identity { node, generation: peer.generation });
+            self.swim.remove_member(SwimIdentity { node, generation: peer.generation });
             self.isolation.remove_peer(node);
             self.update_watchers_and_watched_peers();
         }
@@ -435,7 +436,7 @@ impl Membership {
     /// Notifies all live peers that this node is leaving, and stops all further activity.
     pub fn leave(&mut self, now: Mono) {
         self.set_now(now);
-        let frame = Frame::Leave(LeaveNotice { generation: self.generation() }).encode();
+        let frame = Frame::Leave(LeaveNotice { sender_generation: self.generation() }).encode();
         for to in self.live_peers() {
             self.send(to, frame.clone());
         }
@@ -492,13 +493,13 @@ impl Membership {
         }
         let is_evictable = |peer: &Peer| matches!(peer.status, PeerStatus::Down | PeerStatus::Left);
         let oldest =
-            self.peers.iter().filter(|(_, peer)| is_evictable(peer)).min_by_key(|(_, peer)| peer.down_at);
+            self.peers.iter().filter(|(_, peer)| is_evictable(peer)).min_by_key(|(_, peer)| peer.down_since);
         let Some(oldest) = oldest.map(|(node, _)| *node) else { return false };
         if let Some(peer) = self.peers.remove(&oldest) {
             self.down_peers.remove(&oldest);
             self.liveness_proof_expiries.remove(&oldest);
             self.peer_timers.retain(|(_, other)| *other != oldest);
-            self.swim.remove_member(Identity { node: oldest, generation: peer.generation });
+            self.swim.remove_member(SwimIdentity { node: oldest, generation: peer.generation });
         }
         true
     }
@@ -516,7 +517,7 @@ impl Membership {
             peer.is_watched = targets.contains(&node);
             if peer.is_watched {
                 peer.next_probe_at = Some(first);
-            } else if peer.is_alive() && peer.missing_since.is_none() {
+            } else if peer.is_alive() && peer.unresponsive_since.is_none() {
                 peer.next_probe_at = None;
             }
             self.peers_needing_timer_update.push(node);

@@ -44,7 +44,7 @@ impl ProbeRound {
 pub(super) struct PeerReports(Option<Box<BTreeMap<NodeId, Mono>>>);
 
 impl PeerReports {
-    pub(super) fn record(&mut self, from: NodeId, now: Mono) {
+    pub(super) fn record_report(&mut self, from: NodeId, now: Mono) {
         let reports = self.0.get_or_insert_default();
         if reports.len() >= REPORTS_PER_PEER_MAX
             && !reports.contains_key(&from)
@@ -70,7 +70,7 @@ impl PeerReports {
         }
     }
 
-    pub(super) fn withdraw(&mut self, from: NodeId) {
+    pub(super) fn withdraw_report(&mut self, from: NodeId) {
         if let Some(reports) = &mut self.0 {
             reports.remove(&from);
         }
@@ -91,9 +91,9 @@ pub(super) struct Peer {
     /// The generation in which the peer was seen or is expected.
     pub generation: u64,
     /// The highest generation in the peer's signed record.
-    pub record_generation: u64,
+    pub highest_signed_generation: u64,
     /// Whether to keep sending announcements until the peer becomes a member.
-    pub should_announce: bool,
+    pub needs_announcements: bool,
     pub announce_backoff: Duration,
     pub is_watched: bool,
     pub last_seen: Option<Mono>,
@@ -103,7 +103,7 @@ pub(super) struct Peer {
     /// peers.
     pub probe_round: Option<Box<ProbeRound>>,
     /// When the peer first failed to respond to a whole probe round.
-    pub missing_since: Option<Mono>,
+    pub unresponsive_since: Option<Mono>,
     /// Whether `Event::Suspect` has been emitted for the peer.
     pub is_suspect_event_emitted: bool,
     /// The SWIM incarnation number at which SWIM suspects the peer, or `None` if SWIM does not suspect it.
@@ -111,7 +111,7 @@ pub(super) struct Peer {
     pub unresponsive_reports: PeerReports,
     /// Members that report the peer as down.
     pub down_reports: PeerReports,
-    pub down_at: Option<Mono>,
+    pub down_since: Option<Mono>,
     pub down_notice_sent_at: Option<Mono>,
     /// The last time that this node moved to a new generation because this peer reported it as down.
     pub last_refuted_down_report_at: Option<Mono>,
@@ -126,20 +126,20 @@ impl Peer {
         Self {
             status: PeerStatus::NotYetSeen,
             generation,
-            record_generation: generation,
-            should_announce: false,
+            highest_signed_generation: generation,
+            needs_announcements: false,
             announce_backoff: backoff,
             is_watched: false,
             last_seen: None,
             rtt: None,
             next_probe_at: None,
             probe_round: None,
-            missing_since: None,
+            unresponsive_since: None,
             is_suspect_event_emitted: false,
             suspected_incarnation: None,
             unresponsive_reports: PeerReports::default(),
             down_reports: PeerReports::default(),
-            down_at: None,
+            down_since: None,
             down_notice_sent_at: None,
             last_refuted_down_report_at: None,
             load_report: None,
@@ -153,14 +153,14 @@ impl Peer {
     }
 
     pub(super) fn is_suspect(&self) -> bool {
-        self.missing_since.is_some() || self.suspected_incarnation.is_some()
+        self.unresponsive_since.is_some() || self.suspected_incarnation.is_some()
     }
 
     /// Clears the peer's probe round, all suspicion of it, and all reports about it. Called once the peer is
     /// known to be alive or gone.
     pub(super) fn clear_suspicion(&mut self) {
         self.probe_round = None;
-        self.missing_since = None;
+        self.unresponsive_since = None;
         self.is_suspect_event_emitted = false;
         self.suspected_incarnation = None;
         self.unresponsive_reports.clear();

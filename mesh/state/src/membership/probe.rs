@@ -1,6 +1,6 @@
 //! Timer handling and probing.
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 use super::peer::{PeerStatus, ProbeRound};
 use super::wire::{DownNotice, Frame, Probe};
 use super::{Event, Membership};
@@ -85,7 +85,7 @@ impl Membership {
             peer.next_probe_at = peer.next_probe_at.map(|at| at.max(now));
             self.peers_needing_timer_update.push(node);
             if peer.is_alive() {
-                peer.missing_since = None;
+                peer.unresponsive_since = None;
                 self.start_probe_round(node);
             }
         }
@@ -97,7 +97,7 @@ impl Membership {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         match (&peer.probe_round, peer.next_probe_at) {
             (Some(round), _) if round.deadline <= now => {
-                let attempts = if peer.is_alive() && peer.missing_since.is_none() {
+                let attempts = if peer.is_alive() && peer.unresponsive_since.is_none() {
                     usize::from(self.timing.watch_timing_for_rtt(peer.rtt).attempts)
                 } else {
                     1
@@ -123,13 +123,14 @@ impl Membership {
     /// Probes a node that is not yet a member, and schedules the next attempt with backoff.
     pub(super) fn probe_not_yet_seen_peer(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get(&node) else { return };
-        let (backoff, announce, generation) = (peer.announce_backoff, peer.should_announce, peer.generation);
+        let (backoff, announce, generation) =
+            (peer.announce_backoff, peer.needs_announcements, peer.generation);
         let retry_at = self.now + backoff + self.random_jitter(backoff / 4);
         if announce {
-            self.swim.announce(Identity { node, generation });
+            self.swim.announce(SwimIdentity { node, generation });
         }
         self.start_probe_round(node);
-        let delays = Backoff { initial: self.timing.announce_min, max: self.timing.announce_max };
+        let delays = Backoff { initial_delay: self.timing.announce_min, max_delay: self.timing.announce_max };
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.announce_backoff = delays.next_delay(backoff);
             // A response ends the round. A timeout is not treated as a failure.
@@ -157,7 +158,7 @@ impl Membership {
     fn send_next_probe_of_round(&mut self, node: NodeId) {
         let (now, health_penalty) = (self.now, self.local_overload_score);
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        let timeout = self.timing.probe_timeout(peer.rtt);
+        let timeout = self.timing.watcher_probe_timeout(peer.rtt);
         let Some(round) = &mut peer.probe_round else { return };
         let nonce = round.first_nonce.wrapping_add(u32::try_from(round.sent_at.len()).unwrap_or_default());
         round.sent_at.push(now);
@@ -178,7 +179,7 @@ impl Membership {
     pub(super) fn build_probe(&mut self, to: NodeId, nonce: u32) -> Probe {
         let (now, version) = (self.now, self.load_report_version);
         let mut load = None;
-        if !self.load_report.is_empty()
+        if !self.own_load_report.is_empty()
             && let Some(peer) = self.peers.get_mut(&to)
         {
             let due = peer.last_sent_load_report.as_deref().is_none_or(|&(sent_version, at)| {
@@ -188,10 +189,10 @@ impl Membership {
             });
             if due {
                 peer.last_sent_load_report = Some(Box::new((version, now)));
-                load = Some(self.load_report.clone());
+                load = Some(self.own_load_report.clone());
             }
         }
-        Probe { generation: self.generation(), nonce, load_report: load }
+        Probe { sender_generation: self.generation(), nonce, load_report: load }
     }
 
     fn handle_unanswered_probe_round(&mut self, node: NodeId) {
@@ -227,11 +228,16 @@ impl Membership {
             return;
         }
         peer.down_notice_sent_at = Some(now);
-        let known =
-            Some(peer.generation.max(peer.record_generation)).filter(|known| *known > down_generation);
+        let known = Some(peer.generation.max(peer.highest_signed_generation))
+            .filter(|known| *known > down_generation);
         self.send(
             node,
-            Frame::DownNotice(DownNotice { generation, down_generation, highest_generation: known }).encode(),
+            Frame::DownNotice(DownNotice {
+                sender_generation: generation,
+                recipient_down_generation: down_generation,
+                recipient_highest_generation: known,
+            })
+            .encode(),
         );
     }
 
@@ -277,8 +283,10 @@ impl Membership {
                 let rtt = |node: NodeId| self.peers.get(&node).and_then(|peer| peer.rtt);
                 let after = match &timer {
                     Timer::SendIndirectProbe { probed_id, .. } => {
-                        self.indirect_probe_delay =
-                            stretch(self.timing.swim_timeout(rtt(probed_id.node)), self.local_overload_score);
+                        self.indirect_probe_delay = stretch(
+                            self.timing.swim_probe_timeout(rtt(probed_id.node)),
+                            self.local_overload_score,
+                        );
                         self.indirect_probe_delay
                     }
                     // Leave time for the indirect probes, which take two round trips.
@@ -304,12 +312,12 @@ impl Membership {
         }
     }
 
-    fn set_swim_timer(&mut self, after: Duration, timer: Timer<Identity>) {
+    fn set_swim_timer(&mut self, after: Duration, timer: Timer<SwimIdentity>) {
         self.swim_timer_sequence_number += 1;
         self.swim_timers.insert((self.now + after, self.swim_timer_sequence_number), timer);
     }
 
-    fn handle_swim_suspicion(&mut self, id: Identity, incarnation: u16) {
+    fn handle_swim_suspicion(&mut self, id: SwimIdentity, incarnation: u16) {
         let Some(peer) = self.peers.get_mut(&id.node) else { return };
         if peer.is_alive() && peer.generation == id.generation {
             let is_new_suspect = !std::mem::replace(&mut peer.is_suspect_event_emitted, true);
@@ -321,13 +329,13 @@ impl Membership {
         }
     }
 
-    fn handle_swim_timer(&mut self, timer: Timer<Identity>) {
+    fn handle_swim_timer(&mut self, timer: Timer<SwimIdentity>) {
         if let Timer::ChangeSuspectToDown { member_id, .. } = &timer {
             let Some(peer) = self.peers.get(&member_id.node) else { return };
             if peer.suspected_incarnation.is_none() || peer.generation != member_id.generation {
                 return; // The peer was seen since, or has a new generation.
             }
-            if peer.missing_since.is_none()
+            if peer.unresponsive_since.is_none()
                 || self.are_down_decisions_paused()
                 || self.is_seen_indirectly(member_id.node)
             {
@@ -342,7 +350,7 @@ impl Membership {
     }
 
     /// Clears SWIM's suspicion of a peer that this node has seen.
-    pub(super) fn refute_suspicion(&mut self, id: Identity, incarnation: u16) {
+    pub(super) fn refute_suspicion(&mut self, id: SwimIdentity, incarnation: u16) {
         self.swim.set_member_state(id, incarnation.saturating_add(1), State::Alive);
     }
 }

@@ -1,6 +1,6 @@
 //! Handling of incoming membership datagrams.
 
-use super::identity::{Identity, MemberUpdate, decode_datagram};
+use super::identity::{MemberUpdate, SwimIdentity, decode_datagram};
 use super::peer::{Peer, PeerStatus};
 use super::wire::{Frame, UnresponsiveReport};
 use super::{DatagramError, Event, Membership};
@@ -49,7 +49,7 @@ impl Membership {
         match frame {
             Frame::Swim(body) => self.handle_swim_datagram(from, body)?,
             Frame::Probe(probe) => {
-                if self.update_sender_membership(from, probe.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, probe.sender_generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     self.store_load_report(from, probe.load_report);
                     let response = self.build_probe(from, probe.nonce);
@@ -57,38 +57,48 @@ impl Membership {
                 }
             }
             Frame::Ack(response) => {
-                if self.update_sender_membership(from, response.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, response.sender_generation)? == SenderStatus::Live {
                     let measured = self.record_rtt_sample(from, response.nonce);
                     self.mark_seen(from, measured);
                     self.store_load_report(from, response.load_report);
                 }
             }
-            Frame::UnresponsiveReport(UnresponsiveReport { generation, subject }) => {
+            Frame::UnresponsiveReport(UnresponsiveReport {
+                sender_generation: generation,
+                unresponsive_node: subject,
+            }) => {
                 if self.update_sender_membership(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     self.handle_unresponsive_report(from, subject);
                 }
             }
-            Frame::Retraction(UnresponsiveReport { generation, subject }) => {
+            Frame::ReportRetraction(UnresponsiveReport {
+                sender_generation: generation,
+                unresponsive_node: subject,
+            }) => {
                 if self.update_sender_membership(from, generation)? == SenderStatus::Live {
                     self.mark_seen(from, false);
                     if let Some(peer) = self.peers.get_mut(&subject.node) {
-                        peer.unresponsive_reports.withdraw(from);
-                        peer.down_reports.withdraw(from);
+                        peer.unresponsive_reports.withdraw_report(from);
+                        peer.down_reports.withdraw_report(from);
                     }
                 }
             }
             Frame::DownNotice(notice) => {
                 // Accept the notice even from a peer that is down: after a partition, each side considers the
                 // other down.
-                let sender_status = self.update_sender_membership(from, notice.generation)?;
+                let sender_status = self.update_sender_membership(from, notice.sender_generation)?;
                 if sender_status == SenderStatus::Live {
                     self.mark_seen(from, false);
                 }
-                self.handle_down_notice(from, notice.down_generation, notice.highest_generation);
+                self.handle_down_notice(
+                    from,
+                    notice.recipient_down_generation,
+                    notice.recipient_highest_generation,
+                );
             }
             Frame::Leave(notice) => {
-                if self.update_sender_membership(from, notice.generation)? == SenderStatus::Live {
+                if self.update_sender_membership(from, notice.sender_generation)? == SenderStatus::Live {
                     self.handle_leave(from);
                 }
             }
@@ -130,7 +140,7 @@ impl Membership {
 
     /// Handles gossip about a member. The report is not trusted alone, but triggers a probe.
     fn handle_member_update(&mut self, from: NodeId, update: &MemberUpdate) {
-        let Identity { node, generation } = update.subject;
+        let SwimIdentity { node, generation } = update.member;
         if node == self.local_id {
             if update.state == State::Down {
                 self.handle_down_notice(from, generation, None);
@@ -156,7 +166,7 @@ impl Membership {
                     return;
                 }
                 if update.state == State::Down {
-                    peer.down_reports.record(from, now);
+                    peer.down_reports.record_report(from, now);
                     self.must_reevaluate_suspected_peers = true;
                 }
                 self.start_probe_round(node);
@@ -176,7 +186,7 @@ impl Membership {
         }
         let (backoff, now) = (self.timing.announce_min, self.now);
         let peer = self.peers.entry(from).or_insert_with(|| Peer::new_not_yet_seen(generation, backoff));
-        if generation < peer.generation.max(peer.record_generation) {
+        if generation < peer.generation.max(peer.highest_signed_generation) {
             self.send_down_notice(from, generation);
             return Ok(SenderStatus::Stale);
         }
@@ -190,7 +200,7 @@ impl Membership {
                 // Datagrams sent before the peer left may still arrive. Later ones come from a restarted
                 // process that reused the generation because it could not be persisted.
                 PeerStatus::Left => {
-                    if peer.down_at.is_some_and(|at| now.since(at) > LEAVE_GRACE_PERIOD) {
+                    if peer.down_since.is_some_and(|at| now.since(at) > LEAVE_GRACE_PERIOD) {
                         self.send_down_notice(from, generation);
                     }
                     return Ok(SenderStatus::Stale);
@@ -208,14 +218,14 @@ impl Membership {
         }
         peer.clear_suspicion();
         peer.probe_round = round;
-        (peer.status, peer.down_at, peer.should_announce) = (PeerStatus::Alive, None, false);
+        (peer.status, peer.down_since, peer.needs_announcements) = (PeerStatus::Alive, None, false);
         (peer.next_probe_at, peer.load_report, peer.last_sent_load_report) = (None, None, None);
         if peer.is_watched || is_restart {
             peer.next_probe_at = Some(self.now);
         }
         self.liveness_proof_expiries.remove(&from);
         self.watcher_ring.insert(from);
-        self.swim.set_member_state(Identity { node: from, generation }, 0, State::Alive);
+        self.swim.set_member_state(SwimIdentity { node: from, generation }, 0, State::Alive);
         self.emit_event(Event::Up { node: from, generation, came });
         self.peers_needing_timer_update.push(from);
         self.update_watchers_and_watched_peers();
@@ -247,7 +257,7 @@ impl Membership {
         peer.last_seen = Some(now);
         self.peers_needing_timer_update.push(node);
         if let Some(incarnation) = suspected {
-            self.refute_suspicion(Identity { node, generation }, incarnation);
+            self.refute_suspicion(SwimIdentity { node, generation }, incarnation);
         }
         if is_indirect {
             self.start_probe_round(node);
@@ -255,7 +265,7 @@ impl Membership {
             self.emit_event(Event::Up { node, generation, came: false });
         }
         if had_sent_verdict {
-            self.retract_unresponsive_report(Identity { node, generation });
+            self.retract_unresponsive_report(SwimIdentity { node, generation });
         }
         self.update_isolation_on_peer_seen(node);
     }
@@ -270,7 +280,7 @@ impl Membership {
 
     /// Handles a watcher's report that `subject` is unresponsive. Such reports come directly from the watcher
     /// and are never relayed.
-    fn handle_unresponsive_report(&mut self, from: NodeId, subject: Identity) {
+    fn handle_unresponsive_report(&mut self, from: NodeId, subject: SwimIdentity) {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&subject.node) else { return };
         if !peer.is_alive() || peer.generation != subject.generation || from == subject.node {
@@ -279,10 +289,10 @@ impl Membership {
         let veto = self.timing.silence_before_unresponsive_report(peer.rtt);
         if peer.last_seen.is_some_and(|at| now.since(at) < veto) {
             // This node saw the peer while the watcher did not. Record the report and probe the peer.
-            peer.down_reports.record(from, now);
+            peer.down_reports.record_report(from, now);
             self.start_probe_round(subject.node);
         } else {
-            peer.unresponsive_reports.record(from, now);
+            peer.unresponsive_reports.record_report(from, now);
             self.must_reevaluate_suspected_peers = true;
         }
     }
@@ -290,12 +300,12 @@ impl Membership {
     fn handle_leave(&mut self, node: NodeId) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.clear_suspicion();
-        (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Left, None, Some(self.now));
+        (peer.status, peer.next_probe_at, peer.down_since) = (PeerStatus::Left, None, Some(self.now));
         let generation = peer.generation;
         self.isolation.remove_peer(node);
         self.liveness_proof_expiries.remove(&node);
         self.watcher_ring.remove(node);
-        self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
+        self.swim.set_member_state(SwimIdentity { node, generation }, 0, State::Down);
         self.peers_needing_timer_update.push(node);
         self.emit_event(Event::Left { node });
         self.update_watchers_and_watched_peers();

@@ -11,7 +11,7 @@
 //! - "Down" overrides every incarnation, so generations come from signed records.
 
 use super::Timing;
-use super::identity::{Identity, SwimCodec, encode_header_only};
+use super::identity::{SwimCodec, SwimIdentity, encode_header_only};
 use foca::{Config, Foca, Header, Member, NoCustomBroadcast, Notification, PeriodicParams, State, Timer};
 use rand::rngs::Xoshiro256PlusPlus;
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -27,34 +27,34 @@ const SWIM_PACKET_BYTES_MAX: NonZeroUsize = NonZeroUsize::new(super::MESSAGE_BYT
 /// Actions requested by foca. Drained after each call.
 #[derive(Default)]
 pub(super) struct SwimActions {
-    pub outgoing_packets: Vec<(Identity, Vec<u8>)>,
-    pub timers: Vec<(Duration, Timer<Identity>)>,
-    pub down_members: Vec<Identity>,
+    pub outgoing_packets: Vec<(SwimIdentity, Vec<u8>)>,
+    pub timers: Vec<(Duration, Timer<SwimIdentity>)>,
+    pub down_members: Vec<SwimIdentity>,
 }
 
-impl foca::Runtime<Identity> for SwimActions {
-    fn notify(&mut self, notification: Notification<'_, Identity>) {
+impl foca::Runtime<SwimIdentity> for SwimActions {
+    fn notify(&mut self, notification: Notification<'_, SwimIdentity>) {
         if let Notification::MemberDown(id) = notification {
             self.down_members.push(*id);
         }
     }
 
-    fn send_to(&mut self, to: Identity, data: &[u8]) {
+    fn send_to(&mut self, to: SwimIdentity, data: &[u8]) {
         self.outgoing_packets.push((to, data.to_vec()));
     }
 
-    fn submit_after(&mut self, event: Timer<Identity>, after: Duration) {
+    fn submit_after(&mut self, event: Timer<SwimIdentity>, after: Duration) {
         self.timers.push((after, event));
     }
 }
 
 pub(super) struct Swim {
-    foca: Foca<Identity, SwimCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
+    foca: Foca<SwimIdentity, SwimCodec, Xoshiro256PlusPlus, NoCustomBroadcast>,
     actions: SwimActions,
 }
 
 impl Swim {
-    pub(super) fn new(me: Identity, timing: &Timing, rng: Xoshiro256PlusPlus) -> Self {
+    pub(super) fn new(me: SwimIdentity, timing: &Timing, rng: Xoshiro256PlusPlus) -> Self {
         let config = Config {
             probe_period: timing.swim_period,
             probe_rtt: timing.swim_timeout_min,
@@ -76,12 +76,12 @@ impl Swim {
         Self { foca: Foca::new(me, config, rng, SwimCodec), actions: SwimActions::default() }
     }
 
-    pub(super) fn local_identity(&self) -> Identity {
+    pub(super) fn local_identity(&self) -> SwimIdentity {
         *self.foca.identity()
     }
 
     /// Sets a member's state, as established by the member itself or by sufficient evidence.
-    pub(super) fn set_member_state(&mut self, id: Identity, incarnation: u16, state: State) {
+    pub(super) fn set_member_state(&mut self, id: SwimIdentity, incarnation: u16, state: State) {
         // foca can only fail here with an encoding error, and one member always fits in a packet.
         let _ = self.foca.apply_many(
             std::iter::once(Member::new(id, incarnation, state)),
@@ -93,26 +93,27 @@ impl Swim {
     /// Changes this node's identity to a later generation.
     pub(super) fn set_generation(&mut self, generation: u64) {
         // foca can only fail here with an encoding error, and one member always fits in a packet.
-        let _ =
-            self.foca.change_identity(Identity { generation, ..self.local_identity() }, &mut self.actions);
+        let _ = self
+            .foca
+            .change_identity(SwimIdentity { generation, ..self.local_identity() }, &mut self.actions);
     }
 
     /// Removes a member from foca's list.
-    pub(super) fn remove_member(&mut self, id: Identity) {
+    pub(super) fn remove_member(&mut self, id: SwimIdentity) {
         let _ = self.foca.apply_many(std::iter::once(Member::down(id)), false, &mut self.actions);
         let _ = self.foca.handle_timer(Timer::RemoveDown(id), &mut self.actions);
     }
 
-    pub(super) fn announce(&mut self, to: Identity) {
+    pub(super) fn announce(&mut self, to: SwimIdentity) {
         let _ = self.foca.announce(to, &mut self.actions);
     }
 
     /// Passes a live member's message to foca, without its gossip about other members.
-    pub(super) fn handle_message(&mut self, header: &Header<Identity>) -> Result<(), foca::Error> {
+    pub(super) fn handle_message(&mut self, header: &Header<SwimIdentity>) -> Result<(), foca::Error> {
         self.foca.handle_data(&encode_header_only(header), &mut self.actions)
     }
 
-    pub(super) fn handle_timer(&mut self, timer: Timer<Identity>) {
+    pub(super) fn handle_timer(&mut self, timer: Timer<SwimIdentity>) {
         // A probe cycle that was interrupted by a freeze recovers in the next cycle.
         let _ = self.foca.handle_timer(timer, &mut self.actions);
     }

@@ -1,14 +1,14 @@
 //! Golden tests of the wire format. Other versions send and expect exactly these bytes.
 
-use super::identity::{Identity, SwimCodec, decode_datagram};
+use super::identity::{SwimCodec, SwimIdentity, decode_datagram};
 use super::wire::{DownNotice, Frame, LeaveNotice, Probe, UnresponsiveReport};
 use super::{DatagramError, LOAD_BYTES_MAX};
 use foca::{Codec as _, Header, Member, Message, State};
 use orbweave_model::NodeId;
 use orbweave_model::wire::WireError;
 
-const A: Identity = Identity { node: NodeId([0xaa; 32]), generation: 1_790_000_000_000 };
-const B: Identity = Identity { node: NodeId([0xbb; 32]), generation: 7 };
+const A: SwimIdentity = SwimIdentity { node: NodeId([0xaa; 32]), generation: 1_790_000_000_000 };
+const B: SwimIdentity = SwimIdentity { node: NodeId([0xbb; 32]), generation: 7 };
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -24,7 +24,7 @@ fn assert_golden(name: &str, golden: &str, frame: &Frame<'_>) {
     assert_eq!(&Frame::decode(&unhex(golden)).unwrap(), frame, "the decoding of {name} changed");
 }
 
-fn encode_swim(message: Message<Identity>, updates: &[Member<Identity>]) -> Vec<u8> {
+fn encode_swim(message: Message<SwimIdentity>, updates: &[Member<SwimIdentity>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     SwimCodec.encode_header(&Header { src: A, src_incarnation: 3, dst: B, message }, &mut bytes).unwrap();
     if !updates.is_empty() {
@@ -36,7 +36,7 @@ fn encode_swim(message: Message<Identity>, updates: &[Member<Identity>]) -> Vec<
 
 #[test]
 fn every_kind_of_datagram_keeps_its_bytes() {
-    let probe = Probe { generation: A.generation, nonce: 0xdead_beef, load_report: None };
+    let probe = Probe { sender_generation: A.generation, nonce: 0xdead_beef, load_report: None };
     let loaded = Probe { load_report: Some(vec![1, 2, 3]), ..probe.clone() };
     let (ping, gossip) = (
         encode_swim(Message::Ping(9), &[]),
@@ -54,19 +54,23 @@ fn every_kind_of_datagram_keeps_its_bytes() {
     assert_golden(
         "verdict",
         golden!("verdict"),
-        &Frame::UnresponsiveReport(UnresponsiveReport { generation: 7, subject: A }),
+        &Frame::UnresponsiveReport(UnresponsiveReport { sender_generation: 7, unresponsive_node: A }),
     );
     assert_golden(
         "retraction",
         golden!("retraction"),
-        &Frame::Retraction(UnresponsiveReport { generation: 7, subject: A }),
+        &Frame::ReportRetraction(UnresponsiveReport { sender_generation: 7, unresponsive_node: A }),
     );
     assert_golden(
         "buried",
         golden!("buried"),
-        &Frame::DownNotice(DownNotice { generation: 7, down_generation: 6, highest_generation: None }),
+        &Frame::DownNotice(DownNotice {
+            sender_generation: 7,
+            recipient_down_generation: 6,
+            recipient_highest_generation: None,
+        }),
     );
-    assert_golden("leave", golden!("leave"), &Frame::Leave(LeaveNotice { generation: 7 }));
+    assert_golden("leave", golden!("leave"), &Frame::Leave(LeaveNotice { sender_generation: 7 }));
     assert_golden("ping", golden!("swim-ping"), &Frame::Swim(&ping));
     assert_golden("ping request", golden!("swim-ping-request"), &Frame::Swim(&request));
     assert_golden("gossip", golden!("swim-gossip"), &Frame::Swim(&gossip));
@@ -89,7 +93,7 @@ fn swim_messages_survive_the_round_trip() {
         let (header, updates) =
             decode_datagram(&encode_swim(message.clone(), &[Member::new(B, 1, State::Down)])).unwrap();
         assert_eq!((header.message, header.src, header.dst), (message, A, B));
-        assert!(updates.len() == 1 && updates[0].subject == B && updates[0].state == State::Down);
+        assert!(updates.len() == 1 && updates[0].member == B && updates[0].state == State::Down);
     }
 }
 
@@ -97,14 +101,14 @@ fn swim_messages_survive_the_round_trip() {
 fn unknown_cbor_keys_are_skipped() {
     // {0: 7, 9: "new"}
     let leave = [&[5u8][..], &[0xa2, 0x00, 0x07, 0x09, 0x63, b'n', b'e', b'w']].concat();
-    assert_eq!(Frame::decode(&leave), Ok(Frame::Leave(LeaveNotice { generation: 7 })));
+    assert_eq!(Frame::decode(&leave), Ok(Frame::Leave(LeaveNotice { sender_generation: 7 })));
 }
 
 #[test]
 fn invalid_datagrams_yield_specific_errors() {
     assert_eq!(Frame::decode(&[]), Err(DatagramError::Empty));
     assert_eq!(Frame::decode(&[77, 1]), Err(DatagramError::UnknownKind(77)));
-    let oversized = Probe { generation: 1, nonce: 1, load_report: Some(vec![0; LOAD_BYTES_MAX + 1]) };
+    let oversized = Probe { sender_generation: 1, nonce: 1, load_report: Some(vec![0; LOAD_BYTES_MAX + 1]) };
     assert!(matches!(
         Frame::decode(&Frame::Probe(oversized).encode()),
         Err(DatagramError::Wire(WireError::TooLong { .. }))

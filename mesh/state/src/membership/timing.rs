@@ -111,7 +111,7 @@ impl Timing {
     }
 
     /// Returns the timeout of one probe to a watched node.
-    pub(super) fn probe_timeout(&self, rtt: Option<Duration>) -> Duration {
+    pub(super) fn watcher_probe_timeout(&self, rtt: Option<Duration>) -> Duration {
         self.watch_timing_for_rtt(rtt).timeout_min.max(rtt.unwrap_or_default().saturating_mul(2))
     }
 
@@ -120,13 +120,13 @@ impl Timing {
     pub(super) fn silence_before_unresponsive_report(&self, rtt: Option<Duration>) -> Duration {
         let rtt = rtt.unwrap_or_default();
         let silence = self
-            .probe_timeout(Some(rtt))
+            .watcher_probe_timeout(Some(rtt))
             .saturating_mul(u32::from(self.watch_timing_for_rtt(Some(rtt)).attempts));
         silence / 4 * 3
     }
 
     /// Returns the timeout of a direct SWIM probe.
-    pub(super) fn swim_timeout(&self, rtt: Option<Duration>) -> Duration {
+    pub(super) fn swim_probe_timeout(&self, rtt: Option<Duration>) -> Duration {
         self.swim_timeout_min.max(rtt.unwrap_or_default().saturating_mul(3))
     }
 }

@@ -1,7 +1,7 @@
 //! Decides when a member is down, based on its watchers' reports that it is unresponsive (verdicts). Also
 //! tracks whether this node suspects that it is itself isolated.
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 use super::peer::{Peer, PeerStatus};
 use super::wire::{Frame, UnresponsiveReport};
 use super::{DownCause, Event, Membership, Timing};
@@ -78,16 +78,19 @@ impl Membership {
         let now = self.now;
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let is_new_suspect = !std::mem::replace(&mut peer.is_suspect_event_emitted, true);
-        let first = peer.missing_since.is_none();
-        peer.missing_since.get_or_insert(now);
+        let first = peer.unresponsive_since.is_none();
+        peer.unresponsive_since.get_or_insert(now);
         self.isolation.peers_yet_to_respond.remove(&node);
         if is_new_suspect {
             self.emit_event(Event::Suspect { node });
         }
         if first {
-            let missing =
-                self.peers.values().filter(|peer| peer.is_alive() && peer.missing_since.is_some()).count();
-            self.check_connectivity(if missing > 1 { usize::MAX } else { CONNECTIVITY_CHECK_PEERS });
+            let missing = self
+                .peers
+                .values()
+                .filter(|peer| peer.is_alive() && peer.unresponsive_since.is_some())
+                .count();
+            self.check_own_connectivity(if missing > 1 { usize::MAX } else { CONNECTIVITY_CHECK_PEERS });
         }
         self.update_isolation_suspicion();
         self.probe_other_watchers(node);
@@ -107,7 +110,7 @@ impl Membership {
 
     /// Probes up to `peer_limit` peers that were not seen recently, to find out whether this node itself has
     /// lost connectivity.
-    fn check_connectivity(&mut self, peer_limit: usize) {
+    fn check_own_connectivity(&mut self, peer_limit: usize) {
         let now = self.now;
         if self
             .isolation
@@ -125,7 +128,7 @@ impl Membership {
         for node in live.into_iter().take(peer_limit) {
             let Some(peer) = self.peers.get(&node) else { continue };
             let recently_seen = peer.last_seen.is_some_and(|at| now.since(at) < RECENTLY_SEEN_WINDOW);
-            if peer.missing_since.is_none() && !recently_seen {
+            if peer.unresponsive_since.is_none() && !recently_seen {
                 self.isolation.peers_yet_to_respond.insert(node);
                 self.start_probe_round(node);
             }
@@ -143,7 +146,7 @@ impl Membership {
             let Some(peer) = self.peers.get(&watcher) else { continue };
             let recently_seen =
                 peer.last_seen.is_some_and(|at| self.now.since(at) < self.timing.lan.patience);
-            if peer.is_alive() && peer.missing_since.is_none() && !recently_seen {
+            if peer.is_alive() && peer.unresponsive_since.is_none() && !recently_seen {
                 self.start_probe_round(watcher);
             }
         }
@@ -166,7 +169,7 @@ impl Membership {
     /// this node began to suspect its own isolation.
     fn is_peer_lost(&self, node: NodeId, peer: &Peer) -> bool {
         peer.is_alive()
-            && (peer.missing_since.is_some()
+            && (peer.unresponsive_since.is_some()
                 || self.watchers_reporting_unresponsive(node, peer).len() >= UNRESPONSIVE_REPORTS_REQUIRED)
             && !self.is_seen_indirectly(node)
     }
@@ -177,7 +180,7 @@ impl Membership {
             (self.now, self.isolation.last_suspicion_timed_out_at, self.timing.doubt_window);
         let just_lost = |peer: &Peer| {
             peer.status == PeerStatus::Down
-                && peer.down_at.is_some_and(|at| at > evaluated_until && now.since(at) <= window)
+                && peer.down_since.is_some_and(|at| at > evaluated_until && now.since(at) <= window)
         };
         let is_counted = |(node, peer): &(&NodeId, &Peer)| {
             peer.is_alive() || just_lost(peer) || self.is_seen_indirectly(**node)
@@ -217,7 +220,7 @@ impl Membership {
         self.emit_event(Event::SelfDoubt { on: false });
         let lost = self.peers.iter().filter(|(node, peer)| self.is_peer_lost(**node, peer));
         let lost: Vec<(NodeId, DownCause)> = lost
-            .map(|(node, peer)| match peer.missing_since {
+            .map(|(node, peer)| match peer.unresponsive_since {
                 Some(_) => (*node, DownCause::Swim),
                 None => (
                     *node,
@@ -243,7 +246,8 @@ impl Membership {
             .peers
             .iter()
             .filter(|(_, peer)| {
-                peer.is_alive() && (peer.missing_since.is_some() || !peer.unresponsive_reports.is_empty())
+                peer.is_alive()
+                    && (peer.unresponsive_since.is_some() || !peer.unresponsive_reports.is_empty())
             })
             .map(|(node, _)| *node)
             .collect();
@@ -269,7 +273,7 @@ impl Membership {
         if !peer.is_alive() {
             return;
         }
-        let missing = peer.missing_since.is_some();
+        let missing = peer.unresponsive_since.is_some();
         if missing
             && watchers.contains(&self.local_id)
             && !peer.unresponsive_reports.has_recent_from(self.local_id, now, UNRESPONSIVE_REPORT_INTERVAL)
@@ -302,16 +306,20 @@ impl Membership {
     /// the grace period must not block the decision forever.
     fn is_watcher_reachable(&self, watcher: NodeId) -> bool {
         let grace = self.timing.unreachable_grace;
-        let missing = self.peers.get(&watcher).and_then(|peer| peer.missing_since);
+        let missing = self.peers.get(&watcher).and_then(|peer| peer.unresponsive_since);
         missing.is_none_or(|since| self.now.since(since) < grace)
     }
 
     fn broadcast_unresponsive_report(&mut self, node: NodeId) {
         let (now, me, generation) = (self.now, self.local_id, self.generation());
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        peer.unresponsive_reports.record(me, now);
-        let subject = Identity { node, generation: peer.generation };
-        let frame = Frame::UnresponsiveReport(UnresponsiveReport { generation, subject }).encode();
+        peer.unresponsive_reports.record_report(me, now);
+        let subject = SwimIdentity { node, generation: peer.generation };
+        let frame = Frame::UnresponsiveReport(UnresponsiveReport {
+            sender_generation: generation,
+            unresponsive_node: subject,
+        })
+        .encode();
         for to in self.live_peers() {
             if to != node {
                 self.send(to, frame.clone());
@@ -324,8 +332,12 @@ impl Membership {
     ///
     /// A node that is unresponsive to only one watcher at a time is therefore never declared down. Each such
     /// outage costs that watcher two messages to every member.
-    pub(super) fn retract_unresponsive_report(&mut self, subject: Identity) {
-        let frame = Frame::Retraction(UnresponsiveReport { generation: self.generation(), subject }).encode();
+    pub(super) fn retract_unresponsive_report(&mut self, subject: SwimIdentity) {
+        let frame = Frame::ReportRetraction(UnresponsiveReport {
+            sender_generation: self.generation(),
+            unresponsive_node: subject,
+        })
+        .encode();
         for to in self.live_peers() {
             if to != subject.node {
                 self.send(to, frame.clone());
@@ -339,12 +351,12 @@ impl Membership {
             return;
         }
         peer.clear_suspicion();
-        (peer.status, peer.next_probe_at, peer.down_at) = (PeerStatus::Down, None, Some(self.now));
+        (peer.status, peer.next_probe_at, peer.down_since) = (PeerStatus::Down, None, Some(self.now));
         let generation = peer.generation;
         self.next_down_peer_probe_at = self.next_down_peer_probe_at.max(self.now + self.timing.announce_min);
         self.watcher_ring.remove(node);
         self.isolation.peers_yet_to_respond.remove(&node);
-        self.swim.set_member_state(Identity { node, generation }, 0, State::Down);
+        self.swim.set_member_state(SwimIdentity { node, generation }, 0, State::Down);
         self.peers_needing_timer_update.push(node);
         self.emit_event(Event::Down { node, generation, cause });
         // Notify the node, in case it is still alive.
@@ -355,7 +367,7 @@ impl Membership {
     }
 
     /// Declares a member down after SWIM's suspicion timer has expired.
-    pub(super) fn handle_swim_down(&mut self, id: Identity) {
+    pub(super) fn handle_swim_down(&mut self, id: SwimIdentity) {
         if self.peers.get(&id.node).is_some_and(|peer| peer.generation == id.generation) {
             self.declare_down(id.node, DownCause::Swim);
         }

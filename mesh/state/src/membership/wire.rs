@@ -1,7 +1,7 @@
 //! The wire format of membership datagrams: a one-byte kind tag, followed by CBOR with integer keys. A SWIM
 //! header is followed by a two-byte big-endian count and that many member updates.
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{WireError, decode_open, encode};
 use orbweave_model::{NodeId, limit};
@@ -63,7 +63,7 @@ pub enum DatagramError {
 pub(super) struct Probe {
     /// The sender's own generation.
     #[n(0)]
-    pub generation: u64,
+    pub sender_generation: u64,
     /// The number that identifies the probe. The response echoes it.
     #[n(1)]
     pub nonce: u32,
@@ -78,10 +78,10 @@ pub(super) struct Probe {
 pub(super) struct UnresponsiveReport {
     /// The sender's own generation.
     #[n(0)]
-    pub generation: u64,
+    pub sender_generation: u64,
     /// The unresponsive node.
     #[n(1)]
-    pub subject: Identity,
+    pub unresponsive_node: SwimIdentity,
 }
 
 /// A notice that the sender considers the recipient to be down. The recipient must move to a new generation.
@@ -90,13 +90,13 @@ pub(super) struct UnresponsiveReport {
 pub(super) struct DownNotice {
     /// The sender's own generation.
     #[n(0)]
-    pub generation: u64,
+    pub sender_generation: u64,
     /// The recipient's generation that is considered down.
     #[n(1)]
-    pub down_generation: u64,
-    /// The highest known generation of the recipient, if it is higher than `down_generation`.
+    pub recipient_down_generation: u64,
+    /// The highest known generation of the recipient, if it is higher than `recipient_down_generation`.
     #[n(2)]
-    pub highest_generation: Option<u64>,
+    pub recipient_highest_generation: Option<u64>,
 }
 
 /// A notice that the sender is leaving deliberately.
@@ -105,7 +105,7 @@ pub(super) struct DownNotice {
 pub(super) struct LeaveNotice {
     /// The sender's own generation.
     #[n(0)]
-    pub generation: u64,
+    pub sender_generation: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub(super) enum Frame<'a> {
     DownNotice(DownNotice),
     Leave(LeaveNotice),
     /// A retraction of the sender's report that a node is unresponsive, because the node is responding again.
-    Retraction(UnresponsiveReport),
+    ReportRetraction(UnresponsiveReport),
 }
 
 impl<'a> Frame<'a> {
@@ -134,7 +134,7 @@ impl<'a> Frame<'a> {
             UNRESPONSIVE_REPORT_FRAME_TAG => Self::UnresponsiveReport(decode_open("a verdict", body, max)?),
             DOWN_NOTICE_FRAME_TAG => Self::DownNotice(decode_open("a down notice", body, max)?),
             LEAVE_FRAME_TAG => Self::Leave(decode_open("a leave notice", body, max)?),
-            RETRACTION_FRAME_TAG => Self::Retraction(decode_open("a retraction", body, max)?),
+            RETRACTION_FRAME_TAG => Self::ReportRetraction(decode_open("a retraction", body, max)?),
             other => return Err(DatagramError::UnknownKind(other)),
         })
     }
@@ -147,7 +147,7 @@ impl<'a> Frame<'a> {
             Self::UnresponsiveReport(verdict) => (UNRESPONSIVE_REPORT_FRAME_TAG, encode(verdict)),
             Self::DownNotice(notice) => (DOWN_NOTICE_FRAME_TAG, encode(notice)),
             Self::Leave(leave) => (LEAVE_FRAME_TAG, encode(leave)),
-            Self::Retraction(verdict) => (RETRACTION_FRAME_TAG, encode(verdict)),
+            Self::ReportRetraction(verdict) => (RETRACTION_FRAME_TAG, encode(verdict)),
         };
         let mut bytes = Vec::with_capacity(1 + body.len());
         bytes.push(kind);

@@ -19,7 +19,7 @@ pub(super) fn digest_prefix(digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
 }
 
 /// Returns a short digest, salted for one session.
-pub(super) fn short_digest(salt: u64, digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
+pub(super) fn salted_short_digest(salt: u64, digest: &Hash) -> [u8; SHORT_DIGEST_BYTES] {
     salted_hash(salt, &digest.0)
 }
 
@@ -57,7 +57,7 @@ fn leading_bytes<const N: usize>(bytes: &[u8; 32]) -> [u8; N] {
 }
 
 /// Returns the fingerprint of all records, as version 1 computes it.
-pub(super) fn total_fingerprint(total: &Total) -> Result<[u8; 16], SyncError> {
+pub(super) fn v1_total_fingerprint(total: &Total) -> Result<[u8; 16], SyncError> {
     /// A negentropy storage that represents all records by a single item: the sum of their digests.
     struct DigestSumStorage(Total);
 
@@ -98,7 +98,7 @@ pub struct Offered {
 }
 
 /// Encodes an offer of records. If `salt` is given, includes a salted hash of each record's ID.
-pub(super) fn write_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
+pub(super) fn encode_record_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
     let mut out = vec![u8::from(salt.is_some())];
     let mut last = 0;
     for entry in entries {
@@ -114,7 +114,7 @@ pub(super) fn write_offer(entries: &[&Entry], salt: Option<u64>) -> Vec<u8> {
 }
 
 /// Re-encodes a decoded offer of records, omitting the hashes of their IDs.
-pub(super) fn reencode_offer(offers: &[Offered]) -> Vec<u8> {
+pub(super) fn reencode_without_id_hashes(offers: &[Offered]) -> Vec<u8> {
     let (mut out, mut last) = (vec![0], 0);
     for Offered { wall, prefix, .. } in offers {
         write_varint(&mut out, zigzag(wall.0.wrapping_sub(last)));
@@ -125,7 +125,7 @@ pub(super) fn reencode_offer(offers: &[Offered]) -> Vec<u8> {
 }
 
 /// Decodes an offer of at most `max` digests.
-pub(super) fn read_offer(mut bytes: &[u8], max: usize) -> Result<Vec<Offered>, SyncError> {
+pub(super) fn decode_record_offer(mut bytes: &[u8], max: usize) -> Result<Vec<Offered>, SyncError> {
     let tagged = match read_array::<1>(&mut bytes)? {
         [0] => false,
         [1] => true,

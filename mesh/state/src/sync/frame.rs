@@ -17,19 +17,19 @@ pub(super) enum Frame {
         #[n(0)]
         version: u16,
         #[n(1)]
-        now: Wall,
+        sender_time: Wall,
         #[n(2)]
         expiry_cutoff: Wall,
         /// The encoded key ranges to compare. In version 2, a single range over all records, with its
         /// fingerprint.
         #[n(3)]
-        ranges: ByteVec,
+        encoded_ranges: ByteVec,
         /// The position of the newest record in the sender's store.
         #[n(4)]
-        store_position: Option<Mark>,
+        sender_store_position: Option<Mark>,
         /// The position up to which the sender has already merged the receiver's records.
         #[n(5)]
-        cursor: Option<Mark>,
+        merged_position: Option<Mark>,
         /// Salt for short digests, which prevents precomputed collisions.
         #[n(6)]
         salt: Option<u64>,
@@ -41,9 +41,9 @@ pub(super) enum Frame {
     #[cbor(map)]
     Ranges {
         #[n(0)]
-        now: Wall,
+        sender_time: Wall,
         #[n(1)]
-        ranges: ByteVec,
+        encoded_ranges: ByteVec,
     },
     #[n(2)]
     #[cbor(map)]
@@ -63,14 +63,14 @@ pub(super) enum Frame {
     #[cbor(map)]
     ListRequest {
         #[n(0)]
-        now: Wall,
+        sender_time: Wall,
     },
     /// The list of records that a node on scheduled links holds.
     #[n(5)]
     #[cbor(map)]
     RecordList {
         #[n(0)]
-        now: Wall,
+        sender_time: Wall,
         #[n(1)]
         offered_digests: ByteVec,
     },
@@ -85,13 +85,13 @@ pub(super) enum Frame {
 pub(super) struct ScheduledLinkTransfer {
     /// The sender's corrected wall-clock time. Set only by the peer of the node on scheduled links.
     #[n(0)]
-    pub now: Option<Wall>,
+    pub sender_time: Option<Wall>,
     /// Record envelopes.
     #[n(1)]
     pub records: Vec<ByteVec>,
     /// Bitmap over the record list received from the node on scheduled links. A set bit requests that record.
     #[n(2)]
-    pub wanted_bitmap: Option<ByteVec>,
+    pub wanted_records_bitmap: Option<ByteVec>,
 }
 
 /// One side's turn in a session: responses to the other side's last turn, and new requests. A turn without
@@ -101,26 +101,26 @@ pub(super) struct ScheduledLinkTransfer {
 pub(super) struct Turn {
     /// The responder's corrected wall-clock time. Set only in the responder's first turn of the session.
     #[n(0)]
-    pub now: Option<Wall>,
+    pub responder_time: Option<Wall>,
     /// The position of the newest record in the responder's store. Only in the responder's first turn.
     #[n(1)]
-    pub store_position: Option<Mark>,
+    pub responder_store_position: Option<Mark>,
     /// The position up to which the responder has already merged the initiator's records. Set only in the
     /// responder's first turn, and only if the session starts by exchanging the records added since the
     /// previous session.
     #[n(2)]
-    pub cursor: Option<Mark>,
+    pub merged_position: Option<Mark>,
     /// Set if the total fingerprints match, which ends the session.
     #[n(3)]
     pub fingerprints_match: Option<bool>,
     /// The fingerprint of all the sender's current records, which the receiver is asked to compare with its
     /// own.
     #[n(4)]
-    pub fingerprint: Option<ByteVec>,
+    pub total_fingerprint: Option<ByteVec>,
     /// Encoded key ranges with their fingerprints or digests, which the receiver is asked to compare with its
     /// own.
     #[n(5)]
-    pub ranges: Option<ByteVec>,
+    pub encoded_ranges: Option<ByteVec>,
     /// Digests of records that the receiver may lack. Requires a response.
     #[n(6)]
     pub offered_digests: Option<ByteVec>,
@@ -142,8 +142,8 @@ impl Turn {
     /// Returns whether the sender expects a response.
     pub fn expects_response(&self) -> bool {
         let any = |bits: &Option<ByteVec>| bits.as_ref().is_some_and(|bits| bits.iter().any(|b| *b != 0));
-        self.fingerprint.is_some()
-            || self.ranges.is_some()
+        self.total_fingerprint.is_some()
+            || self.encoded_ranges.is_some()
             || self.offered_digests.is_some()
             || any(&self.requested_from_offer_bitmap)
             || any(&self.requested_from_range_lists_bitmap)

@@ -79,7 +79,7 @@ pub(super) fn compare_ranges(
             return Err(SyncError::Ranges("trailing bytes after the last range".to_owned()));
         }
         let [head] = read_array::<1>(&mut message)?;
-        let high = read_bound(&mut message, head >> 2, low)?;
+        let high = read_upper_bound(&mut message, head >> 2, low)?;
         ended = high.is_none();
         match head & 3 {
             RANGE_KIND_SKIP => {}
@@ -102,7 +102,7 @@ pub(super) fn compare_ranges(
                     return Err(SyncError::Ranges("a digest list is truncated".to_owned()));
                 };
                 message = rest;
-                writer.compare_list(&low, high.as_ref(), list);
+                writer.compare_digest_list(&low, high.as_ref(), list);
             }
             other => return Err(SyncError::Ranges(format!("unknown range kind {other}"))),
         }
@@ -113,7 +113,7 @@ pub(super) fn compare_ranges(
     Ok(writer.comparison)
 }
 
-fn read_bound(message: &mut &[u8], digest_bytes: u8, low: Key) -> Result<Option<Key>, SyncError> {
+fn read_upper_bound(message: &mut &[u8], digest_bytes: u8, low: Key) -> Result<Option<Key>, SyncError> {
     if digest_bytes == UNBOUNDED_RANGE_MARKER {
         return Ok(None);
     }
@@ -152,12 +152,12 @@ impl<'a> RangeWriter<'a> {
     /// skipped.
     fn write_header(&mut self, kind: u8, low: &Key, high: Option<&Key>) {
         if self.last_upper_bound != *low {
-            self.write_bound(RANGE_KIND_SKIP, Some(low));
+            self.write_upper_bound(RANGE_KIND_SKIP, Some(low));
         }
-        self.write_bound(kind, high);
+        self.write_upper_bound(kind, high);
     }
 
-    fn write_bound(&mut self, kind: u8, high: Option<&Key>) {
+    fn write_upper_bound(&mut self, kind: u8, high: Option<&Key>) {
         let out = &mut self.comparison.encoded_response;
         let Some(high) = high else { return out.push(kind | UNBOUNDED_RANGE_MARKER << 2) };
         // Trailing zero bytes of the bound are omitted.
@@ -179,7 +179,7 @@ impl<'a> RangeWriter<'a> {
             return;
         }
         if self.view.between(low, high.as_ref()).count <= RECORDS_PER_DIGEST_LIST_MAX {
-            return self.write_list(low, high.as_ref());
+            return self.write_digest_list(low, high.as_ref());
         }
         let mut from = *low;
         let last = (!plant::on(Plant::LastRangeDropped)).then_some(high);
@@ -194,7 +194,7 @@ impl<'a> RangeWriter<'a> {
         }
     }
 
-    fn write_list(&mut self, low: &Key, high: Option<&Key>) {
+    fn write_digest_list(&mut self, low: &Key, high: Option<&Key>) {
         let before = self.comparison.listed_keys.len();
         self.view.walk(low, high, &mut |entry| {
             self.comparison.listed_keys.push(entry.key());
@@ -208,11 +208,11 @@ impl<'a> RangeWriter<'a> {
         } = self;
         write_varint(ranges, (listed.len() - before) as u64);
         for key in listed.iter().skip(before) {
-            ranges.extend(digest::short_digest(*salt, &key.digest));
+            ranges.extend(digest::salted_short_digest(*salt, &key.digest));
         }
     }
 
-    fn compare_list(&mut self, low: &Key, high: Option<&Key>, list: &[u8]) {
+    fn compare_digest_list(&mut self, low: &Key, high: Option<&Key>, list: &[u8]) {
         let from = self.comparison.is_missing_locally.len();
         let peer_digests = list.as_chunks::<SHORT_DIGEST_BYTES>().0;
         let positions: BTreeMap<[u8; SHORT_DIGEST_BYTES], usize> =
@@ -220,7 +220,7 @@ impl<'a> RangeWriter<'a> {
         self.comparison.is_missing_locally.resize(from + peer_digests.len(), true);
         let Self { salt, view, comparison, .. } = self;
         view.walk(low, high, &mut |entry| {
-            match positions.get(&digest::short_digest(*salt, &entry.record.digest())) {
+            match positions.get(&digest::salted_short_digest(*salt, &entry.record.digest())) {
                 Some(position) => {
                     if let Some(lack) = comparison.is_missing_locally.get_mut(*position) {
                         *lack = false;

@@ -48,7 +48,7 @@ impl Session {
             phase: super::SessionPhase::WithScheduledLinkNode(Phase::AwaitList),
             ..Self::respond(Default::default())
         };
-        (session, wire::encode(&Frame::ListRequest { now }))
+        (session, wire::encode(&Frame::ListRequest { sender_time: now }))
     }
 
     /// Starts a reconciliation session when this node is on scheduled links. Returns the session, and a frame
@@ -59,22 +59,25 @@ impl Session {
 
     /// Like [`carry`](Self::carry), but uses an existing session that has not been started.
     pub fn begin_narrow(mut self, store: &Store, now: Wall) -> (Self, Vec<u8>) {
-        let frame = self.send_list(store, now);
+        let frame = self.send_record_list(store, now);
         (self, frame)
     }
 
-    fn send_list(&mut self, store: &Store, now: Wall) -> Vec<u8> {
+    fn send_record_list(&mut self, store: &Store, now: Wall) -> Vec<u8> {
         let mut entries: Vec<&Entry> = Vec::new();
         store.live(now).walk(&Key::FIRST, None, &mut |entry| {
             entries.push(entry);
             true
         });
         let entries = entries.split_off(entries.len().saturating_sub(CARRIED_MAX));
-        let offer = digest::write_offer(&entries, None).into();
+        let offer = digest::encode_record_offer(&entries, None).into();
         self.phase = super::SessionPhase::WithScheduledLinkNode(Phase::ListSent(
             entries.iter().map(|entry| entry.key()).collect(),
         ));
-        wire::encode(&Frame::RecordList { now: self.time_reported_to_peer(now), offered_digests: offer })
+        wire::encode(&Frame::RecordList {
+            sender_time: self.time_reported_to_peer(now),
+            offered_digests: offer,
+        })
     }
 
     /// Responds to a record list. `concerns` holds the keys of the records that are relevant to the peer,
@@ -91,9 +94,9 @@ impl Session {
             concerns.iter().filter(|key| !peer_has.contains(&(key.wall, digest::digest_prefix(&key.digest))));
         let records = take_records_within_size_limit(missing.filter_map(|key| view.get(key)));
         let transfer = ScheduledLinkTransfer {
-            now: Some(self.time_reported_to_peer(now)),
+            sender_time: Some(self.time_reported_to_peer(now)),
             records,
-            wanted_bitmap: Some(want.into()),
+            wanted_records_bitmap: Some(want.into()),
         };
         self.phase = super::SessionPhase::WithScheduledLinkNode(Phase::AwaitRecords(requested));
         let step = Step { send: vec![wire::encode(&Frame::Transfer(transfer))], ..Step::default() };
@@ -125,15 +128,15 @@ impl Session {
     ) -> Result<Step, SyncError> {
         use super::SessionPhase::{AwaitHello, WithScheduledLinkNode};
         match (&mut self.phase, frame) {
-            (AwaitHello, Frame::ListRequest { now: peer_time }) => {
-                let send = vec![self.send_list(store, now)];
+            (AwaitHello, Frame::ListRequest { sender_time: peer_time }) => {
+                let send = vec![self.send_record_list(store, now)];
                 Ok(Step { send, peer_now: Some(peer_time), ..Step::default() })
             }
             (
                 AwaitHello | WithScheduledLinkNode(Phase::AwaitList),
-                Frame::RecordList { now: peer_time, offered_digests: offer },
+                Frame::RecordList { sender_time: peer_time, offered_digests: offer },
             ) => {
-                let offers = digest::read_offer(&offer, CARRIED_MAX)?;
+                let offers = digest::decode_record_offer(&offer, CARRIED_MAX)?;
                 let wants = offers.iter().map(|o| store.find(o.wall, &o.prefix).is_none()).collect();
                 let peer_has = offers.iter().map(|o| (o.wall, o.prefix)).collect();
                 self.phase = WithScheduledLinkNode(Phase::ListReceived(peer_has, wants));
@@ -141,15 +144,16 @@ impl Session {
             }
             (WithScheduledLinkNode(Phase::ListSent(listed)), Frame::Transfer(transfer)) => {
                 let keys = transfer
-                    .wanted_bitmap
+                    .wanted_records_bitmap
                     .as_deref()
                     .map_or(Vec::new(), |bits| digest::select_by_bits(listed, bits));
                 let received = check_received_records_size(transfer.records)?;
-                let mut step = Step { received, peer_now: transfer.now, ..Step::default() };
+                let mut step = Step { received, peer_now: transfer.sender_time, ..Step::default() };
                 if !keys.is_empty() {
                     let view = store.live(now);
                     let records = take_records_within_size_limit(keys.iter().filter_map(|key| view.get(key)));
-                    let response = ScheduledLinkTransfer { now: None, records, wanted_bitmap: None };
+                    let response =
+                        ScheduledLinkTransfer { sender_time: None, records, wanted_records_bitmap: None };
                     step.send.push(wire::encode(&Frame::Transfer(response)));
                 }
                 Ok(self.finish_scheduled_link_session(step))

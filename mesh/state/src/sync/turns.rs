@@ -36,20 +36,20 @@ impl Session {
     ) -> Result<Step, SyncError> {
         let view = store.live_in(self.scope, self.expiry_cutoff);
         let mut reply = Turn {
-            now: Some(self.time_reported_to_peer(now)),
-            store_position: Some(store.mark()),
+            responder_time: Some(self.time_reported_to_peer(now)),
+            responder_store_position: Some(store.mark()),
             ..Turn::default()
         };
         let mut comparison = RangeComparison::default();
         let has_cursor = self.has_valid_cursor();
-        if peer_fingerprint == Some(digest::total_fingerprint(&view.total())?) {
+        if peer_fingerprint == Some(digest::v1_total_fingerprint(&view.total())?) {
             reply.fingerprints_match = Some(true);
         } else if let Some(updates) =
             records_added_since_cursor(store, &view, peer_cursor).filter(|_| has_cursor)
         {
             self.needs_fingerprint_check = true;
-            reply.cursor = self.peer_records_merged_up_to;
-            self.add_offer(&mut reply, &updates, None);
+            reply.merged_position = self.peer_records_merged_up_to;
+            self.add_record_offer(&mut reply, &updates, None);
         } else {
             comparison = ranges::split_whole_key_space(&view, self.salt);
         }
@@ -79,7 +79,7 @@ impl Session {
             return Ok(Step { received, ..Step::default() });
         }
         self.phase = super::SessionPhase::ExchangingTurns;
-        let peer_now = turn.now;
+        let peer_now = turn.responder_time;
         self.unanswered_peer_turn = Some(turn);
         Ok(Step { received, answer_due: true, peer_now, ..Step::default() })
     }
@@ -93,13 +93,14 @@ impl Session {
         self.is_transfer_complete &= self.received_record_count == self.requested_record_count;
         (self.received_record_count, self.requested_record_count) = (0, 0);
         self.is_transfer_complete |= turn.fingerprints_match == Some(true);
-        self.peer_store_position_at_start = self.peer_store_position_at_start.or(turn.store_position);
+        self.peer_store_position_at_start =
+            self.peer_store_position_at_start.or(turn.responder_store_position);
         if !turn.expects_response() {
             return Ok(self.finish(Step::default()));
         }
         let view = store.live_in(self.scope, self.expiry_cutoff);
         let (offered, listed) =
-            (std::mem::take(&mut self.offered_keys), std::mem::take(&mut self.listed_keys));
+            (std::mem::take(&mut self.last_offered_keys), std::mem::take(&mut self.last_listed_keys));
         let mut reply = Turn::default();
 
         let offers = self.read_offer(&turn)?;
@@ -119,24 +120,24 @@ impl Session {
         }
 
         let mut comparison = RangeComparison::default();
-        if let Some(bytes) = &turn.ranges {
+        if let Some(bytes) = &turn.encoded_ranges {
             self.range_bytes_received += bytes.len();
             if self.range_bytes_received > RANGE_MESSAGE_BYTES_PER_SESSION_MAX {
                 return Err(SyncError::TooMuch);
             }
             comparison = ranges::compare_ranges(&view, self.salt, bytes)?;
         }
-        if turn.cursor.is_some() {
+        if turn.merged_position.is_some() {
             // The peer started with its updates, so offer ours.
             self.needs_fingerprint_check = true;
-            match records_added_since_cursor(store, &view, turn.cursor) {
-                Some(updates) => self.add_offer(&mut reply, &updates, None),
+            match records_added_since_cursor(store, &view, turn.merged_position) {
+                Some(updates) => self.add_record_offer(&mut reply, &updates, None),
                 None => comparison = ranges::split_whole_key_space(&view, self.salt),
             }
         }
-        if let Some(peer_fingerprint) = &turn.fingerprint {
+        if let Some(peer_fingerprint) = &turn.total_fingerprint {
             (self.needs_fingerprint_check, self.are_incremental_updates_exchanged) = (false, true);
-            if peer_fingerprint[..] == digest::total_fingerprint(&view.total())? {
+            if peer_fingerprint[..] == digest::v1_total_fingerprint(&view.total())? {
                 (self.is_transfer_complete, reply.fingerprints_match) = (true, Some(true));
             } else {
                 comparison = ranges::split_whole_key_space(&view, self.salt);
@@ -165,9 +166,9 @@ impl Session {
         let has_open_ranges = !ranges.is_empty();
         if has_open_ranges {
             self.needs_fingerprint_check = false;
-            reply.ranges = Some(ranges.into());
+            reply.encoded_ranges = Some(ranges.into());
         }
-        self.listed_keys = listed;
+        self.last_listed_keys = listed;
         if we_lack.contains(&true) {
             self.requested_record_count += we_lack.iter().filter(|we_lack| **we_lack).count();
             reply.requested_from_range_lists_bitmap = Some(digest::encode_bitmap(&we_lack).into());
@@ -176,19 +177,19 @@ impl Session {
             self.is_transfer_complete &= peer_lacks.len() <= OFFERED_DIGESTS_MAX;
             let peer_lacks: Vec<&Entry> =
                 peer_lacks.iter().take(OFFERED_DIGESTS_MAX).filter_map(|key| view.get(key)).collect();
-            self.add_offer(&mut reply, &peer_lacks, Some(self.salt));
+            self.add_record_offer(&mut reply, &peer_lacks, Some(self.salt));
         }
         // All updates have been exchanged, so compare total fingerprints to check for other differences.
         if self.needs_fingerprint_check
             && !reply.expects_response()
-            && let Ok(fingerprint) = digest::total_fingerprint(&view.total())
+            && let Ok(fingerprint) = digest::v1_total_fingerprint(&view.total())
         {
             (self.needs_fingerprint_check, self.are_incremental_updates_exchanged) = (false, true);
-            reply.fingerprint = Some(fingerprint.to_vec().into());
+            reply.total_fingerprint = Some(fingerprint.to_vec().into());
         }
         let last = !reply.expects_response();
         let step = Step {
-            send: self.outbox.encode_frames(reply, to_send),
+            send: self.frame_encoder.encode_frames(reply, to_send),
             ranges: has_open_ranges,
             ..Step::default()
         };
@@ -204,14 +205,14 @@ impl Session {
         }
     }
 
-    fn add_offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
-        reply.offered_digests = Some(digest::write_offer(entries, salt).into());
-        self.offered_keys = entries.iter().map(|entry| entry.key()).collect();
+    fn add_record_offer(&mut self, reply: &mut Turn, entries: &[&Entry], salt: Option<u64>) {
+        reply.offered_digests = Some(digest::encode_record_offer(entries, salt).into());
+        self.last_offered_keys = entries.iter().map(|entry| entry.key()).collect();
     }
 
     fn read_offer(&mut self, turn: &Turn) -> Result<Vec<Offered>, SyncError> {
         let Some(bytes) = &turn.offered_digests else { return Ok(Vec::new()) };
-        let offers = digest::read_offer(bytes, OFFERED_DIGESTS_MAX - self.offered_digest_count)?;
+        let offers = digest::decode_record_offer(bytes, OFFERED_DIGESTS_MAX - self.offered_digest_count)?;
         self.offered_digest_count += offers.len();
         Ok(offers)
     }

@@ -32,7 +32,7 @@ pub(super) struct Session {
     round_trip_count: u32,
     negentropy: Negentropy<'static, NegentropyStorageVector>,
     /// The store's records at the start of the session, ordered by digest.
-    snapshot: Vec<(Hash, Arc<[u8]>)>,
+    records_at_start: Vec<(Hash, Arc<[u8]>)>,
     /// Digests of the records that the peer lacks.
     digests_missing_on_peer: Vec<Hash>,
     digests_missing_locally: Vec<Hash>,
@@ -65,7 +65,7 @@ impl Session {
             is_awaiting_records: false,
             round_trip_count: 0,
             negentropy,
-            snapshot,
+            records_at_start: snapshot,
             digests_missing_on_peer: peer_lacks,
             digests_missing_locally: we_lack,
         })
@@ -78,11 +78,11 @@ impl Session {
         let ranges = session.negentropy.initiate().map_err(map_negentropy_error)?.into();
         let hello = Frame::Hello {
             version: 1,
-            now,
+            sender_time: now,
             expiry_cutoff: now,
-            ranges,
-            store_position: None,
-            cursor: None,
+            encoded_ranges: ranges,
+            sender_store_position: None,
+            merged_position: None,
             salt: None,
             scope: None,
         };
@@ -92,10 +92,10 @@ impl Session {
     /// Handles any frame from the peer other than the hello.
     pub fn handle_frame(&mut self, now: Wall, frame: Frame) -> Result<Step, SyncError> {
         match (self.is_initiator, self.is_awaiting_records, frame) {
-            (true, false, Frame::Ranges { now: peer_now, ranges }) => {
+            (true, false, Frame::Ranges { sender_time: peer_now, encoded_ranges: ranges }) => {
                 self.handle_ranges_response(now, &ranges, peer_now)
             }
-            (false, false, Frame::Ranges { now: peer_now, ranges }) => {
+            (false, false, Frame::Ranges { sender_time: peer_now, encoded_ranges: ranges }) => {
                 self.respond_to_ranges(now, &ranges, peer_now)
             }
             (false, false, Frame::Records { records, wanted_digests: want, is_last: last }) => {
@@ -113,7 +113,7 @@ impl Session {
     pub fn respond_to_ranges(&mut self, now: Wall, query: &[u8], peer_now: Wall) -> Result<Step, SyncError> {
         self.count_round_trip()?;
         let ranges = self.negentropy.reconcile(query).map_err(map_negentropy_error)?;
-        let send = vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })];
+        let send = vec![wire::encode(&Frame::Ranges { sender_time: now, encoded_ranges: ranges.into() })];
         Ok(Step { send, peer_now: Some(peer_now), ..Step::default() })
     }
 
@@ -133,7 +133,9 @@ impl Session {
         self.digests_missing_locally.extend(need.into_iter().map(|id| Hash(id.to_bytes())));
         self.digests_missing_locally.truncate(REQUESTED_DIGESTS_MAX);
         let send = match open {
-            Some(ranges) => vec![wire::encode(&Frame::Ranges { now, ranges: ranges.into() })],
+            Some(ranges) => {
+                vec![wire::encode(&Frame::Ranges { sender_time: now, encoded_ranges: ranges.into() })]
+            }
             None => {
                 self.is_awaiting_records = true;
                 let (to_send, want) = (
@@ -153,8 +155,8 @@ impl Session {
         // Send each record once, even if it was requested repeatedly.
         let to_send: BTreeSet<&Hash> = to_send.iter().take(REQUESTED_DIGESTS_MAX).collect();
         let held = to_send.into_iter().filter_map(|digest| {
-            let at = self.snapshot.binary_search_by_key(digest, |(d, _)| *d).ok()?;
-            Some(&self.snapshot[at].1)
+            let at = self.records_at_start.binary_search_by_key(digest, |(d, _)| *d).ok()?;
+            Some(&self.records_at_start[at].1)
         });
         for bytes in held {
             total += bytes.len();

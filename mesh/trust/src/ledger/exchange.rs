@@ -21,19 +21,21 @@ pub enum LedgerUpdateError {
     #[error(transparent)]
     Malformed(#[from] WireError),
     /// The signature is invalid, the key may not admit, or the sending node is revoked.
-    #[error("the ticket update does not come from a node that may admit")]
+    #[error(
+        "the ticket update is refused: it is not validly signed by a node with the right to admit new nodes"
+    )]
     Unauthorised,
     /// The reply belongs to another offer.
-    #[error("the ticket update responds to another request")]
-    Stale,
+    #[error("the ticket update is ignored: it is the reply to a different request")]
+    ReplyToOtherOffer,
     /// The reply belongs to a probe, and its sender has a different ledger.
     #[error("the ticket ledgers differ")]
-    Differs,
+    LedgersDiffer,
 }
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
-struct Update {
+struct LedgerUpdate {
     #[n(0)]
     sender: NodeId,
     /// A random value in an offer, and the hash of the offer in a reply.
@@ -43,24 +45,25 @@ struct Update {
     entries: Vec<Entry>,
     /// The digest of the sender's ledger: in a probe, and in the reply to a probe that does not match.
     #[n(3)]
-    digest: Option<Hash>,
+    ledger_digest: Option<Hash>,
 }
 
 impl TicketLedger {
     /// Returns the whole ledger as an offer. `nonce` must be random.
-    pub fn offer(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
+    pub fn encode_offer(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
         sign_update(me, Hash(nonce), self.0.values().cloned().collect(), None)
     }
 
     /// Returns a probe, which only nodes with an equal ledger acknowledge. `nonce` must be random.
-    pub fn probe(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
+    pub fn encode_probe(&self, me: &Admitter<'_>, nonce: [u8; 32]) -> Vec<u8> {
         sign_update(me, Hash(nonce), Vec::new(), Some(self.digest()))
     }
 
     /// Merges an offer, and returns a reply with the entries that differ from it. Persist the ledger before
     /// sending the reply, which acknowledges everything in the offer.
-    pub fn reply(&mut self, me: &Admitter<'_>, offer: &[u8]) -> Result<Vec<u8>, LedgerUpdateError> {
-        let Update { entries: offered, digest, .. } = verify_update(me.authority, me.now, offer)?;
+    pub fn merge_offer(&mut self, me: &Admitter<'_>, offer: &[u8]) -> Result<Vec<u8>, LedgerUpdateError> {
+        let LedgerUpdate { entries: offered, ledger_digest: digest, .. } =
+            verify_update(me.authority, me.now, offer)?;
         if let Some(theirs) = digest {
             let differing = Some(self.digest()).filter(|own| *own != theirs);
             return Ok(sign_update(me, Hash::of(offer), Vec::new(), differing));
@@ -80,10 +83,10 @@ impl TicketLedger {
     ) -> Result<NodeId, LedgerUpdateError> {
         let update = verify_update(me.authority, me.now, reply)?;
         if update.nonce != offer {
-            return Err(LedgerUpdateError::Stale);
+            return Err(LedgerUpdateError::ReplyToOtherOffer);
         }
-        if update.digest.is_some() {
-            return Err(LedgerUpdateError::Differs);
+        if update.ledger_digest.is_some() {
+            return Err(LedgerUpdateError::LedgersDiffer);
         }
         self.merge(me, &update.entries);
         Ok(update.sender)
@@ -100,12 +103,12 @@ pub fn is_authorised_update(authority: &Authority, now: Wall, bytes: &[u8]) -> b
 }
 
 fn sign_update(me: &Admitter<'_>, nonce: Hash, entries: Vec<Entry>, digest: Option<Hash>) -> Vec<u8> {
-    let update = Update { sender: me.node, nonce, entries, digest };
+    let update = LedgerUpdate { sender: me.node, nonce, entries, ledger_digest: digest };
     wire::encode(&Signed::new(UPDATE_PREFIX, me.authority.mesh(), me.key, update))
 }
 
-fn verify_update(authority: &Authority, now: Wall, bytes: &[u8]) -> Result<Update, LedgerUpdateError> {
-    let update: Signed<Update> = wire::decode_open("a ticket update", bytes, LEDGER_BYTES_MAX)?;
+fn verify_update(authority: &Authority, now: Wall, bytes: &[u8]) -> Result<LedgerUpdate, LedgerUpdateError> {
+    let update: Signed<LedgerUpdate> = wire::decode_open("a ticket update", bytes, LEDGER_BYTES_MAX)?;
     let is_authorised = authority.may(&update.signer, Roles::ADMIT, now)
         && !authority.is_revoked(&update.value.sender.into())
         && update.is_authentic(UPDATE_PREFIX, authority.mesh());

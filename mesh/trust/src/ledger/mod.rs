@@ -3,8 +3,8 @@
 //! The ledger is a state-based CRDT, and contains no secret. A ticket's terms never change, its removal is
 //! permanent, and its uses only move up in a queue whose length is the ticket's limit.
 //!
-//! To admit a node, [`reserve`](TicketLedger::reserve) a use, exchange ledgers with the other admitting nodes,
-//! and then [`confirm`](TicketLedger::confirm) the use. As in Lamport's mutual exclusion, each reservation is
+//! To admit a node, [`reserve_use`](TicketLedger::reserve_use) a use, exchange ledgers with the other admitting nodes,
+//! and then [`confirm_use`](TicketLedger::confirm_use) the use. As in Lamport's mutual exclusion, each reservation is
 //! ordered after all that its node knows, so nodes that reach each other never exceed the limit together. A
 //! confirmed use moves to the front of the queue, so a node that missed it cannot displace it.
 
@@ -33,9 +33,9 @@ pub const LEDGER_BYTES_MAX: usize = 24 * 1024 * 1024;
 /// How long a ticket stays in the ledger after it expires, so that its removal outlasts clock differences.
 pub const EXPIRED_TICKET_RETENTION: Duration = Duration::from_secs(3_600);
 /// Maximum number of holders that are recorded for a ticket.
-const HOLDERS_MAX: usize = 64;
+const STORING_NODES_MAX: usize = 64;
 /// The timestamp of a confirmed use. It precedes that of every other reservation.
-const CONFIRMED: u32 = 0;
+const CONFIRMED_USE_TIMESTAMP: u32 = 0;
 
 /// One admitting node's copy of the mesh's tickets, by ID. A ticket's ID is the hash of its token.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -56,19 +56,19 @@ pub struct Admitter<'a> {
 
 /// A joining node's evidence that it holds a ticket.
 #[derive(Clone, Copy)]
-pub enum TicketClaim<'a> {
+pub enum TicketCredential<'a> {
     /// The token, which a joining node sends only to the ticket's issuer.
     Token(&'a [u8; 32]),
     /// A proof, which it sends to any other node.
     Proof(&'a TicketProof),
 }
 
-impl TicketClaim<'_> {
+impl TicketCredential<'_> {
     /// Returns the ID of the claimed ticket.
-    pub fn ticket(&self) -> Hash {
+    pub fn ticket_id(&self) -> Hash {
         match self {
             Self::Token(token) => Hash::of(*token),
-            Self::Proof(proof) => proof.ticket,
+            Self::Proof(proof) => proof.ticket_id,
         }
     }
 }
@@ -86,13 +86,16 @@ pub enum TicketRefusal {
     #[error("the ticket was removed with `orbweave ticket rm`")]
     Removed,
     /// The issuing node is revoked, or the key that signed the ticket may no longer admit.
-    #[error("the ticket's issuer may no longer admit nodes")]
+    #[error("the ticket's issuer may no longer admit nodes: ask another member for a new ticket")]
     IssuerUntrusted,
     /// Other nodes have taken all the uses, whose number is given.
     #[error("the ticket has been used by all the nodes that it allows ({0})")]
     UsedUp(u32),
     /// The ticket comes from a [`TicketBook`], so no proof of it can be verified.
-    #[error("the ticket was created by an older version, and works only at its issuer")]
+    #[error(
+        "the ticket was created by an older version, and works only at its issuer: join through that node, \
+         or ask for a new ticket"
+    )]
     NeedsToken,
 }
 
@@ -106,11 +109,11 @@ pub struct TicketSummary {
     /// End of the validity period, exclusive.
     pub expires: Wall,
     /// Maximum number of nodes that may join.
-    pub uses: u32,
+    pub max_uses: u32,
     /// The nodes that have taken a use.
-    pub joined: Vec<NodeId>,
+    pub joined_nodes: Vec<NodeId>,
     /// The admitting nodes that are known to store the ticket, without revoked ones.
-    pub holders: Vec<NodeId>,
+    pub storing_nodes: Vec<NodeId>,
     /// The reason why no further node can join, if any.
     pub refusal: Option<TicketRefusal>,
 }
@@ -120,20 +123,20 @@ pub struct TicketSummary {
 struct Entry {
     /// Signed by the issuer's admission key, so that revoking that key voids the ticket wherever it was copied.
     #[n(0)]
-    terms: Signed<Terms>,
+    terms: Signed<TicketTerms>,
     #[n(1)]
     is_removed: bool,
-    /// The nodes that have reserved a use, each with its Lamport timestamp or [`CONFIRMED`].
+    /// The nodes that have reserved a use, each with its Lamport timestamp or [`CONFIRMED_USE_TIMESTAMP`].
     #[n(2)]
-    reservations: BTreeMap<NodeId, u32>,
+    reservation_timestamps: BTreeMap<NodeId, u32>,
     /// The nodes that store the ticket. A removal must reach them, even after their node records have expired.
     #[n(3)]
-    holders: BTreeSet<NodeId>,
+    storing_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-struct Terms {
+struct TicketTerms {
     #[n(0)]
     id: Hash,
     #[n(1)]
@@ -141,7 +144,7 @@ struct Terms {
     #[n(2)]
     expires: Wall,
     #[n(3)]
-    uses: u32,
+    max_uses: u32,
     /// The key that verifies a [`TicketProof`]. `None` for a ticket from a [`TicketBook`].
     #[n(4)]
     proof_key: Option<PublicKey>,
@@ -177,7 +180,13 @@ impl TicketLedger {
         if active >= TICKETS_MAX || unexpired().count() >= LEDGER_ENTRIES_MAX {
             return Err(TicketError::TooMany);
         }
-        let terms = Terms { id, issuer: me.node, expires, uses, proof_key: Some(proof_key(token).public()) };
+        let terms = TicketTerms {
+            id,
+            issuer: me.node,
+            expires,
+            max_uses: uses,
+            proof_key: Some(proof_key(token).public()),
+        };
         self.0.insert(id, Entry::new(me, terms));
         self.prune(me);
         Ok(())
@@ -192,35 +201,36 @@ impl TicketLedger {
 
     /// Reserves a use for `node`. A node that retries keeps its reservation, since the response may have been
     /// lost.
-    pub fn reserve(
+    pub fn reserve_use(
         &mut self,
         me: &Admitter<'_>,
-        claim: TicketClaim<'_>,
+        claim: TicketCredential<'_>,
         node: NodeId,
     ) -> Result<(), TicketRefusal> {
-        let entry = self.0.get_mut(&claim.ticket()).ok_or(TicketRefusal::Unknown)?;
-        if let TicketClaim::Proof(proof) = claim {
+        let entry = self.0.get_mut(&claim.ticket_id()).ok_or(TicketRefusal::Unknown)?;
+        if let TicketCredential::Proof(proof) = claim {
             let key = entry.terms.value.proof_key.ok_or(TicketRefusal::NeedsToken)?;
             if !proof.is_valid(&key, me.authority.mesh(), node) {
                 return Err(TicketRefusal::Unknown);
             }
         }
         entry.check_validity(me)?;
-        if !entry.reservations.contains_key(&node) {
+        if !entry.reservation_timestamps.contains_key(&node) {
             entry.check_capacity()?;
-            let last = entry.reservations.values().copied().max().unwrap_or(CONFIRMED);
-            entry.reservations.insert(node, last.saturating_add(1));
+            let last =
+                entry.reservation_timestamps.values().copied().max().unwrap_or(CONFIRMED_USE_TIMESTAMP);
+            entry.reservation_timestamps.insert(node, last.saturating_add(1));
         }
         Ok(())
     }
 
     /// Confirms the reservation of `node` if it still stands, after an exchange with the other admitting nodes.
     /// Persist the ledger before admitting the node.
-    pub fn confirm(&mut self, me: &Admitter<'_>, id: &Hash, node: NodeId) -> Result<(), TicketRefusal> {
+    pub fn confirm_use(&mut self, me: &Admitter<'_>, id: &Hash, node: NodeId) -> Result<(), TicketRefusal> {
         let entry = self.0.get_mut(id).ok_or(TicketRefusal::Unknown)?;
         entry.check_validity(me)?;
-        let used_up = TicketRefusal::UsedUp(entry.terms.value.uses);
-        *entry.reservations.get_mut(&node).ok_or(used_up)? = CONFIRMED;
+        let used_up = TicketRefusal::UsedUp(entry.terms.value.max_uses);
+        *entry.reservation_timestamps.get_mut(&node).ok_or(used_up)? = CONFIRMED_USE_TIMESTAMP;
         Ok(())
     }
 
@@ -228,14 +238,14 @@ impl TicketLedger {
     pub fn tickets(&self, me: &Admitter<'_>) -> Vec<TicketSummary> {
         let is_member = |node: &NodeId| !me.authority.is_revoked(&(*node).into());
         let summarise = |entry: &Entry| {
-            let Terms { id, issuer, expires, uses, .. } = entry.terms.value;
+            let TicketTerms { id, issuer, expires, max_uses: uses, .. } = entry.terms.value;
             TicketSummary {
                 id,
                 issuer,
                 expires,
-                uses,
-                joined: entry.reservations.keys().copied().collect(),
-                holders: entry.holders.iter().copied().filter(is_member).collect(),
+                max_uses: uses,
+                joined_nodes: entry.reservation_timestamps.keys().copied().collect(),
+                storing_nodes: entry.storing_nodes.iter().copied().filter(is_member).collect(),
                 refusal: entry.check_validity(me).and_then(|()| entry.check_capacity()).err(),
             }
         };
@@ -268,8 +278,14 @@ impl TicketLedger {
         let entries = match TicketBook::decode(bytes) {
             Ok(book) => {
                 let convert = |(id, expires, uses, joined): (Hash, Wall, u32, &BTreeSet<NodeId>)| Entry {
-                    reservations: joined.iter().map(|node| (*node, CONFIRMED)).collect(),
-                    ..Entry::new(me, Terms { id, issuer: me.node, expires, uses, proof_key: None })
+                    reservation_timestamps: joined
+                        .iter()
+                        .map(|node| (*node, CONFIRMED_USE_TIMESTAMP))
+                        .collect(),
+                    ..Entry::new(
+                        me,
+                        TicketTerms { id, issuer: me.node, expires, max_uses: uses, proof_key: None },
+                    )
                 };
                 book.entries().map(convert).collect()
             }
@@ -298,12 +314,12 @@ impl TicketLedger {
 }
 
 impl Entry {
-    fn new(me: &Admitter<'_>, terms: Terms) -> Self {
+    fn new(me: &Admitter<'_>, terms: TicketTerms) -> Self {
         Self {
             terms: Signed::new(TERMS_PREFIX, me.authority.mesh(), me.key, terms),
             is_removed: false,
-            reservations: BTreeMap::new(),
-            holders: BTreeSet::from([me.node]),
+            reservation_timestamps: BTreeMap::new(),
+            storing_nodes: BTreeSet::from([me.node]),
         }
     }
 
@@ -313,20 +329,22 @@ impl Entry {
 
     fn merge(&mut self, me: &Admitter<'_>, other: &Self) {
         self.is_removed |= other.is_removed;
-        let all = self.reservations.iter().chain(&other.reservations);
+        let all = self.reservation_timestamps.iter().chain(&other.reservation_timestamps);
         let queue: BTreeSet<(u32, NodeId)> = all.map(|(node, timestamp)| (*timestamp, *node)).collect();
-        self.reservations.clear();
+        self.reservation_timestamps.clear();
         for (timestamp, node) in queue {
             if self.check_capacity().is_ok() {
-                self.reservations.entry(node).or_insert(timestamp);
+                self.reservation_timestamps.entry(node).or_insert(timestamp);
             }
         }
-        self.holders.insert(me.node);
-        self.holders = self.holders.union(&other.holders).copied().take(HOLDERS_MAX).collect();
+        self.storing_nodes.insert(me.node);
+        self.storing_nodes =
+            self.storing_nodes.union(&other.storing_nodes).copied().take(STORING_NODES_MAX).collect();
     }
 
     fn is_well_formed(&self, me: &Admitter<'_>) -> bool {
-        self.terms.value.uses <= TICKET_USES_MAX && self.terms.is_authentic(TERMS_PREFIX, me.authority.mesh())
+        self.terms.value.max_uses <= TICKET_USES_MAX
+            && self.terms.is_authentic(TERMS_PREFIX, me.authority.mesh())
     }
 
     fn is_revoked(&self, me: &Admitter<'_>) -> bool {
@@ -347,8 +365,8 @@ impl Entry {
     }
 
     fn check_capacity(&self) -> Result<(), TicketRefusal> {
-        let uses = self.terms.value.uses;
-        let has_capacity = u32::try_from(self.reservations.len()).is_ok_and(|taken| taken < uses);
+        let uses = self.terms.value.max_uses;
+        let has_capacity = u32::try_from(self.reservation_timestamps.len()).is_ok_and(|taken| taken < uses);
         if has_capacity { Ok(()) } else { Err(TicketRefusal::UsedUp(uses)) }
     }
 }

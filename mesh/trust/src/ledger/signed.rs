@@ -63,10 +63,10 @@ impl<'b, C, T: for<'p> Decode<'p, ()>> Decode<'b, C> for Signed<T> {
 pub struct TicketProof {
     /// The ticket's ID, which is the hash of its token.
     #[n(0)]
-    pub ticket: Hash,
+    pub ticket_id: Hash,
     /// The name that the joining node requests.
     #[n(1)]
-    pub name: String,
+    pub node_name: String,
     #[n(3)]
     signature: Signature,
 }
@@ -78,7 +78,7 @@ impl TicketProof {
     /// Creates the proof with which `node` joins `mesh` under `name`.
     pub fn new(token: &[u8; 32], mesh: MeshId, node: NodeId, name: &str) -> Self {
         let signature = proof_key(token).sign_prefixed(&proof_message(mesh, node, name));
-        Self { ticket: Hash::of(token), name: name.to_owned(), signature }
+        Self { ticket_id: Hash::of(token), node_name: name.to_owned(), signature }
     }
 
     /// Encodes the proof as a join request.
@@ -92,7 +92,7 @@ impl TicketProof {
     }
 
     pub(super) fn is_valid(&self, key: &PublicKey, mesh: MeshId, node: NodeId) -> bool {
-        Strict::check_prefixed(key, &proof_message(mesh, node, &self.name), &self.signature)
+        Strict::check_prefixed(key, &proof_message(mesh, node, &self.node_name), &self.signature)
     }
 }
 

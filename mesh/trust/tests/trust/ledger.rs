@@ -4,8 +4,8 @@ use crate::fixture::{DAY, Fixture, HOUR, NOW, key, node};
 use orbweave_golden::pinned;
 use orbweave_model::{Hash, NodeId, Wall};
 use orbweave_trust::ledger::{
-    Admitter, EXPIRED_TICKET_RETENTION, LEDGER_ENTRIES_MAX, LedgerUpdateError, TicketClaim, TicketLedger,
-    TicketProof, TicketRefusal, is_authorised_update,
+    Admitter, EXPIRED_TICKET_RETENTION, LEDGER_ENTRIES_MAX, LedgerUpdateError, TicketCredential,
+    TicketLedger, TicketProof, TicketRefusal, is_authorised_update,
 };
 use orbweave_trust::{Roles, Strict, TICKETS_MAX, TicketBook, TicketError};
 use proptest::prelude::*;
@@ -20,8 +20,8 @@ fn admitter(world: &Fixture, index: usize) -> Admitter<'_> {
 }
 
 fn exchange(from: (&mut TicketLedger, &Admitter<'_>), to: (&mut TicketLedger, &Admitter<'_>)) {
-    let offer = from.0.offer(from.1, [0; 32]);
-    let reply = to.0.reply(to.1, &offer).unwrap();
+    let offer = from.0.encode_offer(from.1, [0; 32]);
+    let reply = to.0.merge_offer(to.1, &offer).unwrap();
     assert_eq!(from.0.merge_reply(from.1, Hash::of(&offer), &reply), Ok(to.1.node));
 }
 
@@ -46,7 +46,7 @@ fn ledgers_with_ticket(world: &Fixture, uses: u32) -> Vec<TicketLedger> {
 }
 
 fn reserve(ledger: &mut TicketLedger, me: &Admitter<'_>, joiner: u8) -> Result<(), TicketRefusal> {
-    ledger.reserve(me, TicketClaim::Token(&TOKEN), NodeId([joiner; 32]))
+    ledger.reserve_use(me, TicketCredential::Token(&TOKEN), NodeId([joiner; 32]))
 }
 
 /// A join in progress at one admitting node. Each step handles one message.
@@ -64,15 +64,17 @@ impl Join {
         let me = admitter(world, self.at);
         let Some(offer) = &self.offer else {
             let is_refused = reserve(&mut ledgers[self.at], &me, self.joiner).is_err();
-            self.offer = Some(ledgers[self.at].offer(&me, [self.joiner; 32]));
+            self.offer = Some(ledgers[self.at].encode_offer(&me, [self.joiner; 32]));
             return is_refused.then_some(false);
         };
         if let Some(to) = self.unsent.pop() {
-            self.replies.push(ledgers[to].reply(&admitter(world, to), offer).unwrap());
+            self.replies.push(ledgers[to].merge_offer(&admitter(world, to), offer).unwrap());
         } else if let Some(reply) = self.replies.pop() {
             ledgers[self.at].merge_reply(&me, Hash::of(offer), &reply).unwrap();
         } else {
-            return Some(ledgers[self.at].confirm(&me, &Hash::of(&TOKEN), NodeId([self.joiner; 32])).is_ok());
+            return Some(
+                ledgers[self.at].confirm_use(&me, &Hash::of(&TOKEN), NodeId([self.joiner; 32])).is_ok(),
+            );
         }
         None
     }
@@ -148,21 +150,21 @@ proptest! {
         let (mut offers, mut all_removed) = (Vec::new(), BTreeSet::new());
         for (at, action) in actions {
             let (me, before) = (admitter(&world, at), removed(&ledgers[at]));
-            offers.push(ledgers[at].offer(&me, [0; 32]));
+            offers.push(ledgers[at].encode_offer(&me, [0; 32]));
             match action {
                 Action::Issue(n) => drop(ledgers[at].issue(&me, &[2 * at as u8 + n; 32], 2, NOW + HOUR)),
                 Action::Remove(ticket) => ledgers[at].remove(&Hash::of(&[ticket; 32])),
                 Action::Reserve(ticket, joiner) => {
-                    let _ = ledgers[at].reserve(&me, TicketClaim::Token(&[ticket; 32]), NodeId([joiner; 32]));
+                    let _ = ledgers[at].reserve_use(&me, TicketCredential::Token(&[ticket; 32]), NodeId([joiner; 32]));
                 }
                 Action::Exchange(to) => exchange_between(&world, &mut ledgers, at, to),
-                Action::Replay(offer) => drop(ledgers[at].reply(&me, &offers[offer.index(offers.len())]).unwrap()),
+                Action::Replay(offer) => drop(ledgers[at].merge_offer(&me, &offers[offer.index(offers.len())]).unwrap()),
                 Action::Restart => {
                     prop_assert_eq!(&TicketLedger::decode(&me, &ledgers[at].encode()).unwrap(), &ledgers[at]);
                 }
             }
             prop_assert!(removed(&ledgers[at]).is_superset(&before));
-            prop_assert!(ledgers[at].tickets(&me).iter().all(|t| t.joined.len() <= 2));
+            prop_assert!(ledgers[at].tickets(&me).iter().all(|t| t.joined_nodes.len() <= 2));
             all_removed.extend(removed(&ledgers[at]));
         }
         converge(&world, &mut ledgers);
@@ -175,10 +177,10 @@ proptest! {
         let world = Fixture::new();
         let (me, mut ledger) = (admitter(&world, 0), TicketLedger::default());
         ledger.issue(&me, &TOKEN, 1, NOW + HOUR).unwrap();
-        let mut offer = ledger.offer(&me, [0; 32]);
+        let mut offer = ledger.encode_offer(&me, [0; 32]);
         *position.get_mut(&mut offer) ^= bits;
         let mut other = TicketLedger::default();
-        prop_assert!(other.reply(&admitter(&world, 1), &offer).is_err());
+        prop_assert!(other.merge_offer(&admitter(&world, 1), &offer).is_err());
         prop_assert_eq!(other, TicketLedger::default());
     }
 }
@@ -190,12 +192,12 @@ fn a_node_that_missed_the_uses_of_a_ticket_cannot_displace_them() {
     let mut ledgers = ledgers_with_ticket(&world, 2);
     for joiner in [8, 9] {
         reserve(&mut ledgers[0], &present, joiner).unwrap();
-        ledgers[0].confirm(&present, &id, NodeId([joiner; 32])).unwrap();
+        ledgers[0].confirm_use(&present, &id, NodeId([joiner; 32])).unwrap();
     }
     // The lowest ID wins among equal timestamps.
     reserve(&mut ledgers[1], &absent, 7).unwrap();
     exchange_between(&world, &mut ledgers, 1, 0);
-    assert_eq!(ledgers[1].confirm(&absent, &id, NodeId([7; 32])), Err(TicketRefusal::UsedUp(2)));
+    assert_eq!(ledgers[1].confirm_use(&absent, &id, NodeId([7; 32])), Err(TicketRefusal::UsedUp(2)));
 }
 
 #[test]
@@ -204,9 +206,9 @@ fn a_probe_is_small_and_only_an_equal_ledger_acknowledges_it() {
     let (me, other) = (admitter(&world, 0), admitter(&world, 1));
     let mut ledgers = ledgers_with_ticket(&world, 100);
     (0..100).for_each(|joiner| reserve(&mut ledgers[0], &me, joiner).unwrap());
-    for expected in [Err(LedgerUpdateError::Differs), Ok(other.node)] {
-        let probe = ledgers[0].probe(&me, [0; 32]);
-        let reply = ledgers[1].reply(&other, &probe).unwrap();
+    for expected in [Err(LedgerUpdateError::LedgersDiffer), Ok(other.node)] {
+        let probe = ledgers[0].encode_probe(&me, [0; 32]);
+        let reply = ledgers[1].merge_offer(&other, &probe).unwrap();
         assert!(probe.len() < 256 && reply.len() < 256);
         assert_eq!(ledgers[0].merge_reply(&me, Hash::of(&probe), &reply), expected);
         converge(&world, &mut ledgers);
@@ -220,19 +222,22 @@ fn a_key_that_may_not_admit_cannot_add_a_ticket_or_acknowledge_an_offer() {
     let member = Admitter { key: &world.operator, ..admitter(&world, 1) };
     let mut forged = TicketLedger::default();
     forged.issue(&member, &TOKEN, 1, NOW + HOUR).unwrap();
-    assert_eq!(ledger.reply(&me, &forged.offer(&member, [0; 32])), Err(LedgerUpdateError::Unauthorised));
-    assert!(!is_authorised_update(&world.authority, NOW, &forged.offer(&member, [0; 32])));
-    assert!(is_authorised_update(&world.authority, NOW, &ledger.offer(&me, [0; 32])));
+    assert_eq!(
+        ledger.merge_offer(&me, &forged.encode_offer(&member, [0; 32])),
+        Err(LedgerUpdateError::Unauthorised)
+    );
+    assert!(!is_authorised_update(&world.authority, NOW, &forged.encode_offer(&member, [0; 32])));
+    assert!(is_authorised_update(&world.authority, NOW, &ledger.encode_offer(&me, [0; 32])));
     // A valid signature on the offer does not validate the tickets in it.
-    ledger.reply(&me, &forged.offer(&admitter(&world, 1), [0; 32])).unwrap();
+    ledger.merge_offer(&me, &forged.encode_offer(&admitter(&world, 1), [0; 32])).unwrap();
     assert_eq!(ledger, TicketLedger::default());
 
-    let offer = ledger.offer(&me, [1; 32]);
-    let reply = TicketLedger::default().reply(&member, &offer).unwrap();
+    let offer = ledger.encode_offer(&me, [1; 32]);
+    let reply = TicketLedger::default().merge_offer(&member, &offer).unwrap();
     assert_eq!(ledger.merge_reply(&me, Hash::of(&offer), &reply), Err(LedgerUpdateError::Unauthorised));
-    let reply = TicketLedger::default().reply(&admitter(&world, 1), &offer).unwrap();
-    let later = Hash::of(&ledger.offer(&me, [2; 32]));
-    assert_eq!(ledger.merge_reply(&me, later, &reply), Err(LedgerUpdateError::Stale));
+    let reply = TicketLedger::default().merge_offer(&admitter(&world, 1), &offer).unwrap();
+    let later = Hash::of(&ledger.encode_offer(&me, [2; 32]));
+    assert_eq!(ledger.merge_reply(&me, later, &reply), Err(LedgerUpdateError::ReplyToOtherOffer));
 }
 
 #[test]
@@ -241,19 +246,19 @@ fn a_proof_admits_only_its_node_under_its_name_and_the_id_admits_nobody() {
     let (me, mut ledger) = (admitter(&world, 1), ledgers_with_ticket(&world, 2).remove(1));
     let proof = TicketProof::new(&TOKEN, world.mesh(), node(1), "a");
     let mut renamed = proof.clone();
-    renamed.name = "b".to_owned();
-    let mut from_id = TicketProof::new(&proof.ticket.0, world.mesh(), node(1), "a");
-    from_id.ticket = proof.ticket;
+    renamed.node_name = "b".to_owned();
+    let mut from_id = TicketProof::new(&proof.ticket_id.0, world.mesh(), node(1), "a");
+    from_id.ticket_id = proof.ticket_id;
     for (claim, joiner) in [
-        (TicketClaim::Proof(&proof), node(2)),
-        (TicketClaim::Proof(&renamed), node(1)),
-        (TicketClaim::Proof(&from_id), node(1)),
-        (TicketClaim::Token(&proof.ticket.0), node(1)),
+        (TicketCredential::Proof(&proof), node(2)),
+        (TicketCredential::Proof(&renamed), node(1)),
+        (TicketCredential::Proof(&from_id), node(1)),
+        (TicketCredential::Token(&proof.ticket_id.0), node(1)),
     ] {
-        assert_eq!(ledger.reserve(&me, claim, joiner), Err(TicketRefusal::Unknown));
+        assert_eq!(ledger.reserve_use(&me, claim, joiner), Err(TicketRefusal::Unknown));
     }
-    assert_eq!(ledger.reserve(&me, TicketClaim::Proof(&proof), node(1)), Ok(()));
-    for bytes in [proof.encode(), ledger.encode(), ledger.offer(&me, [0; 32])] {
+    assert_eq!(ledger.reserve_use(&me, TicketCredential::Proof(&proof), node(1)), Ok(()));
+    for bytes in [proof.encode(), ledger.encode(), ledger.encode_offer(&me, [0; 32])] {
         assert!(!bytes.windows(TOKEN.len()).any(|window| window == TOKEN));
     }
 }
@@ -280,7 +285,10 @@ fn a_ticket_ends_with_its_lifetime_its_issuer_and_its_issuers_key() {
         authority.apply(&world.revoke(revoked), &Strict).unwrap();
         let (me, mut copy) = (Admitter { authority: &authority, ..at(NOW) }, copy.clone());
         assert_eq!(reserve(&mut copy, &me, 9), Err(TicketRefusal::IssuerUntrusted));
-        assert_eq!(copy.reply(&me, &original.offer(&issuer, [0; 32])), Err(LedgerUpdateError::Unauthorised));
+        assert_eq!(
+            copy.merge_offer(&me, &original.encode_offer(&issuer, [0; 32])),
+            Err(LedgerUpdateError::Unauthorised)
+        );
     }
 }
 
@@ -288,7 +296,7 @@ fn a_ticket_ends_with_its_lifetime_its_issuer_and_its_issuers_key() {
 fn a_full_ledger_stays_bounded_and_does_not_revive_a_dropped_removal() {
     let world = Fixture::new();
     let (me, mut ledgers) = (admitter(&world, 0), ledgers_with_ticket(&world, 1));
-    let outdated = ledgers[1].offer(&admitter(&world, 1), [0; 32]);
+    let outdated = ledgers[1].encode_offer(&admitter(&world, 1), [0; 32]);
     ledgers[0].remove(&Hash::of(&TOKEN));
     for side in 0..2 {
         let mut full = TicketLedger::default();
@@ -296,9 +304,9 @@ fn a_full_ledger_stays_bounded_and_does_not_revive_a_dropped_removal() {
             |n: usize| full.issue(&me, &Hash::of(format!("{side} {n}").as_bytes()).0, 1, NOW + DAY);
         (0..TICKETS_MAX).for_each(|n| issue(n).unwrap());
         assert_eq!(issue(TICKETS_MAX), Err(TicketError::TooMany));
-        ledgers[0].reply(&me, &full.offer(&me, [0; 32])).unwrap();
+        ledgers[0].merge_offer(&me, &full.encode_offer(&me, [0; 32])).unwrap();
     }
-    ledgers[0].reply(&me, &outdated).unwrap();
+    ledgers[0].merge_offer(&me, &outdated).unwrap();
     assert_eq!(ledgers[0].tickets(&me).len(), LEDGER_ENTRIES_MAX);
     assert_eq!(reserve(&mut ledgers[0], &me, 9), Err(TicketRefusal::Unknown));
 }
@@ -311,7 +319,10 @@ fn a_ticket_book_opens_with_its_uses() {
     book.redeem(&TOKEN, NodeId([7; 32]), Wall(0)).unwrap();
     let mut ledger = TicketLedger::decode(&me, &book.encode()).unwrap();
     let proof = TicketProof::new(&TOKEN, world.mesh(), node(1), "a");
-    assert_eq!(ledger.reserve(&me, TicketClaim::Proof(&proof), node(1)), Err(TicketRefusal::NeedsToken));
+    assert_eq!(
+        ledger.reserve_use(&me, TicketCredential::Proof(&proof), node(1)),
+        Err(TicketRefusal::NeedsToken)
+    );
     let outcomes = [8, 9, 7].map(|joiner| reserve(&mut ledger, &me, joiner));
     assert_eq!(outcomes, [Ok(()), Err(TicketRefusal::UsedUp(2)), Ok(())]);
 }
@@ -321,10 +332,10 @@ fn ledger_encodings_are_stable() {
     let world = Fixture::new();
     let (me, mut ledger) = (admitter(&world, 0), ledgers_with_ticket(&world, 2).remove(0));
     reserve(&mut ledger, &me, 9).unwrap();
-    ledger.confirm(&me, &Hash::of(&TOKEN), NodeId([9; 32])).unwrap();
+    ledger.confirm_use(&me, &Hash::of(&TOKEN), NodeId([9; 32])).unwrap();
     assert_eq!(TicketLedger::decode(&me, &pinned!("ticket-ledger", &ledger.encode())).as_ref(), Ok(&ledger));
-    pinned!("ticket-offer", &ledger.offer(&me, [1; 32]));
-    pinned!("ticket-probe", &ledger.probe(&me, [1; 32]));
+    pinned!("ticket-offer", &ledger.encode_offer(&me, [1; 32]));
+    pinned!("ticket-probe", &ledger.encode_probe(&me, [1; 32]));
     let proof = TicketProof::new(&TOKEN, world.mesh(), node(1), "a");
     assert_eq!(TicketProof::decode(&pinned!("ticket-proof", &proof.encode())), Ok(proof));
 }

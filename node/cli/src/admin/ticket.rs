@@ -1,6 +1,6 @@
 //! The `ticket` command, which creates, lists and removes join tickets.
 
-use crate::args::ticket::{AnyTicket, TicketExtensionCommand, TicketRemoveArgs};
+use crate::args::ticket::{TicketExtensionCommand, TicketRemoveArgs, TicketWithHosts};
 use crate::args::{TicketCommand, TicketCreateArgs};
 use crate::inspect::paths;
 use crate::output::{self, Format, TextColour, cell, format_table, sanitise_for_terminal};
@@ -69,7 +69,10 @@ pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure>
 }
 
 /// Runs `ticket ls` or `ticket rm`.
-pub(crate) async fn run_extension(client: &Client, command: TicketExtensionCommand) -> Result<(), Failure> {
+pub(crate) async fn run_ticket_command(
+    client: &Client,
+    command: TicketExtensionCommand,
+) -> Result<(), Failure> {
     match command {
         TicketExtensionCommand::Ls(output) => list_tickets(client, output.format).await,
         TicketExtensionCommand::Rm(args) => remove_ticket(client, args).await,
@@ -116,7 +119,7 @@ async fn remove_ticket(
     client: &Client,
     TicketRemoveArgs { ticket, output }: TicketRemoveArgs,
 ) -> Result<(), Failure> {
-    let id = match ticket.parse::<AnyTicket>() {
+    let id = match ticket.parse::<TicketWithHosts>() {
         Ok(given) => Hash::of(&given.ticket.token).to_string(),
         Err(_) if ticket.bytes().all(|byte| byte.is_ascii_hexdigit()) => ticket,
         Err(error) => return Err(Failure::new(error).fix("pass the ticket's ID, from `orbweave ticket ls`")),
@@ -133,7 +136,8 @@ async fn remove_ticket(
     }
     let names = format_unreached(&removal.unreached);
     Err(Failure::new(format!(
-        "removed ticket {id} here, but cannot reach {names}, where it may work until the connection returns"
+        "removed ticket {id} on this node, but cannot reach {names}: the ticket may still be accepted there \
+         until the connection returns"
     ))
     .fix(format!(
         "the removal spreads by itself; repeat `orbweave ticket rm {id}` to confirm it. If a node is gone for \

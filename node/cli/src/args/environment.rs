@@ -35,7 +35,7 @@ pub(super) fn merge(
     let mut words = Vec::new();
     for flag in &given {
         let values = command_line.get_raw(flag.get_id().as_str()).into_iter().flatten();
-        words.extend(values.map(|value| to_word(flag, value)));
+        words.extend(values.map(|value| format_flag(flag, value)));
     }
     let excludes = |a: &Arg, b: &Arg| parser.get_arg_conflicts_with(a).contains(&b);
     for flag in others {
@@ -52,7 +52,10 @@ pub(super) fn merge(
         };
         let added = variable_to_words(flag, &value).map_err(invalid)?;
         words.extend(added);
-        parser.clone().try_get_matches_from(&words).map_err(|error| invalid(&describe(&error)))?;
+        parser
+            .clone()
+            .try_get_matches_from(&words)
+            .map_err(|error| invalid(&describe_parse_error(&error)))?;
     }
     parser.try_get_matches_from(words)
 }
@@ -62,22 +65,22 @@ fn variable_to_words(flag: &Arg, value: &OsStr) -> Result<Vec<OsString>, &'stati
     let text = value.to_str().ok_or("it is not UTF-8")?;
     Ok(match flag.get_action() {
         ArgAction::SetTrue => match text.to_ascii_lowercase().as_str() {
-            "true" | "1" | "yes" | "on" => vec![to_word(flag, value)],
+            "true" | "1" | "yes" | "on" => vec![format_flag(flag, value)],
             "false" | "0" | "no" | "off" => vec![format!("--forget={long}").into()],
             _ => return Err("expected true or false"),
         },
         ArgAction::Append => {
             let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
-            items.map(|item| to_word(flag, item.as_ref())).collect()
+            items.map(|item| format_flag(flag, item.as_ref())).collect()
         }
         // Kubernetes sets ORBWEAVE_PORT to such a URL in every pod next to a Service that is called orbweave.
         _ if long == "port" && text.contains("://") => Vec::new(),
-        _ => vec![to_word(flag, value)],
+        _ => vec![format_flag(flag, value)],
     })
 }
 
 /// Returns `--flag=value`, or `--flag` for a switch.
-fn to_word(flag: &Arg, value: &OsStr) -> OsString {
+fn format_flag(flag: &Arg, value: &OsStr) -> OsString {
     let mut word = OsString::from(format!("--{}", flag.get_long().unwrap_or_default()));
     if flag.get_action().takes_values() {
         word.push("=");
@@ -87,7 +90,7 @@ fn to_word(flag: &Arg, value: &OsStr) -> OsString {
 }
 
 /// Returns the cause of a parse error, without the usage.
-fn describe(error: &clap::Error) -> String {
+fn describe_parse_error(error: &clap::Error) -> String {
     if let (ErrorKind::ArgumentConflict, Some(ContextValue::String(other))) =
         (error.kind(), error.get(ContextKind::InvalidArg))
     {

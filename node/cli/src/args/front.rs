@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 /// Flags that control where and how clients reach a node.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
-pub(crate) struct FrontArgs {
+pub(crate) struct ClientAccessArgs {
     /// Address of the HTTP ingress, such as 0.0.0.0:80 [default: --listen and --port]
     #[arg(long, value_name = "IP:PORT")]
     pub http_address: Option<ListenAddress>,
@@ -36,7 +36,7 @@ pub(crate) struct FrontArgs {
     pub redirect_to_https: bool,
 }
 
-impl FrontArgs {
+impl ClientAccessArgs {
     /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> Vec<String> {
         let addresses = [
@@ -88,7 +88,8 @@ impl FromStr for SniCertificate {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (certificate, key) = text.split_once('=').unwrap_or((text, text));
         if certificate.is_empty() || key.is_empty() {
-            return Err("write CERT or CERT=KEY, such as shop.pem=shop.key");
+            return Err("the path of the certificate or its key is empty: write CERT or CERT=KEY, such as \
+                 shop.pem=shop.key");
         }
         let [certificate, key] = [certificate, key].map(|path| to_absolute_path(Path::new(path)));
         if certificate.to_string_lossy().contains('=') {

@@ -32,7 +32,7 @@ pub(crate) enum ExtensionCommand {
 pub(crate) fn build_command() -> clap::Command {
     let released = Cli::command()
         .mut_subcommand("up", node_flags::add_node_flags)
-        .mut_subcommand("join", |join| ticket::adapt_join(node_flags::add_node_flags(join)))
+        .mut_subcommand("join", |join| ticket::add_ticket_sources(node_flags::add_node_flags(join)))
         .subcommand(start::command())
         .mut_subcommand("ticket", |ticket| {
             augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)

@@ -22,7 +22,7 @@ pub struct NetworkArgs {
     pub no_relay: bool,
     /// Maximum relay rate per peer in bytes per second, such as 2Mi [default: 16Mi]
     #[arg(long, value_name = "SIZE")]
-    pub relay_limit: Option<RelayLimit>,
+    pub relay_limit: Option<RelayRateLimit>,
     /// Additional TCP port for peers that cannot use UDP, usually 443 [default: only the mesh port]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub fallback_port: Option<u16>,
@@ -45,9 +45,9 @@ impl NetworkArgs {
 
 /// A relay rate limit in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RelayLimit(pub u64);
+pub struct RelayRateLimit(pub u64);
 
-impl FromStr for RelayLimit {
+impl FromStr for RelayRateLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -66,7 +66,7 @@ impl FromStr for RelayLimit {
     }
 }
 
-impl fmt::Display for RelayLimit {
+impl fmt::Display for RelayRateLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Memory(self.0).fmt(f)
     }

@@ -1,7 +1,7 @@
 //! Flags of `up` and `join` that were added after the public [`NodeArgs`] struct was released.
 
 use super::environment;
-use super::front::FrontArgs;
+use super::front::ClientAccessArgs;
 use super::line::with_extension_flags;
 use super::network::NetworkArgs;
 use super::node::{Forget, NodeArgs};
@@ -25,14 +25,14 @@ pub(crate) struct NodeFlags {
     #[command(flatten)]
     pub network: NetworkArgs,
     #[command(flatten)]
-    pub front: FrontArgs,
+    pub front: ClientAccessArgs,
     /// How long a voter can be down before another node replaces it and copies its data; use the same value on all
     /// nodes [default: 5m]
     #[arg(long, value_name = "DURATION")]
-    pub replace_voters_after: Option<Delay>,
+    pub replace_voters_after: Option<DelayArg>,
     /// How long to keep unused components and job data on disk [default: 1h]
     #[arg(long, value_name = "DURATION")]
-    pub reclaim_after: Option<Delay>,
+    pub reclaim_after: Option<DelayArg>,
     /// After SIGTERM or `down`, fail the readiness check and keep serving for this long, so that load balancers can
     /// react; this flag is not saved [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = super::start::parse_shutdown_delay)]
@@ -145,7 +145,7 @@ pub(super) fn parse_with_node_flags<A: FromArgMatches>(
 ) -> Result<(A, NodeFlags), clap::Error> {
     let (node_args, flags) = parse_node_flags(matches, |name| std::env::var_os(name))?;
     let mut matches = matches.clone();
-    take_forgotten(&mut matches)?;
+    take_settings_to_forget(&mut matches)?;
     let mut args = A::from_arg_matches(&matches)?;
     *node(&mut args) = node_args;
     Ok((args, flags))
@@ -156,7 +156,7 @@ fn parse_node_flags(
     read_variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<(NodeArgs, NodeFlags), clap::Error> {
     let mut matches = environment::merge(&node_flag_definition(), command_line, read_variable)?;
-    let forgotten = take_forgotten(&mut matches)?;
+    let forgotten = take_settings_to_forget(&mut matches)?;
     let (mut args, mut flags) =
         (NodeArgs::from_arg_matches(&matches)?, NodeFlags::from_arg_matches(&matches)?);
     for flag in forgotten {
@@ -169,7 +169,7 @@ fn parse_node_flags(
 }
 
 /// Removes the values of `--forget`, which [`NodeArgs`] would expect to be of the released type.
-fn take_forgotten(matches: &mut ArgMatches) -> Result<Vec<ForgettableSetting>, clap::Error> {
+fn take_settings_to_forget(matches: &mut ArgMatches) -> Result<Vec<ForgettableSetting>, clap::Error> {
     let values = matches.try_remove_many::<ForgettableSetting>("forget");
     let values = values.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
     Ok(values.into_iter().flatten().collect())
@@ -177,9 +177,9 @@ fn take_forgotten(matches: &mut ArgMatches) -> Result<Vec<ForgettableSetting>, c
 
 /// The value of `--replace-voters-after` or `--reclaim-after`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Delay(pub Span);
+pub(crate) struct DelayArg(pub Span);
 
-impl FromStr for Delay {
+impl FromStr for DelayArg {
     type Err = QuantityError;
 
     fn from_str(text: &str) -> Result<Self, QuantityError> {
@@ -187,7 +187,7 @@ impl FromStr for Delay {
     }
 }
 
-impl fmt::Display for Delay {
+impl fmt::Display for DelayArg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }

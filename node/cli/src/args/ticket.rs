@@ -22,7 +22,7 @@ const HOSTS_MAX: usize = 8;
 /// The added subcommands of `orbweave ticket`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TicketExtensionCommand {
-    /// List the unexpired tickets, without their secrets
+    /// List the tickets that have not expired, including used and removed ones, without their secrets
     Ls(OutputArg),
     /// Invalidate a ticket on all admitting nodes; nodes that joined with it remain members
     Rm(TicketRemoveArgs),
@@ -43,15 +43,15 @@ pub(crate) struct TicketRemoveArgs {
 #[derive(Debug)]
 pub(crate) struct JoinCommand {
     pub ticket: TicketSource,
-    pub name: Option<WorkloadName>,
-    pub new_key: bool,
-    pub up: UpArgs,
+    pub node_name: Option<WorkloadName>,
+    pub use_new_key: bool,
+    pub up_args: UpArgs,
 }
 
 /// The source of the ticket for `orbweave join`.
 #[derive(Debug)]
 pub(crate) enum TicketSource {
-    Argument(AnyTicket),
+    Argument(TicketWithHosts),
     /// A file, or standard input if the path is `-`.
     File(PathBuf),
     /// The variable [`TICKET_VARIABLE`].
@@ -62,13 +62,13 @@ pub(crate) enum TicketSource {
 ///
 /// The addresses are outside the ticket, because released programs reject a ticket with further fields.
 #[derive(Debug, Clone)]
-pub(crate) struct AnyTicket {
+pub(crate) struct TicketWithHosts {
     pub ticket: Ticket,
     /// Addresses of members, which are resolved at every attempt and tried first.
     pub hosts: Vec<HostPort>,
 }
 
-impl FromStr for AnyTicket {
+impl FromStr for TicketWithHosts {
     /// Never contains the text.
     type Err = String;
 
@@ -87,12 +87,17 @@ impl FromStr for AnyTicket {
 
 impl From<JoinArgs> for JoinCommand {
     fn from(JoinArgs { ticket, name, new_key, up }: JoinArgs) -> Self {
-        Self { ticket: TicketSource::Argument(AnyTicket { ticket, hosts: Vec::new() }), name, new_key, up }
+        Self {
+            ticket: TicketSource::Argument(TicketWithHosts { ticket, hosts: Vec::new() }),
+            node_name: name,
+            use_new_key: new_key,
+            up_args: up,
+        }
     }
 }
 
 /// Makes the ticket of `join` optional, and adds its other sources.
-pub(crate) fn adapt_join(join: clap::Command) -> clap::Command {
+pub(crate) fn add_ticket_sources(join: clap::Command) -> clap::Command {
     let file = Arg::new("ticket_file")
         .long("ticket-file")
         .value_name("FILE")
@@ -110,7 +115,7 @@ pub(crate) fn adapt_join(join: clap::Command) -> clap::Command {
     join.mut_arg("ticket", |ticket| as_text(ticket).env(TICKET_VARIABLE).hide_env_values(true)).arg(file)
 }
 
-/// Parses the arguments of a `join` that [`adapt_join`] has adapted. The command line takes precedence over the
+/// Parses the arguments of a `join` that [`add_ticket_sources`] has adapted. The command line takes precedence over the
 /// environment.
 pub(crate) fn parse_join(matches: &ArgMatches) -> Result<(JoinCommand, NodeFlags), clap::Error> {
     let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
@@ -133,5 +138,8 @@ pub(crate) fn parse_join(matches: &ArgMatches) -> Result<(JoinCommand, NodeFlags
     };
     let (up, flags) = node_flags::parse_with_node_flags(matches, |up: &mut UpArgs| &mut up.node)?;
     let name = matches.get_one::<WorkloadName>("name").cloned();
-    Ok((JoinCommand { ticket, name, new_key: matches.get_flag("new_key"), up }, flags))
+    Ok((
+        JoinCommand { ticket, node_name: name, use_new_key: matches.get_flag("new_key"), up_args: up },
+        flags,
+    ))
 }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default of `init --partition`.
-const PARTITION_DEFAULT: Span = Span(Duration::from_secs(7 * 24 * 3_600));
+const PARTITION_MAX_DEFAULT: Span = Span(Duration::from_secs(7 * 24 * 3_600));
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -36,8 +36,12 @@ pub fn run(dir: &StateDir, args: InitArgs) -> Result<(), Failure> {
 }
 
 /// Creates a mesh with the defaults of `init`, for a node that starts immediately afterwards.
-pub(super) fn found(dir: &StateDir, mesh: WorkloadName, name: Option<WorkloadName>) -> Result<(), Failure> {
-    let (created, _) = create_mesh(dir, mesh, name, PARTITION_DEFAULT)?;
+pub(super) fn create_default_mesh(
+    dir: &StateDir,
+    mesh: WorkloadName,
+    name: Option<WorkloadName>,
+) -> Result<(), Failure> {
+    let (created, _) = create_mesh(dir, mesh, name, PARTITION_MAX_DEFAULT)?;
     output::note(&format!(
         "created the mesh {} ({}); its keys are in {}: move root.key off this machine after setup",
         created.mesh_name,
@@ -164,12 +168,15 @@ mod tests {
             partition: "7d".parse().unwrap(),
             output,
         };
-        found(&dir, "fleet".parse().unwrap(), "first".parse().ok()).unwrap();
+        create_default_mesh(&dir, "fleet".parse().unwrap(), "first".parse().ok()).unwrap();
         assert!(dir.is_member());
         let (mesh, genesis) = Genesis::verify(&dir.read(&dir.genesis()).unwrap(), None, &Strict).unwrap();
         assert_eq!(genesis.name, "fleet");
         let command = <InitArgs as clap::Args>::augment_args(clap::Command::new("init"));
-        assert_eq!(command.get_matches_from(["init", "a"]).get_one("partition"), Some(&PARTITION_DEFAULT));
+        assert_eq!(
+            command.get_matches_from(["init", "a"]).get_one("partition"),
+            Some(&PARTITION_MAX_DEFAULT)
+        );
         let authority = Authority::new(mesh, genesis);
         let bytes = dir.read(&dir.certificate()).unwrap();
         let certificate = Certificate::verify(&bytes, &authority, Wall(output::now_ms()), &Strict).unwrap();

@@ -1,7 +1,7 @@
 //! `join`: presents a ticket to the mesh, saves the returned credentials, and starts the node. A member that has
 //! lost part of its credentials joins in the same way and keeps its identity.
 
-pub(crate) use crate::args::ticket::AnyTicket;
+pub(crate) use crate::args::ticket::TicketWithHosts;
 
 use super::join_request::{self, AdmissionError, Applicant, Credentials};
 use super::settings::Settings;
@@ -38,12 +38,12 @@ pub(crate) async fn run(
     args: impl Into<JoinCommand>,
     flags: &NodeFlags,
 ) -> Result<(), Failure> {
-    let JoinCommand { ticket, name, new_key, mut up } = args.into();
+    let JoinCommand { ticket, node_name: name, use_new_key: new_key, up_args: mut up } = args.into();
     let ticket = match ticket {
         TicketSource::Argument(ticket) => ticket,
-        TicketSource::File(file) => AnyTicket::read(&file)?,
+        TicketSource::File(file) => TicketWithHosts::read(&file)?,
         TicketSource::Environment => {
-            AnyTicket::parse_from(TICKET_VARIABLE, &std::env::var(TICKET_VARIABLE).unwrap_or_default())?
+            TicketWithHosts::parse_from(TICKET_VARIABLE, &std::env::var(TICKET_VARIABLE).unwrap_or_default())?
         }
     };
     let name = name.as_ref().map(|name| name.as_str());
@@ -58,7 +58,7 @@ pub(crate) async fn run(
 /// Makes the state directory a member of the ticket's mesh, without starting the node.
 pub(crate) async fn enrol(
     dir: &StateDir,
-    ticket: &AnyTicket,
+    ticket: &TicketWithHosts,
     name: Option<&str>,
     node: &NodeArgs,
     flags: &NodeFlags,
@@ -70,7 +70,7 @@ pub(crate) async fn enrol(
 /// Obtains and saves the credentials that the state directory lacks. Clears `up.fresh_store` once it is applied.
 async fn become_member(
     dir: &StateDir,
-    AnyTicket { ticket, hosts }: &AnyTicket,
+    TicketWithHosts { ticket, hosts }: &TicketWithHosts,
     name: Option<&str>,
     new_key: bool,
     up: &mut UpArgs,
@@ -123,12 +123,13 @@ async fn become_member(
     Ok(save_credentials(dir, ticket, &joined)?)
 }
 
-impl AnyTicket {
+impl TicketWithHosts {
     /// Reads a ticket from a file, or from standard input if the path is `-`. Errors never show the contents.
     pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
         if file.to_string_lossy().parse::<Self>().is_ok() {
             return Err(Failure::new(
-                "--ticket-file or ORBWEAVE_TICKET_FILE has the ticket in place of a path",
+                "--ticket-file or ORBWEAVE_TICKET_FILE must be the path of a file, but is set to the ticket \
+                 itself",
             )
             .fix(format!("write the ticket to a file, or set {TICKET_VARIABLE}")));
         }
@@ -191,8 +192,8 @@ fn ensure_not_on_scheduled_links(dir: &StateDir, up: &UpArgs, flags: &NodeFlags)
     let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
         return Err(Failure::new(
-            "cannot join with an orbit or passes configured: such a node waits to be dialled by members \
-             that know it, and no member knows this node yet",
+            "cannot join while the contact file gives this node an orbit or passes: such a node only waits \
+             for members to connect to it, and no member knows it yet",
         )
         .fix(
             "join without --contacts (and with --forget contacts, if an earlier start saved that flag); \
@@ -227,11 +228,11 @@ fn ensure_ticket_not_expired(ticket: &Ticket) -> Result<(), Failure> {
 
 fn save_credentials(dir: &StateDir, ticket: &Ticket, joined: &Credentials) -> Result<(), Failure> {
     // The ticket does not specify which of its addresses belong to other members.
-    let member_addresses = joined.member.as_ref().map_or(&[][..], |member| &member.addresses);
+    let member_addresses = joined.contacted_member.as_ref().map_or(&[][..], |member| &member.addresses);
     let issuer_addresses = ticket.addresses.iter().filter(|address| !member_addresses.contains(address));
     let mut peers: String =
         issuer_addresses.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
-    if let Some(PeerAddress { node, addresses }) = &joined.member {
+    if let Some(PeerAddress { node, addresses }) = &joined.contacted_member {
         peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
     }
     dir.write(&dir.peers(), peers.as_bytes())?;

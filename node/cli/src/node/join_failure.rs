@@ -2,7 +2,7 @@
 
 use super::join_request::AdmissionError;
 use crate::output::sanitise_for_terminal;
-use orbweave_api::handshake::TRY_AGAIN;
+use orbweave_api::handshake::TRY_AGAIN_SUFFIX;
 use orbweave_failure::Failure;
 use orbweave_input::address::is_private;
 use orbweave_net::traversal::{self, FailedJoinAttempt, ProxyError};
@@ -18,7 +18,7 @@ pub fn explain_join_error(ticket: &Ticket, error: &AdmissionError) -> Failure {
     let attempts = match error {
         AdmissionError::Unreachable(attempts) => attempts,
         AdmissionError::Temporary(reason) => {
-            return failure(&format!("node {issuer}, which made the ticket: {}", reason.trim_end_matches(TRY_AGAIN)))
+            return failure(&format!("node {issuer}, which made the ticket: {}", reason.trim_end_matches(TRY_AGAIN_SUFFIX)))
                 .fix("run `orbweave doctor` there and try again, or append @HOST:PORT of another member to the ticket");
         }
         AdmissionError::Refused(reason) => {
@@ -122,7 +122,7 @@ fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (St
 /// Returns the proxy failure and its fix, if an attempt failed at the proxy.
 fn diagnose_proxy(attempts: &[&FailedJoinAttempt], peer: &str) -> Option<(&'static str, String)> {
     let errors = attempts.iter().filter_map(|attempt| match &attempt.tcp_failure {
-        traversal::Failure::Proxy { cause, .. } => Some((attempt.address.port(), cause)),
+        traversal::Failure::ProxyFailed { cause, .. } => Some((attempt.address.port(), cause)),
         _ => None,
     });
     let mut errors: Vec<(u16, &ProxyError)> = errors.collect();
@@ -164,10 +164,10 @@ fn diagnose_proxy(attempts: &[&FailedJoinAttempt], peer: &str) -> Option<(&'stat
 mod tests {
     use super::*;
     use orbweave_model::{MeshId, NodeId, Wall};
-    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNodeResponded, Proxy, Timeout};
+    use traversal::Failure::{ConnectionRefused, NoRoute, OtherNodeResponded, ProxyFailed, Timeout};
 
     fn proxy(cause: ProxyError) -> traversal::Failure {
-        Proxy { proxy: "http://proxy.example/".to_owned(), cause }
+        ProxyFailed { proxy: "http://proxy.example/".to_owned(), cause }
     }
 
     /// Returns the message and fix for attempts in which UDP timed out and TCP failed as given.

@@ -27,7 +27,7 @@ pub struct Credentials {
     pub certificate: Vec<u8>,
     pub node_name: String,
     /// The member that was contacted, unless it is the issuer.
-    pub member: Option<PeerAddress>,
+    pub contacted_member: Option<PeerAddress>,
 }
 
 /// The reason why no certificate was obtained.
@@ -70,8 +70,8 @@ impl<'a> Applicant<'a> {
     ) -> Result<Credentials, AdmissionError> {
         if let Some(old_certificate) = old_certificate {
             let renewal = JoinRequest::renewal(old_certificate).encode();
-            match self.request(renewal.clone(), renewal).await {
-                Err(AdmissionError::Unreachable(attempts)) if !attempts.iter().any(reached_member) => {
+            match self.send_join_request(renewal.clone(), renewal).await {
+                Err(AdmissionError::Unreachable(attempts)) if !attempts.iter().any(reached_other_node) => {
                     return Err(AdmissionError::Unreachable(attempts));
                 }
                 Err(_) => {}
@@ -80,25 +80,29 @@ impl<'a> Applicant<'a> {
         }
         let Ticket { token, mesh, .. } = self.ticket;
         let proof = TicketProof::new(token, *mesh, self.key.node_id(), name);
-        self.request(JoinRequest::with_token(*token, name).encode(), proof.encode()).await
+        self.send_join_request(JoinRequest::with_token(*token, name).encode(), proof.encode()).await
     }
 
-    async fn request(&self, for_issuer: Vec<u8>, for_others: Vec<u8>) -> Result<Credentials, AdmissionError> {
+    async fn send_join_request(
+        &self,
+        for_issuer: Vec<u8>,
+        for_others: Vec<u8>,
+    ) -> Result<Credentials, AdmissionError> {
         let Ticket { issuer, token, mesh, .. } = self.ticket;
         let check = |hello: &[u8]| check_mesh(*mesh, hello);
         let outcome =
             traversal::join(self.key, *issuer, &self.addresses, Hash::of(token), check, for_issuer).await;
         let mut error = match outcome {
-            Ok(outcome) => return self.verify(outcome).map_err(AdmissionError::Temporary),
+            Ok(outcome) => return self.verify_response(outcome).map_err(AdmissionError::Temporary),
             Err(JoinError::Unreachable(attempts)) => AdmissionError::Unreachable(attempts),
-            Err(JoinError::Failed(error)) => classify(error),
+            Err(JoinError::ExchangeFailed(error)) => classify_net_error(error),
         };
         let members: Vec<SocketAddr> = match &error {
             AdmissionError::Refused(_) => return Err(error),
             AdmissionError::Temporary(_) => self.addresses.clone(),
             AdmissionError::Unreachable(attempts) => attempts
                 .iter()
-                .filter(|attempt| reached_member(attempt))
+                .filter(|attempt| reached_other_node(attempt))
                 .map(|attempt| attempt.address)
                 .collect(),
         };
@@ -110,10 +114,10 @@ impl<'a> Applicant<'a> {
         let mut attempts: FuturesUnordered<_> = (0..).zip(members).map(attempt).collect();
         // These nodes are not authenticated, so no refusal ends the search.
         while let Some((address, outcome)) = attempts.next().await {
-            let reason = match outcome.map(|outcome| self.verify(outcome)) {
+            let reason = match outcome.map(|outcome| self.verify_response(outcome)) {
                 Ok(Ok(credentials)) => return Ok(credentials),
                 Ok(Err(invalid)) => invalid,
-                Err(JoinError::Failed(NetError::Refused(reason))) => {
+                Err(JoinError::ExchangeFailed(NetError::Refused(reason))) => {
                     match reason.strip_prefix(REFUSED_BY_PEER) {
                         Some(reason) if is_temporary_refusal(reason) => reason.to_owned(),
                         Some(reason) if !reason.starts_with(PROOF_NOT_UNDERSTOOD) => {
@@ -133,7 +137,10 @@ impl<'a> Applicant<'a> {
     }
 
     /// Verifies a join response, treating it as untrusted.
-    fn verify(&self, JoinOutcome { response, relay }: JoinOutcome) -> Result<Credentials, String> {
+    fn verify_response(
+        &self,
+        JoinOutcome { issuer_response: response, relaying_member: relay }: JoinOutcome,
+    ) -> Result<Credentials, String> {
         let invalid = |error: &dyn std::fmt::Display| format!("the response is invalid: {error}");
         let JoinResponse { genesis, certificate, documents } =
             JoinResponse::decode(&response).map_err(|e| invalid(&e))?;
@@ -148,7 +155,7 @@ impl<'a> Applicant<'a> {
         if certified.node != self.key.node_id() {
             return Err(invalid(&"the certificate is for another node"));
         }
-        Ok(Credentials { genesis, certificate, node_name: certified.name, member: relay })
+        Ok(Credentials { genesis, certificate, node_name: certified.name, contacted_member: relay })
     }
 }
 
@@ -167,7 +174,7 @@ async fn resolve_or_warn(host: &HostPort) -> Vec<SocketAddr> {
 }
 
 /// Classifies a failed exchange with the issuer.
-fn classify(error: NetError) -> AdmissionError {
+fn classify_net_error(error: NetError) -> AdmissionError {
     let NetError::Refused(reason) = error else { return AdmissionError::Temporary(error.to_string()) };
     let reason = reason.strip_prefix(REFUSED_BY_PEER).unwrap_or(&reason).to_owned();
     if is_temporary_refusal(&reason) {
@@ -177,7 +184,7 @@ fn classify(error: NetError) -> AdmissionError {
     }
 }
 
-fn reached_member(attempt: &FailedJoinAttempt) -> bool {
+fn reached_other_node(attempt: &FailedJoinAttempt) -> bool {
     let failures = [&attempt.udp_failure, &attempt.tcp_failure];
     failures.into_iter().any(|failure| matches!(failure, traversal::Failure::OtherNodeResponded(_)))
 }

@@ -17,13 +17,13 @@ const LOG_BYTES_MAX: u64 = 8 << 20;
 pub(super) struct LogFile {
     path: PathBuf,
     /// Held while the file is being replaced.
-    replacing: Mutex<()>,
+    replacement_lock: Mutex<()>,
 }
 
 impl LogFile {
     /// Starts limiting the size of standard error, which must be the file at `path`.
-    pub fn manage(path: PathBuf) -> Arc<Self> {
-        let log = Arc::new(Self { path, replacing: Mutex::new(()) });
+    pub fn start_size_limiting(path: PathBuf) -> Arc<Self> {
+        let log = Arc::new(Self { path, replacement_lock: Mutex::new(()) });
         log.rotate_if_full();
         let (for_panics, report_panic) = (Arc::clone(&log), std::panic::take_hook());
         std::panic::set_hook(Box::new(move |panic| {
@@ -36,12 +36,12 @@ impl LogFile {
     /// Opens the file again, because another program may have renamed it. After an error, the log continues
     /// in the previous file.
     pub fn reopen(&self) -> io::Result<()> {
-        let _replacing = self.replacing.lock();
+        let _replacing = self.replacement_lock.lock();
         self.redirect_stderr()
     }
 
     fn rotate_if_full(&self) {
-        let Ok(_replacing) = self.replacing.try_lock() else { return };
+        let Ok(_replacing) = self.replacement_lock.try_lock() else { return };
         let Ok(current) = rustix::fs::fstat(io::stderr()) else { return };
         let size = u64::try_from(current.st_size).unwrap_or_default();
         // On a full disk, creating the next file can fail. Losing old lines is then better than growing.

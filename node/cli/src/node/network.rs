@@ -51,7 +51,9 @@ pub fn check_distinct_addresses(ports: &Ports) -> Result<(), Failure> {
     ];
     let listeners: Vec<_> = listeners.into_iter().filter_map(|(name, at)| Some((name, at?))).collect();
     for (index, (name, address)) in listeners.iter().enumerate() {
-        if let Some((other, _)) = listeners[..index].iter().find(|(_, other)| overlap(*address, *other)) {
+        if let Some((other, _)) =
+            listeners[..index].iter().find(|(_, other)| listeners_conflict(*address, *other))
+        {
             let port = address.port();
             return Err(Failure::new(format!(
                 "the {other} and {name} addresses of this node both use port {port}"
@@ -63,7 +65,7 @@ pub fn check_distinct_addresses(ports: &Ports) -> Result<(), Failure> {
 }
 
 /// Returns whether two listeners would compete for a port. `::` includes all IPv4 addresses.
-fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+fn listeners_conflict(a: SocketAddr, b: SocketAddr) -> bool {
     let covers = |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
     a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
 }
@@ -77,8 +79,10 @@ fn check_fallback_port(port: u16, ports: &Ports) -> Result<(), Failure> {
         (ports.admin.or(Some(dashboard)), "dashboard"),
         (ports.https, "HTTPS ingress"),
     ];
-    if let Some((_, user)) = used.iter().find(|(used, _)| used.is_some_and(|used| overlap(used, address))) {
-        return Err(Failure::new(format!("--fallback-port {port} is the port of this node's {user}"))
+    if let Some((_, user)) =
+        used.iter().find(|(used, _)| used.is_some_and(|used| listeners_conflict(used, address)))
+    {
+        return Err(Failure::new(format!("--fallback-port {port} is already used by this node's {user}"))
             .fix(OTHER_PORT_HINT));
     }
     let Err(error) = listen_tcp(address) else { return Ok(()) };

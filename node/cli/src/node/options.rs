@@ -6,9 +6,9 @@ use orbweave_api::types::ZONE_DEFAULT;
 use orbweave_core::node_info::DENIES_MAX;
 use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
-use orbweave_host::api::server::MetricsToken;
+use orbweave_host::api::server::MetricsTokenFile;
 use orbweave_host::driver::network::{listen_tcp, wildcard_address};
-use orbweave_host::driver::{self, FrontOptions, LinksFile, Setup, UpOptions};
+use orbweave_host::driver::{self, LinksFile, ListenerOptions, Setup, UpOptions};
 use orbweave_host::platform;
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
@@ -125,16 +125,16 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
     setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
-    setup.front = build_front_options(settings, options)?;
-    let ports = setup.front.listen_addresses(options);
+    setup.listeners = build_front_options(settings, options)?;
+    let ports = setup.listeners.listen_addresses(options);
     network::check_distinct_addresses(&ports)?;
     setup.network = network::build_network_options(settings, &ports)?;
     Ok(setup)
 }
 
-fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<FrontOptions, Failure> {
-    let mut front = FrontOptions::default();
-    [front.http, front.https, front.mesh] =
+fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<ListenerOptions, Failure> {
+    let mut front = ListenerOptions::default();
+    [front.http_address, front.https_address, front.mesh_address] =
         [settings.http_address, settings.https_address, settings.mesh_address].map(|at| at.map(|at| at.0));
     let others = settings.sni_certs.iter().flatten().map(|files| files.0.clone());
     front.sni_certificates = others.filter(|files| Some(files) != options.certificate.as_ref()).collect();
@@ -146,7 +146,7 @@ fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<Front
         ))
         .fix("use certificates with several names or with wildcards"));
     }
-    if options.certificate.is_none() && front.https.is_some() {
+    if options.certificate.is_none() && front.https_address.is_some() {
         return Err(Failure::new("--https-address is configured without a certificate").fix(
             "specify the certificate with --tls-cert FILE, or remove the address with --forget https-address",
         ));
@@ -161,9 +161,9 @@ fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<Front
 }
 
 /// Opens the metrics token, which an admin address that is not loopback requires.
-fn open_metrics_token(settings: &Settings, options: &UpOptions) -> Result<Option<MetricsToken>, Failure> {
+fn open_metrics_token(settings: &Settings, options: &UpOptions) -> Result<Option<MetricsTokenFile>, Failure> {
     match (&settings.metrics_token_file, options.admin) {
-        (Some(path), Some(_)) => MetricsToken::open(path).map(Some),
+        (Some(path), Some(_)) => MetricsTokenFile::open(path).map(Some),
         (Some(_), None) => Err(Failure::new("--metrics-token-file is configured without an admin address")
             .fix("add --admin-address IP:PORT, or remove the token with --forget metrics-token-file")),
         (None, Some(address)) if !address.ip().is_loopback() => Err(Failure::new(format!(
@@ -195,7 +195,7 @@ pub(super) async fn bind_admin_server(
 /// Checks that the settings are valid, that their files can be read, and that their ports are free.
 pub(super) fn check_settings(dir: &StateDir, settings: &Settings) -> Result<(), Failure> {
     let options = build_driver_options(dir, settings)?;
-    let front = build_setup(settings, &options)?.front;
+    let front = build_setup(settings, &options)?.listeners;
     open_metrics_token(settings, &options)?;
     let listen_error = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
     let ports = front.listen_addresses(&options);

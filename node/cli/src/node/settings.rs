@@ -4,8 +4,8 @@
 use crate::args::front::{ListenAddress, SniCertificate};
 use crate::args::node::{BASE_PORT_MAX, INSTANCES_MAX, to_absolute_path};
 use crate::args::{
-    CompileMemory, CompileTime, Delay, FolderArg, Forget, ForgettableNodeFlag, InterfaceArg, NodeArgs,
-    NodeFlags, PeerArg, RelayLimit, ZoneArg,
+    CompileMemory, CompileTime, DelayArg, FolderArg, Forget, ForgettableNodeFlag, InterfaceArg, NodeArgs,
+    NodeFlags, PeerArg, RelayRateLimit, ZoneArg,
 };
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
@@ -50,7 +50,7 @@ pub(crate) struct Settings {
     pub relay: Option<bool>,
     /// Maximum relay rate per peer, in bytes per second.
     #[serde(deserialize_with = "field::parsed_option")]
-    pub relay_limit: Option<RelayLimit>,
+    pub relay_limit: Option<RelayRateLimit>,
     /// An additional TCP port for peers that cannot use UDP.
     #[serde(deserialize_with = "deserialize_fallback_port")]
     pub fallback_port: Option<u16>,
@@ -135,10 +135,10 @@ pub(crate) struct Settings {
     pub redirect_to_https: Option<bool>,
     /// How long a voter may be down before it is replaced.
     #[serde(deserialize_with = "field::parsed_option")]
-    pub replace_voters_after: Option<Delay>,
+    pub replace_voters_after: Option<DelayArg>,
     /// How long unused components and job data stay on disk.
     #[serde(deserialize_with = "field::parsed_option")]
-    pub reclaim_after: Option<Delay>,
+    pub reclaim_after: Option<DelayArg>,
 }
 
 fn deserialize_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {

@@ -19,8 +19,8 @@ const TERMINAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The node's signal handlers. A signal that arrives before anything waits for it is not lost.
 pub(super) struct Signals {
-    stop: CancellationToken,
-    reload: Arc<Notify>,
+    stop_token: CancellationToken,
+    reload_notify: Arc<Notify>,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
 
@@ -42,17 +42,17 @@ impl Signals {
             reload.clone(),
         );
         let tasks = [tokio::spawn(terminations), tokio::spawn(hangups)].map(AbortOnDropHandle::new);
-        Ok(Self { stop, reload, _tasks: tasks })
+        Ok(Self { stop_token: stop, reload_notify: reload, _tasks: tasks })
     }
 
     /// Completes after SIGTERM or SIGINT, or when the node's terminal has closed.
     pub async fn stop_requested(&self) {
-        self.stop.cancelled().await;
+        self.stop_token.cancelled().await;
     }
 
     /// Completes at the next SIGHUP.
     pub async fn reload_requested(&self) {
-        self.reload.notified().await;
+        self.reload_notify.notified().await;
     }
 }
 

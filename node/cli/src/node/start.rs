@@ -4,7 +4,7 @@
 //! `init` and `join` write the genesis document last and reuse the keys that they find, so an interrupted first
 //! start is simply repeated.
 
-use super::join::{self, AnyTicket, EnrolError};
+use super::join::{self, EnrolError, TicketWithHosts};
 use super::signals::Signals;
 use super::{init, systemd, up};
 use crate::args::start::StartArgs;
@@ -22,7 +22,8 @@ use std::time::Duration;
 /// Exit code for a configuration error, which a restart does not fix (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIGURATION: u8 = 78;
 /// Delay between attempts to reach the mesh.
-const JOIN_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(10) };
+const JOIN_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(10) };
 /// Interval at which a missing or unusable ticket file is read again.
 const TICKET_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -55,15 +56,16 @@ async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> R
             Ok(None) if !has_seen_ticket => found_or_wait(dir, args)?,
             // A ticket shows that a mesh exists. This node must not create another while the file is being
             // replaced, and is missing, empty or half-written.
-            Ok(None) => Attempt::NoTicket(
-                Failure::new("the ticket file is now missing or empty").fix(where_to_put_ticket(args)),
+            Ok(None) => JoinAttemptOutcome::NoTicket(
+                Failure::new("the ticket file was present earlier, but is now missing or empty")
+                    .fix(where_to_put_ticket(args)),
             ),
-            Err(unusable) => Attempt::NoTicket(unusable),
+            Err(unusable) => JoinAttemptOutcome::NoTicket(unusable),
         };
         let (obstacle, delay) = match attempt {
-            Attempt::Succeeded => break,
-            Attempt::NoTicket(obstacle) => (obstacle, TICKET_POLL_INTERVAL),
-            Attempt::Unreachable(obstacle) => {
+            JoinAttemptOutcome::Succeeded => break,
+            JoinAttemptOutcome::NoTicket(obstacle) => (obstacle, TICKET_POLL_INTERVAL),
+            JoinAttemptOutcome::Unreachable(obstacle) => {
                 failed_attempts = failed_attempts.saturating_add(1);
                 (obstacle, JOIN_BACKOFF.delay_after_failures(failed_attempts - 1))
             }
@@ -79,7 +81,7 @@ async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> R
 }
 
 /// The outcome of an attempt to create or join a mesh, unless it failed permanently.
-enum Attempt {
+enum JoinAttemptOutcome {
     Succeeded,
     /// The ticket file is missing or unusable.
     NoTicket(Failure),
@@ -89,20 +91,20 @@ enum Attempt {
 
 async fn try_to_join(
     dir: &StateDir,
-    ticket: &AnyTicket,
+    ticket: &TicketWithHosts,
     args: &StartArgs,
     flags: &NodeFlags,
-) -> Result<Attempt, Failure> {
+) -> Result<JoinAttemptOutcome, Failure> {
     let name = args.name.as_ref().map(WorkloadName::as_str);
     match join::enrol(dir, ticket, name, &args.node, flags).await {
-        Ok(()) => Ok(Attempt::Succeeded),
-        Err(EnrolError::Unreachable(failure)) => Ok(Attempt::Unreachable(failure)),
+        Ok(()) => Ok(JoinAttemptOutcome::Succeeded),
+        Err(EnrolError::Unreachable(failure)) => Ok(JoinAttemptOutcome::Unreachable(failure)),
         Err(EnrolError::Refused(failure)) => Err(failure),
     }
 }
 
 /// Handles a first start without a ticket.
-fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<Attempt, Failure> {
+fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome, Failure> {
     // The ID only provides a name if the host name is unusable, and such a name is not the founder's.
     let name = args.name.clone().unwrap_or_else(|| membership::node_name(NodeId([0; 32])));
     let other_founder = args.founder.as_ref().filter(|founder| **founder != name);
@@ -114,11 +116,12 @@ fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<Attempt, Failure> {
         ))
         .fix("restore the directory from a backup, or provide a ticket; to start a new mesh, empty the directory"),
         (None, Some(mesh), None) => {
-            init::found(dir, mesh.clone(), args.name.clone())?;
-            return Ok(Attempt::Succeeded);
+            init::create_default_mesh(dir, mesh.clone(), args.name.clone())?;
+            return Ok(JoinAttemptOutcome::Succeeded);
         }
         (None, Some(_), Some(founder)) => {
-            Failure::new(format!("{name} is not the founder ({founder}), and has no ticket"))
+            Failure::new(format!("{name} has no ticket to join with, and cannot create a mesh because it is not the founder \
+                 ({founder})"))
                 .fix(format!("run `orbweave ticket create` on a member, and {}", where_to_put_ticket(args)))
         }
         (None, None, _) => {
@@ -130,7 +133,7 @@ fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<Attempt, Failure> {
         }
     };
     match args.ticket_file {
-        Some(_) => Ok(Attempt::NoTicket(obstacle)),
+        Some(_) => Ok(JoinAttemptOutcome::NoTicket(obstacle)),
         None => Err(obstacle.code(EXIT_CONFIGURATION)),
     }
 }
@@ -160,7 +163,7 @@ fn trace_of_membership(dir: &StateDir) -> Result<Option<PathBuf>, Failure> {
 }
 
 /// Returns the configured ticket, if any. The inner error describes a ticket file that may yet be corrected.
-async fn find_ticket(args: &StartArgs) -> Result<Result<Option<AnyTicket>, Failure>, Failure> {
+async fn find_ticket(args: &StartArgs) -> Result<Result<Option<TicketWithHosts>, Failure>, Failure> {
     let in_file = match args.ticket_file.clone() {
         // On another thread, so that a hanging file system does not delay SIGTERM.
         Some(file) => {
@@ -174,7 +177,7 @@ async fn find_ticket(args: &StartArgs) -> Result<Result<Option<AnyTicket>, Failu
     let variable = std::env::var_os(TICKET_VARIABLE).unwrap_or_default();
     match variable.to_string_lossy().trim() {
         "" => Ok(in_file),
-        text => text.parse::<AnyTicket>().map(|ticket| Ok(Some(ticket))).map_err(|error| {
+        text => text.parse::<TicketWithHosts>().map(|ticket| Ok(Some(ticket))).map_err(|error| {
             Failure::new(format!("{TICKET_VARIABLE}: {error}"))
                 .fix("set it to the output of `orbweave ticket create`")
                 .code(EXIT_CONFIGURATION)
@@ -183,10 +186,10 @@ async fn find_ticket(args: &StartArgs) -> Result<Result<Option<AnyTicket>, Failu
 }
 
 /// Reads a ticket file. Like an empty variable, an empty file counts as missing.
-fn read_ticket_file(file: &Path) -> Result<Option<AnyTicket>, Failure> {
+fn read_ticket_file(file: &Path) -> Result<Option<TicketWithHosts>, Failure> {
     match file.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Ok(metadata) if metadata.is_file() && metadata.len() == 0 => Ok(None),
-        _ => AnyTicket::read(file).map(Some),
+        _ => TicketWithHosts::read(file).map(Some),
     }
 }

@@ -80,11 +80,12 @@ pub(super) async fn run_with_signals(
     driver::room_to_start(dir.path()).map_err(Failure::new)?;
     let _lock = dir.lock()?;
     let _watch = last_words::Watch::over(&dir);
-    let log_file = args.detached.then(|| LogFile::manage(dir.log()));
+    let log_file = args.detached.then(|| LogFile::start_size_limiting(dir.log()));
     log::start_tracing(log_file.clone());
     raise_open_file_limit();
     let shutdown_delay = flags.shutdown_delay.unwrap_or(Span(Duration::ZERO));
-    let supervisor = Arc::new(Supervisor { signals, log_file, shutdown_delay, is_detached: args.detached });
+    let supervisor =
+        Arc::new(ProcessSupervisor { signals, log_file, shutdown_delay, is_detached: args.detached });
     run_node(&dir, &args, flags, &supervisor).await.inspect_err(|failure| last_words::keep(&dir, failure))
 }
 
@@ -119,7 +120,7 @@ async fn run_node(
     dir: &StateDir,
     args: &UpArgs,
     flags: &NodeFlags,
-    supervisor: &Arc<Supervisor>,
+    supervisor: &Arc<ProcessSupervisor>,
 ) -> Result<(), Failure> {
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
@@ -166,14 +167,14 @@ pub(crate) fn check_can_start_with_flags(
 }
 
 /// Connects a running node to its process: signals, the log file, and the service manager or parent process.
-struct Supervisor {
+struct ProcessSupervisor {
     signals: Signals,
     log_file: Option<Arc<LogFile>>,
     shutdown_delay: Span,
     is_detached: bool,
 }
 
-impl Supervisor {
+impl ProcessSupervisor {
     /// Serves the admin API and handles signals from the node's start until `stop` is cancelled.
     async fn run(
         self: Arc<Self>,

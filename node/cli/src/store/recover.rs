@@ -36,8 +36,11 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
         prompt_for_confirmation(&group.name)?;
         // The voters may have returned while the prompt was waiting for input.
         if fetch_group_without_quorum(client, name).await?.set != group.set {
-            return Err(Failure::new("the voters changed while waiting for the confirmation")
-                .fix("run the command again"));
+            return Err(Failure::new(
+                "nothing was recovered, because the voters changed while this command waited for your \
+                 confirmation",
+            )
+            .fix("run the command again"));
         }
     }
     let Some(current) = fetch_spec(client, name).await? else {
@@ -59,8 +62,11 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
 }
 
 fn no_voters_error(name: &str) -> Failure {
-    Failure::new(format!("{name} has no voters, or this node is too old to recover them"))
-        .fix("see `orbweave store ls`")
+    Failure::new(format!(
+        "cannot recover {name}: it has no voters (nodes that hold its data or leases), or this node's \
+         version of Orbweave is too old to recover stores"
+    ))
+    .fix("see `orbweave store ls`")
 }
 
 async fn fetch_group_without_quorum(client: &Client, name: &WorkloadName) -> Result<GroupView, Failure> {

@@ -79,7 +79,7 @@ pub async fn choose_store_voters(
         }
         _ => {}
     }
-    let across_zones = wanted.across_zones == Some(true);
+    let across_zones = wanted.spread_voters_across_zones == Some(true);
     let chosen: Vec<NodeId> =
         client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
     let shown = SharedStoreName::format_workload_or_store_name(name);
@@ -144,7 +144,8 @@ impl VotersReport {
         let sets =
             known.exclusive.or(stores).ok_or_else(|| {
                 Failure::new(format!(
-                "{name} has no voters: it is not exclusive, and has no store of its own in the mesh"
+                "{name} has no voters: only a workload that is declared exclusive, or has its own `mesh` \
+                 store, has them"
             ))
             .fix("if the workload uses a shared store, specify the store as shared:NAME; see `orbweave store \
                  ls`")

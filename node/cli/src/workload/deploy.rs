@@ -50,7 +50,7 @@ struct DeployResult<'a> {
 /// A workload's manifest, with everything needed to submit its next generation.
 pub struct PreparedWorkload {
     /// The workload's manifest.
-    pub file: ManifestFile,
+    pub manifest: ManifestFile,
     /// The component's bytes.
     pub component_bytes: Bytes,
     /// The status of the node to which the command is connected.
@@ -62,7 +62,7 @@ pub struct PreparedWorkload {
     /// The workload's current options, which its record stores next to the specification.
     pub current_options: WorkloadOptions,
     /// The workload's desired options.
-    pub options: WorkloadOptions,
+    pub desired_options: WorkloadOptions,
     /// The state of the latest rollout, if the workload uses rolling updates.
     pub rollout_state: Option<RolloutState>,
     /// The key that signed a new release for this deploy, or `None` if an existing release is used.
@@ -72,7 +72,7 @@ pub struct PreparedWorkload {
 impl PreparedWorkload {
     /// Returns the workload's name.
     pub fn name(&self) -> &WorkloadName {
-        &self.file.manifest.metadata.name
+        &self.manifest.manifest.metadata.name
     }
 
     /// Returns whether exactly this specification and these options are already deployed.
@@ -88,7 +88,7 @@ impl PreparedWorkload {
         // Deploying a rolled-back specification again retries it.
         self.rollout_state != Some(RolloutState::RolledBack)
             && self.current_spec.as_ref().is_some_and(same)
-            && self.options == self.current_options
+            && self.desired_options == self.current_options
     }
 
     /// Returns whether the workload keeps its current revision and has no unfinished rollout. Such a workload
@@ -255,7 +255,7 @@ async fn prepare_workload(
         state = before.as_ref().map(|before| before.state);
         rollout::inherit_rollout_state(rollout, run_key, current, before.as_ref());
     }
-    let mut options = file.options();
+    let mut options = file.workload_options();
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
     secret::check(client, &file.manifest.spec.uses).await?;
     provider::preserve_provider_overrides(name, &current_options, &mut options)?;
@@ -266,9 +266,9 @@ async fn prepare_workload(
         current_spec: current,
         spec,
         current_options,
-        options,
+        desired_options: options,
         new_release_publisher: publisher,
-        file,
+        manifest: file,
         rollout_state: state,
     })
 }
@@ -291,7 +291,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<()
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {
         if let Some(key) = prepared.new_release_publisher {
-            let (name, version) = (prepared.name(), &prepared.file.manifest.spec.version.0);
+            let (name, version) = (prepared.name(), &prepared.manifest.manifest.spec.version.0);
             output::note(&format!("Signed {name} {version} with the publisher key {}", key.short()));
         }
         upload_blob(client, prepared.component_bytes.clone()).await?;
@@ -372,7 +372,7 @@ async fn deploy_workload<'a>(
             operator,
             prepared.node_status.mesh,
             name,
-            (spec, &prepared.options),
+            (spec, &prepared.desired_options),
         )
         .await?;
     }
@@ -380,8 +380,10 @@ async fn deploy_workload<'a>(
         output::print(&match unchanged {
             Some(generation) => format!("{name} is unchanged, generation {generation}\n"),
             None => {
-                let (topics, uses) =
-                    (format_topics(&prepared.options), uses::format_uses_summary(&prepared.options));
+                let (topics, uses) = (
+                    format_topics(&prepared.desired_options),
+                    uses::format_uses_summary(&prepared.desired_options),
+                );
                 format!("Deployed {name}, generation {generation}, {}{topics}{uses}\n", format_replicas(spec))
             }
         })?;
@@ -396,7 +398,7 @@ async fn deploy_workload<'a>(
         publisher: prepared.new_release_publisher,
         operator: operator.public(),
         unchanged: unchanged.is_some(),
-        shared_stores: prepared.file.shared_stores().iter().map(|used| used.name.to_string()).collect(),
+        shared_stores: prepared.manifest.shared_stores().iter().map(|used| used.name.to_string()).collect(),
     })
 }
 

@@ -92,13 +92,13 @@ async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Resu
             .map(|current| rollout::running_spec(current, prepared.rollout_state));
         let mut fields = changes::between(running_spec.as_ref(), &prepared.spec);
         if prepared.current_spec.as_ref().is_some_and(|current| !current.deleted) {
-            fields.extend(changes::of_topics(&prepared.current_options, &prepared.options));
+            fields.extend(changes::of_topics(&prepared.current_options, &prepared.desired_options));
         }
         // Granted resources are listed for a new workload too.
-        fields.extend(uses::changed_fields(&prepared.current_options, &prepared.options));
+        fields.extend(uses::changed_fields(&prepared.current_options, &prepared.desired_options));
         // A shared store is shown once, with its first user.
         let is_used =
-            |name: &SharedStoreName| prepared.file.shared_stores().iter().any(|used| used.name == *name);
+            |name: &SharedStoreName| prepared.manifest.shared_stores().iter().any(|used| used.name == *name);
         for owner in owners.extract_if(.., |owner| is_used(&owner.name)) {
             plan.changes |= !owner.is_unchanged;
             fields.extend(owner.changes());

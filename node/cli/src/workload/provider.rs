@@ -194,7 +194,7 @@ impl<'a> ProviderSwap<'a> {
             }
             Target::Container(container, to) => {
                 if let Some(login) = to.secret.as_ref().filter(|_| !args.force)
-                    && !secret::is_set(self.client, login).await?
+                    && !secret::is_secret_set(self.client, login).await?
                 {
                     return Err(Failure::new(format!("the secret {login} is not set")).fix(format!(
                         "run `orbweave secret set {login}`, or add --force if the nodes have the secret as \
@@ -271,7 +271,8 @@ impl<'a> ProviderSwap<'a> {
                 stores.find(|(_, store)| store.url.as_deref().is_some_and(|other| is_same_store(url, other)))
             {
                 return Err(Failure::new(format!(
-                    "{url} already holds the keys of keyvalue.{store} of {name}"
+                    "{url} is already used by the store keyvalue.{store} of {name}, whose keys a copy could \
+                     overwrite"
                 ))
                 .fix("name another database, as in redis://HOST/1, or another bucket"));
             }

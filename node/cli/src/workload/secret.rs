@@ -54,7 +54,7 @@ pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Res
 /// Fails if a manifest names a secret that is not set.
 pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
     for name in uses.secrets.keys() {
-        if !is_set(client, name).await? {
+        if !is_secret_set(client, name).await? {
             return Err(Failure::new(format!("`uses.secrets` names {name}, which is not set"))
                 .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
         }
@@ -63,7 +63,7 @@ pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
 }
 
 /// Returns whether a secret with this name has a value.
-pub async fn is_set(client: &Client, name: &str) -> Result<bool, Failure> {
+pub async fn is_secret_set(client: &Client, name: &str) -> Result<bool, Failure> {
     Ok(find_secret(client, name).await?.is_some_and(|secret| !secret.deleted))
 }
 
@@ -105,7 +105,8 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
             copies.copies, copies.wanted
         )),
         Some(copies) if copies.copies == 1 => output::note(
-            "The secret is lost if this node is lost. The mesh makes up to 3 copies when nodes join",
+            "The secret is lost if this node is lost, because no other node has a copy yet. The mesh makes \
+             up to 3 copies when nodes join",
         ),
         _ => {}
     }

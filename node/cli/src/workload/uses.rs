@@ -34,7 +34,9 @@ pub fn changed_fields(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Ve
     let [current, wanted] = [current, wanted].map(|options| {
         let mut all = options.uses.as_ref().map(manifest_fields).unwrap_or_default();
         all.extend(
-            options.across_zones.map(|across| ("spec.uses.*.acrossZones".to_owned(), across.to_string())),
+            options
+                .spread_voters_across_zones
+                .map(|across| ("spec.uses.*.acrossZones".to_owned(), across.to_string())),
         );
         all
     });

@@ -137,7 +137,7 @@ fn holder_name(instance: &InstanceView) -> String {
 struct DeployProgress {
     bar: ProgressBar,
     shown_phase_by_slot_and_node: BTreeMap<(u32, Option<NodeId>), Phase>,
-    reported_events: BTreeSet<(u64, String)>,
+    reported_failures: BTreeSet<(u64, String)>,
     started_at_unix_ms: u64,
 }
 
@@ -148,7 +148,7 @@ impl DeployProgress {
         Self {
             bar,
             shown_phase_by_slot_and_node: BTreeMap::new(),
-            reported_events: BTreeSet::new(),
+            reported_failures: BTreeSet::new(),
             started_at_unix_ms: output::now_ms(),
         }
     }
@@ -184,7 +184,7 @@ impl DeployProgress {
     /// Prints the failure events that occurred since the wait started, skipping those already printed.
     fn report_failures(&mut self, failures: &[Event]) {
         for event in failures.iter().filter(|event| event.at_ms >= self.started_at_unix_ms) {
-            if self.reported_events.insert((event.at_ms, event.text.clone())) {
+            if self.reported_failures.insert((event.at_ms, event.text.clone())) {
                 let cause = event
                     .cause
                     .as_ref()

@@ -4,7 +4,7 @@
 use super::{Agent, AssignedSlot};
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
-use crate::context::{AfterCommit, Context};
+use crate::context::{AfterCommitAction, Context};
 use crate::event::{Event, EventKind};
 use crate::message::Offer;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
@@ -28,7 +28,7 @@ pub(crate) struct PendingClaim {
     /// When to publish the claim.
     pub(super) publish_at: Mono,
     /// Actions to run once the claim is durable.
-    pub after_commit_actions: Vec<AfterCommit>,
+    pub after_commit_actions: Vec<AfterCommitAction>,
     /// Whether the claim corrects a wrong version that peers hold, and so must be published even if it is
     /// unchanged.
     pub is_correction: bool,
@@ -74,9 +74,13 @@ impl Agent {
             let slot = AssignedSlot::new(epoch, offer.score, need, true, ctx.now.mono);
             self.slots.insert((name.clone(), number), slot);
         }
-        let claimed = AfterCommit::StartClaimedSlots { workload: name.clone(), slots };
-        let respond =
-            AfterCommit::AcceptOffer { to: from, offer: offer.id, workload: name.clone(), slot: offer.slot };
+        let claimed = AfterCommitAction::StartClaimedSlots { workload: name.clone(), slots };
+        let respond = AfterCommitAction::AcceptOffer {
+            placer: from,
+            offer_id: offer.id,
+            workload: name.clone(),
+            slot: offer.slot,
+        };
         self.schedule_claim_publication(ctx, name).after_commit_actions.extend([claimed, respond]);
     }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 const INSTANCE_DRAIN_DURATION: Duration = Duration::from_secs(2);
 /// Backoff between attempts to start an instance on this node.
 const START_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
 /// Delay between start attempts while a node on scheduled links is out of contact.
 const OUT_OF_CONTACT_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Number of failed starts after which this node releases the slot, so that another node can try to run it.
@@ -40,7 +40,7 @@ impl Agent {
             SlotAction::Run => {
                 let wanted =
                     self.desired_revision(catalogue, &key.0, key.1).filter(|wanted| wanted.release.is_ok());
-                self.stop_unwanted_replacement_instance(ctx, key, wanted.map(|wanted| wanted.run_key));
+                self.stop_unwanted_replacement_instance(ctx, key, wanted.map(|wanted| wanted.revision_hash));
                 self.start_desired_revision(ctx, catalogue, key);
             }
             SlotAction::KeepUntilReplaced => self.stop_unwanted_replacement_instance(ctx, key, None),
@@ -53,7 +53,7 @@ impl Agent {
     /// revision. A replacement becomes unwanted when its release is revoked or an operator rolls back.
     fn stop_unwanted_replacement_instance(&mut self, ctx: &mut Context, key: &SlotKey, wanted: Option<Hash>) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        if let Some(instance) = slot.next_instance.take_if(|next| wanted != Some(next.run_key)) {
+        if let Some(instance) = slot.next_instance.take_if(|next| wanted != Some(next.revision_hash)) {
             ctx.emit(Output::Stop { instance: instance.id });
         }
     }
@@ -62,17 +62,18 @@ impl Agent {
     fn start_desired_revision(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &SlotKey) {
         let Some(wanted) = self.desired_revision(catalogue, &key.0, key.1) else { return };
         let Ok(release) = wanted.release else { return };
-        let (run_key, generation, statement) = (wanted.run_key, wanted.generation, release.statement());
+        let (run_key, generation, statement) = (wanted.revision_hash, wanted.generation, release.statement());
         let Some(slot) = self.slots.get_mut(key) else { return };
         // Do not restart the instance for a generation that does not affect it.
-        let is_older =
-            |current: &&mut Box<Instance>| current.run_key == run_key && current.generation != generation;
+        let is_older = |current: &&mut Box<Instance>| {
+            current.revision_hash == run_key && current.generation != generation
+        };
         if let Some(current) = slot.current_instance.as_mut().filter(is_older) {
             current.generation = generation;
             self.schedule_claim_publication(ctx, &key.0);
             return;
         }
-        if slot.instances().any(|instance| instance.run_key == run_key) || slot.retry_at.is_some() {
+        if slot.instances().any(|instance| instance.revision_hash == run_key) || slot.retry_at.is_some() {
             return;
         }
         slot.required_resources = resources_per_replica(&wanted.required_resources);
@@ -83,7 +84,7 @@ impl Agent {
         ctx.is_node_state_entry_dirty = true;
         slot.next_instance = Some(Box::new(Instance {
             id: InstanceId(self.started_instance_count),
-            run_key,
+            revision_hash: run_key,
             generation,
             component: statement.blake3,
             publisher: statement.publisher,
@@ -146,7 +147,7 @@ impl Agent {
         // Check the release again just before the start: it may have been revoked in the meantime.
         let Ok(release) = wanted.release else { return };
         let Some(next) = self.slots.get_mut(key).and_then(|slot| slot.next_instance.as_mut()) else { return };
-        if next.run_key != wanted.run_key {
+        if next.revision_hash != wanted.revision_hash {
             // The desired revision changed during the fetch, so this instance is about to be stopped.
             return;
         }
@@ -233,9 +234,11 @@ impl Agent {
         has_contact: bool,
     ) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        let ended =
-            slot.current_instance.take_if(|current| current.id == instance).map(|current| current.run_key);
-        let next = slot.next_instance.as_ref().map(|next| (next.id, next.run_key));
+        let ended = slot
+            .current_instance
+            .take_if(|current| current.id == instance)
+            .map(|current| current.revision_hash);
+        let next = slot.next_instance.as_ref().map(|next| (next.id, next.revision_hash));
         if ended.is_some() {
             if slot.phase == Phase::Draining {
                 return self.release_slot(
@@ -297,8 +300,10 @@ impl Agent {
     /// Releases a slot that cannot run on this node, and refuses slots of its workload for a backoff period.
     pub fn release_slot_and_back_off(&mut self, ctx: &mut Context, key: &SlotKey, why: String) {
         let now = ctx.now.mono;
-        let before =
-            self.backoff_by_workload.get(&key.0).filter(|(_, until)| *until + START_RETRY_BACKOFF.max > now);
+        let before = self
+            .backoff_by_workload
+            .get(&key.0)
+            .filter(|(_, until)| *until + START_RETRY_BACKOFF.max_delay > now);
         let times = before.map_or(0, |(times, _)| *times);
         let pause = START_RETRY_BACKOFF.delay_after_failures(times.saturating_add(4));
         self.backoff_by_workload.insert(key.0.clone(), (times.saturating_add(1), now + pause));
@@ -406,7 +411,7 @@ impl Agent {
 
     /// Computes the next slot deadline, and removes expired backoff entries.
     pub fn update_next_deadline(&mut self, now: Mono) {
-        self.backoff_by_workload.retain(|_, (_, until)| *until + START_RETRY_BACKOFF.max > now);
+        self.backoff_by_workload.retain(|_, (_, until)| *until + START_RETRY_BACKOFF.max_delay > now);
         let next = self.slots.values().filter_map(AssignedSlot::next_deadline);
         self.next_slot_deadline = next.min().unwrap_or(Mono(u64::MAX));
     }

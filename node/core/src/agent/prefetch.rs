@@ -26,7 +26,7 @@ const STANDBY_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Backoff between attempts to fetch a component on behalf of other nodes. It is short because the source
 /// node may merely not have finished its own fetch yet.
 const FETCH_FOR_OTHER_NODES_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_millis(250), max: Duration::from_secs(8) };
+    Backoff { initial_delay: Duration::from_millis(250), max_delay: Duration::from_secs(8) };
 /// Placeholder slot number that stands for the whole workload in rendezvous hashing.
 const STANDBY_RANKING_PSEUDO_SLOT: u32 = u32::MAX;
 

@@ -11,18 +11,18 @@ use orbweave_scheduler::rivals::Phase;
 /// Bit flags for the state of one slot during a rollout.
 mod flag {
     /// A live node holds the slot.
-    pub const HELD: u8 = 1;
+    pub const SLOT_HELD: u8 = 1;
     /// The slot runs the new revision.
-    pub const UPDATED: u8 = 2;
+    pub const SLOT_UPDATED: u8 = 2;
     /// The new revision has settled in the slot and is running.
-    pub const SETTLED: u8 = 4;
+    pub const SLOT_SETTLED: u8 = 4;
     /// The new revision has settled in the slot at some point, under any holder.
-    pub const EVER_SETTLED: u8 = 8;
+    pub const SLOT_EVER_SETTLED: u8 = 8;
     /// A live holder runs the slot, and has not reported that the new revision settled.
-    pub const UNSETTLED: u8 = 16;
+    pub const SLOT_UNSETTLED: u8 = 16;
     /// The slot has no holder and needs none. Such slots occur in a workload that runs on each node, because
     /// that workload has one slot per possible node.
-    pub const UNUSED: u8 = 32;
+    pub const SLOT_UNUSED: u8 = 32;
 }
 
 /// The per-slot progress of a rollout.
@@ -61,13 +61,14 @@ impl RolloutState {
 
     /// Returns whether the new revision has ever settled in the slot, and no holder reports it as unsettled.
     pub(super) fn has_revision_ever_settled(&self, slot: u32) -> bool {
-        self.flags_of_slot(slot) & (flag::EVER_SETTLED | flag::UNSETTLED) == flag::EVER_SETTLED
+        self.flags_of_slot(slot) & (flag::SLOT_EVER_SETTLED | flag::SLOT_UNSETTLED) == flag::SLOT_EVER_SETTLED
     }
 
     /// Returns whether the new revision has settled in every slot at some point.
     fn is_complete(&self) -> bool {
-        let unused = self.count_slots_with_flags(flag::UNUSED, flag::EVER_SETTLED);
-        self.count_slots_with_flags(flag::EVER_SETTLED, flag::UNSETTLED) + unused == self.slot_flags.len()
+        let unused = self.count_slots_with_flags(flag::SLOT_UNUSED, flag::SLOT_EVER_SETTLED);
+        self.count_slots_with_flags(flag::SLOT_EVER_SETTLED, flag::SLOT_UNSETTLED) + unused
+            == self.slot_flags.len()
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -100,7 +101,7 @@ impl RolloutState {
     /// beside the old one and does not reduce availability.
     pub(super) fn may_start_new_revision(&self, slot: u32) -> bool {
         let vacant = self.vacant_slot_count
-            - usize::from(self.vacant_slot_count > 0 && self.flags_of_slot(slot) & flag::HELD == 0);
+            - usize::from(self.vacant_slot_count > 0 && self.flags_of_slot(slot) & flag::SLOT_HELD == 0);
         let before = self.unsettled_slots.iter().take_while(|other| **other < slot).count();
         vacant.min(self.max_unavailable - 1) + before < self.max_unavailable
     }
@@ -112,7 +113,7 @@ impl Agent {
         let state = self.compute_rollout_state(view, name)?;
         let count = |flags| u32::try_from(state.count_slots_with_flags(flags, 0)).unwrap_or(u32::MAX);
         Some(Progress {
-            updated: count(flag::UPDATED),
+            updated: count(flag::SLOT_UPDATED),
             settled: u32::try_from(state.settled_slot_count).unwrap_or(u32::MAX),
             is_over: state.is_complete(),
             failed: state.failure_reported_by,
@@ -155,14 +156,14 @@ impl Agent {
         for ((holder, claim, counts), slots) in all {
             for range in &claim.ranges {
                 let settled = range.settled == Some(mark);
-                let mut flags = if settled { flag::EVER_SETTLED } else { 0 };
+                let mut flags = if settled { flag::SLOT_EVER_SETTLED } else { 0 };
                 if counts {
                     let runs = range.phase == Phase::Running;
                     let updated = runs && range.generation == Some(generation);
-                    flags |= flag::HELD;
-                    flags |= if updated { flag::UPDATED } else { 0 };
-                    flags |= if updated && settled { flag::SETTLED } else { 0 };
-                    flags |= if runs && !settled { flag::UNSETTLED } else { 0 };
+                    flags |= flag::SLOT_HELD;
+                    flags |= if updated { flag::SLOT_UPDATED } else { 0 };
+                    flags |= if updated && settled { flag::SLOT_SETTLED } else { 0 };
+                    flags |= if runs && !settled { flag::SLOT_UNSETTLED } else { 0 };
                     if slots == 0 && runs && settled {
                         state.remote_settled_slot_count += range.slots.len() as usize;
                     }
@@ -189,13 +190,14 @@ impl Agent {
             state
                 .slot_flags
                 .iter_mut()
-                .filter(|flags| **flags & flag::HELD == 0)
-                .for_each(|f| *f |= flag::UNUSED);
+                .filter(|flags| **flags & flag::SLOT_HELD == 0)
+                .for_each(|f| *f |= flag::SLOT_UNUSED);
         }
-        state.vacant_slot_count = state.count_slots_with_flags(0, flag::HELD | flag::UNUSED);
-        state.settled_slot_count = state.count_slots_with_flags(flag::SETTLED, flag::UNSETTLED);
+        state.vacant_slot_count = state.count_slots_with_flags(0, flag::SLOT_HELD | flag::SLOT_UNUSED);
+        state.settled_slot_count = state.count_slots_with_flags(flag::SLOT_SETTLED, flag::SLOT_UNSETTLED);
         let is_open = |flags: &u8| {
-            flags & flag::HELD != 0 && flags & (flag::SETTLED | flag::UNSETTLED) != flag::SETTLED
+            flags & flag::SLOT_HELD != 0
+                && flags & (flag::SLOT_SETTLED | flag::SLOT_UNSETTLED) != flag::SLOT_SETTLED
         };
         let open = (0..).zip(&state.slot_flags).filter(|(_, flags)| is_open(flags));
         state.unsettled_slots = open.map(|(slot, _)| slot).take(max_unavailable).collect();

@@ -126,7 +126,7 @@ impl Agent {
         }
         if let Some(wanted) = self.desired_revision(view.catalogue, name, slot)
             && let Err(why) = wanted.release
-            && current.is_none_or(|instance| instance.run_key == wanted.run_key)
+            && current.is_none_or(|instance| instance.revision_hash == wanted.revision_hash)
         {
             return Some(format!("the workload's release is no longer accepted: {why}"));
         }

@@ -22,7 +22,7 @@ const ROLLOUT_FAILURES_MAX: u32 = 3;
 /// The revision that a slot should run.
 pub(crate) struct DesiredRevision<'a> {
     pub(super) generation: u64,
-    pub(super) run_key: Hash,
+    pub(super) revision_hash: Hash,
     pub release: &'a Result<Release, String>,
     /// Resources required by one replica.
     pub(super) required_resources: Resources,
@@ -75,18 +75,18 @@ fn rollout_attempt(spec: &WorkloadSpec) -> u64 {
 impl DesiredWorkload {
     /// Returns the rollout settings, if there is a valid previous revision to roll back to.
     pub(super) fn rollout(&self) -> Option<&Rollout> {
-        let good = self.previous.as_ref().is_some_and(|previous| previous.release.is_ok());
+        let good = self.previous_revision.as_ref().is_some_and(|previous| previous.release.is_ok());
         self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
     }
 
     pub(super) fn revision_mark(&self) -> u64 {
-        mark(&self.run_key, rollout_attempt(&self.spec))
+        mark(&self.revision_hash, rollout_attempt(&self.spec))
     }
 
     fn latest_revision(&self) -> DesiredRevision<'_> {
         DesiredRevision {
             generation: self.spec.generation,
-            run_key: self.run_key,
+            revision_hash: self.revision_hash,
             release: &self.release,
             required_resources: self.spec.need,
             spec: &self.spec,
@@ -96,10 +96,10 @@ impl DesiredWorkload {
 
     fn previous_revision(&self) -> Option<DesiredRevision<'_>> {
         let revision = self.rollout()?.previous.as_ref()?;
-        let previous = self.previous.as_ref()?;
+        let previous = self.previous_revision.as_ref()?;
         Some(DesiredRevision {
             generation: revision.generation,
-            run_key: previous.run_key,
+            revision_hash: previous.revision_hash,
             release: &previous.release,
             required_resources: revision.need,
             spec: &self.spec,
@@ -125,14 +125,15 @@ impl Agent {
             return Some(previous);
         }
         let assigned = self.slots.get(&(name.clone(), slot));
-        let runs = assigned.and_then(|slot| slot.current_instance.as_ref()).map(|current| current.run_key);
+        let runs =
+            assigned.and_then(|slot| slot.current_instance.as_ref()).map(|current| current.revision_hash);
         // The state is computed when the workload is evaluated. Until then, no instance of the new revision
         // starts.
         let state = self.rollouts.get(name);
         if state.is_some_and(RolloutState::has_failed) && !plant::on(Plant::RollbackUndone) {
             return Some(previous);
         }
-        let starts = runs == Some(desired.run_key)
+        let starts = runs == Some(desired.revision_hash)
             || assigned.is_some_and(|slot| slot.settled_revision_mark == Some(desired.revision_mark()))
             || plant::on(Plant::GateIgnored)
             || state.is_some_and(|state| {
@@ -146,7 +147,7 @@ impl Agent {
         match runs {
             _ if starts => Some(desired.latest_revision()),
             // An instance of neither revision keeps running until the rollout reaches its slot.
-            Some(runs) if runs != previous.run_key => None,
+            Some(runs) if runs != previous.revision_hash => None,
             _ => Some(previous),
         }
     }
@@ -188,13 +189,13 @@ impl Agent {
             return;
         };
         let (now, settle) = (ctx.now.mono, Duration::from_millis(rollout.settle_ms));
-        let (run_key, mark) = (desired.run_key, desired.revision_mark());
+        let (run_key, mark) = (desired.revision_hash, desired.revision_mark());
         let failed = state.has_failed().then_some(mark);
         let is_new_failure =
             failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failure_reporter(mark).is_none());
         let (mut changed, mut rolls_back) = (false, false);
         for ((_, number), slot) in self.slots.range_mut(workload_key_range(name)) {
-            let current = slot.current_instance.as_ref().filter(|current| current.run_key == run_key);
+            let current = slot.current_instance.as_ref().filter(|current| current.revision_hash == run_key);
             let settles_at = current
                 .map(|current| current.started_at + settle)
                 .filter(|_| slot.settled_revision_mark != Some(mark));
@@ -244,7 +245,7 @@ impl Agent {
     ) -> bool {
         let (name, number) = (&key.0, key.1);
         let desired = catalogue.workloads().get(name).filter(|desired| desired.rollout().is_some());
-        let Some(desired) = desired.filter(|desired| desired.run_key == run_key) else { return false };
+        let Some(desired) = desired.filter(|desired| desired.revision_hash == run_key) else { return false };
         let (generation, mark) = (desired.spec.generation, desired.revision_mark());
         let Some(slot) = self.slots.get_mut(key) else { return false };
         let failures = match slot.revision_mark_and_failure_count {

@@ -16,7 +16,7 @@ pub(super) enum StartupStage {
 #[derive(Debug)]
 pub(super) struct Instance {
     pub id: InstanceId,
-    pub run_key: Hash,
+    pub revision_hash: Hash,
     pub generation: u64,
     pub component: Hash,
     pub publisher: PublicKey,

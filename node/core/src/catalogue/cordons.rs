@@ -50,7 +50,7 @@ impl Catalogue {
         if before == after {
             return;
         }
-        let name = view.names.name(node);
+        let name = view.node_names.name(node);
         let text = match after {
             Service::Open => format!("{name} is uncordoned: it accepts new work again"),
             Service::Cordoned => format!("{name} is cordoned: it accepts no new work"),

@@ -74,7 +74,7 @@ impl Catalogue {
         let in_namespace =
             self.desired_workloads.iter().filter(|(_, desired)| desired.spec.namespace() == *namespace);
         let specs: Vec<_> =
-            in_namespace.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)).collect();
+            in_namespace.map(|(name, desired)| (name, &*desired.spec, desired.record_hlc.wall)).collect();
         let covered: Vec<Option<Covered>> = match &bounds {
             Some(bounds) => compute_quota_coverage(bounds, &specs).into_iter().map(Some).collect(),
             None => vec![None; specs.len()],
@@ -115,13 +115,13 @@ impl Catalogue {
         let bounds = self.quota_limits_of(&namespace)?;
         let (mut spec, now) = (spec.clone(), ctx.wall_time());
         let before = self.desired_workloads.get(name);
-        spec.grow_from(before.map(|before| (&*before.spec, before.hlc.wall)), now);
+        spec.grow_from(before.map(|before| (&*before.spec, before.record_hlc.wall)), now);
         let others = self
             .desired_workloads
             .iter()
             .filter(|(other, d)| *other != name && d.spec.namespace() == namespace);
         let mut specs = vec![(name, &spec, now)];
-        specs.extend(others.map(|(name, desired)| (name, &*desired.spec, desired.hlc.wall)));
+        specs.extend(others.map(|(name, desired)| (name, &*desired.spec, desired.record_hlc.wall)));
         compute_quota_coverage(&bounds, &specs).into_iter().next()
     }
 

@@ -135,7 +135,7 @@ impl Catalogue {
     /// Sets the arrival time of each restored record to its timestamp, because arrival times are not
     /// persisted.
     pub fn reset_received_times(&mut self) {
-        self.desired_workloads.values_mut().for_each(|desired| desired.received_at = desired.hlc.wall);
+        self.desired_workloads.values_mut().for_each(|desired| desired.received_at = desired.record_hlc.wall);
     }
 
     /// Returns whether the workload's record in effect is an orphan, that is, its author has lost its

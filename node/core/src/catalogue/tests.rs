@@ -42,7 +42,7 @@ impl Bench {
             record_store: &self.store,
             authority: &self.papers.authority,
             is_multi_zone: false,
-            names: &ShortIdNames,
+            node_names: &ShortIdNames,
         };
         act(&mut self.catalogue, &mut self.ctx, &view)
     }

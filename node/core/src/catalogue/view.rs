@@ -10,7 +10,7 @@ pub(crate) struct CatalogueView<'a> {
     pub record_store: &'a Store,
     pub authority: &'a Authority,
     pub is_multi_zone: bool,
-    pub names: &'a dyn NodeNames,
+    pub node_names: &'a dyn NodeNames,
 }
 
 pub(crate) trait NodeNames {

@@ -26,11 +26,11 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub(crate) struct DesiredWorkload {
     pub spec: Arc<WorkloadSpec>,
-    pub hlc: Hlc,
-    pub run_key: Hash,
+    pub record_hlc: Hlc,
+    pub revision_hash: Hash,
     pub release: Result<Release, String>,
     /// The previous revision, if a rollout can roll back to it.
-    pub previous: Option<PreviousRevision>,
+    pub previous_revision: Option<PreviousRevision>,
     /// The number of replicas that the namespace's quota allows, and the limit that caps it. `None` if there
     /// is no quota.
     pub quota_coverage: Option<Covered>,
@@ -59,7 +59,7 @@ pub(crate) struct DesiredWorkload {
 /// A workload's previous revision, with the result of verifying its release on this node.
 #[derive(Debug, Clone)]
 pub(crate) struct PreviousRevision {
-    pub run_key: Hash,
+    pub revision_hash: Hash,
     pub release: Result<Release, String>,
 }
 
@@ -78,7 +78,7 @@ impl DesiredWorkload {
 
     /// Returns the accepted releases that instances may run: the current one, then the previous one.
     pub fn releases(&self) -> impl Iterator<Item = &Release> {
-        let previous = self.previous.as_ref().and_then(|previous| previous.release.as_ref().ok());
+        let previous = self.previous_revision.as_ref().and_then(|previous| previous.release.as_ref().ok());
         self.release.as_ref().ok().into_iter().chain(previous)
     }
 
@@ -210,7 +210,7 @@ impl Catalogue {
             body.spec.clone()
         };
         let known = self.desired_workloads.get(name);
-        let before = known.map(|d| (d.spec.generation, d.hlc, d.revoked_key));
+        let before = known.map(|d| (d.spec.generation, d.record_hlc, d.revoked_key));
         let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received_at);
         // Expiry was checked by the node that accepted the submission. After that, only a revocation stops a
         // release.
@@ -235,7 +235,10 @@ impl Catalogue {
             // The operator attests that this release ran before, so its lower sequence number is not treated
             // as a rollback.
             let release = verify(&previous.release, &RollbackGuard::new());
-            PreviousRevision { run_key: previous.run_key(), release: release.map_err(|e| e.to_string()) }
+            PreviousRevision {
+                revision_hash: previous.run_key(),
+                release: release.map_err(|e| e.to_string()),
+            }
         });
         if let Some(noted) = release.as_ref().ok().and_then(|release| self.rollback_guard.note(release)) {
             ctx.queue_write(noted.into());
@@ -268,11 +271,11 @@ impl Catalogue {
             (body.topics.clone(), body.external_resources.clone(), body.store_voters.clone());
         let (run_key, drops_stores) = (body.instance_settings_hash, body.deletes_stores && spec.deleted);
         let desired = DesiredWorkload {
-            run_key,
+            revision_hash: run_key,
             spec,
-            hlc,
+            record_hlc: hlc,
             release,
-            previous,
+            previous_revision: previous,
             quota_coverage: covered,
             topics,
             uses,

@@ -50,7 +50,7 @@ pub enum Verdict {
 /// The latest measured offset of a peer's clock from the system clock.
 #[derive(Debug, Clone, Copy)]
 struct PeerClockReading {
-    ahead_ms: i64,
+    peer_ahead_ms: i64,
     /// The sequence number of this reading, used to evict the oldest one.
     sequence: u64,
     measured_at: Mono,
@@ -110,7 +110,7 @@ impl Clock {
 
     /// Raises the clock's lower bound to `seen`, a time that was persisted, so that the clock never returns
     /// an earlier time.
-    pub fn raise_floor(&mut self, seen: Wall) {
+    pub fn raise_time_floor(&mut self, seen: Wall) {
         self.persisted_time_floor = self.persisted_time_floor.max(seen);
     }
 
@@ -126,10 +126,10 @@ impl Clock {
             let is_confirmed = self
                 .readings_by_peer
                 .values()
-                .any(|reading| self.agrees_with_corrected_time(reading.ahead_ms));
+                .any(|reading| self.agrees_with_corrected_time(reading.peer_ahead_ms));
             self.is_system_time_before_floor |= now.wall < self.joined_at;
             for reading in self.readings_by_peer.values_mut() {
-                reading.ahead_ms = reading.ahead_ms.saturating_sub(step);
+                reading.peer_ahead_ms = reading.peer_ahead_ms.saturating_sub(step);
             }
             if self.is_system_time_before_floor
                 || is_confirmed
@@ -163,8 +163,10 @@ impl Clock {
         }
         self.reading_count += 1;
         let ahead_ms = difference_ms(theirs, now.wall).clamp(-PEER_OFFSET_MS_MAX, PEER_OFFSET_MS_MAX);
-        self.readings_by_peer
-            .insert(peer, PeerClockReading { ahead_ms, sequence: self.reading_count, measured_at: now.mono });
+        self.readings_by_peer.insert(
+            peer,
+            PeerClockReading { peer_ahead_ms: ahead_ms, sequence: self.reading_count, measured_at: now.mono },
+        );
         self.update_offset(now.wall);
     }
 
@@ -174,7 +176,7 @@ impl Clock {
     /// If the system clock is certainly wrong, one peer suffices. A lying peer can then cause this node's
     /// records to have future timestamps; other nodes defer such records.
     fn update_offset(&mut self, wall: Wall) {
-        let peers: Vec<i64> = self.readings_by_peer.values().map(|reading| reading.ahead_ms).collect();
+        let peers: Vec<i64> = self.readings_by_peer.values().map(|reading| reading.peer_ahead_ms).collect();
         // The system clock takes part too, unless it is certainly wrong.
         let mut views: Vec<i64> =
             peers.iter().copied().chain((wall >= self.joined_at).then_some(0)).collect();
@@ -189,17 +191,17 @@ impl Clock {
         } else if self.is_system_time_before_floor || support(best) >= 2 {
             self.correction_offset_ms = best;
         }
-        self.lower_floor(wall);
+        self.lower_time_floor(wall);
     }
 
     /// Lowers the clock's lower bound if two clocks agree on an earlier time, because the bound must then
     /// have been persisted while the clock was wrong.
-    fn lower_floor(&mut self, wall: Wall) {
+    fn lower_time_floor(&mut self, wall: Wall) {
         let time = self.corrected_time_ignoring_floor(wall);
         let peers = self
             .readings_by_peer
             .values()
-            .filter(|reading| self.agrees_with_corrected_time(reading.ahead_ms))
+            .filter(|reading| self.agrees_with_corrected_time(reading.peer_ahead_ms))
             .count();
         if self.persisted_time_floor > time + PERSISTED_TIME_AHEAD_MAX
             && peers + usize::from(self.agrees_with_corrected_time(0)) >= 2
@@ -208,7 +210,7 @@ impl Clock {
         }
     }
 
-    /// Returns whether a clock that is `ahead_ms` ahead of the system clock agrees with the corrected time.
+    /// Returns whether a clock that is `peer_ahead_ms` ahead of the system clock agrees with the corrected time.
     fn agrees_with_corrected_time(&self, ahead_ms: i64) -> bool {
         offsets_agree(ahead_ms, self.correction_offset_ms)
     }
@@ -238,11 +240,11 @@ impl Clock {
         let mut readings = self.readings_by_peer.iter();
         if let (Some((peer, reading)), None) = (readings.next(), readings.next())
             && !self.is_system_time_before_floor
-            && (self.correction_offset_ms == 0 || !self.agrees_with_corrected_time(reading.ahead_ms))
+            && (self.correction_offset_ms == 0 || !self.agrees_with_corrected_time(reading.peer_ahead_ms))
         {
-            let is_far = reading.ahead_ms.abs() > tolerated
+            let is_far = reading.peer_ahead_ms.abs() > tolerated
                 && reading.measured_at + DISAGREEING_PEER_READING_TTL > now;
-            return if is_far { Verdict::Disputed(*peer, -reading.ahead_ms) } else { Verdict::Fine };
+            return if is_far { Verdict::Disputed(*peer, -reading.peer_ahead_ms) } else { Verdict::Fine };
         }
         if self.readings_by_peer.is_empty() || self.correction_offset_ms.abs() <= tolerated {
             Verdict::Fine
@@ -320,7 +322,7 @@ mod tests {
     fn clock_stepped_to_before_the_floor_continues_from_the_floor() {
         let mut clock = Clock::new(Wall(0));
         clock.resume_from_floor_if_behind(WALL);
-        clock.raise_floor(WALL);
+        clock.raise_time_floor(WALL);
         clock.on_time_advanced(at(0, WALL.0), at(1_000, 5_000));
         assert_eq!(clock.corrected_time(Wall(5_000)), WALL);
         assert_eq!(
@@ -336,7 +338,7 @@ mod tests {
     #[test]
     fn small_backward_step_is_accepted() {
         let mut clock = Clock::new(Wall(0));
-        clock.raise_floor(WALL);
+        clock.raise_time_floor(WALL);
         clock.on_time_advanced(at(0, WALL.0 + 10_000), at(1_000, WALL.0 - 30_000));
         assert_eq!(clock.corrected_time(Wall(WALL.0 + 1)), Wall(WALL.0 + 1));
     }

@@ -10,7 +10,7 @@ const DISK_UNWRITABLE_REASON: &str = "this node's disk is not writable";
 
 /// The state of the disk, as last reported by the driver.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Disk {
+pub(crate) struct DiskState {
     unwritable_since: Option<Mono>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) enum DiskStateChange {
     Recovered(Duration),
 }
 
-impl Disk {
+impl DiskState {
     /// Returns whether the disk is writable, as last reported.
     pub fn is_writable(&self) -> bool {
         self.unwritable_since.is_none()
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn disk_failure_and_recovery_are_each_reported_once() {
-        let (mut disk, at) = (Disk::default(), |s| Mono(0) + Duration::from_secs(s));
+        let (mut disk, at) = (DiskState::default(), |s| Mono(0) + Duration::from_secs(s));
         assert!(disk.is_writable() && disk.check_writable().is_ok());
         assert_eq!(disk.set_writable(true, at(1)), None);
         assert_eq!(disk.set_writable(false, at(2)), Some(DiskStateChange::Failed));

@@ -7,10 +7,10 @@ pub(crate) mod clock;
 pub(crate) mod disk;
 mod outbox;
 
-pub(crate) use outbox::{AfterCommit, RecordDraft};
+pub(crate) use outbox::{AfterCommitAction, RecordDraft};
 
 use clock::{Clock, PERSISTED_TIME_AHEAD_MAX};
-use disk::Disk;
+use disk::DiskState;
 use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Signature, Wall, limit};
 use orbweave_state::record::{Opener, Record, RecordKind};
 use orbweave_trust::{Domain, SecretKey};
@@ -39,7 +39,7 @@ pub(crate) struct Context {
     pub now: Now,
     pub clock: Clock,
     pub hlc: HlcClock,
-    pub disk: Disk,
+    pub disk: DiskState,
     /// When this process started.
     pub started_at: Mono,
     /// Whether the database entry that holds this node's own state has changed and must be written again.
@@ -55,7 +55,7 @@ impl Context {
         rng: ChaCha8Rng,
         (now, clock, hlc): (Now, Clock, HlcClock),
     ) -> Self {
-        let (disk, outbox) = (Disk::default(), Outbox::default());
+        let (disk, outbox) = (DiskState::default(), Outbox::default());
         Self {
             me: key.node_id(),
             mesh,

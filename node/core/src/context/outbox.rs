@@ -13,15 +13,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// An action to run once a record is durable.
 #[derive(Debug, Clone)]
-pub(crate) enum AfterCommit {
+pub(crate) enum AfterCommitAction {
     /// Reply to the command that submitted the record.
     ReplyToCommand(CommandId),
     /// Notify the placer that its offer is accepted.
     AcceptOffer {
         /// The placer that sent the offer.
-        to: NodeId,
+        placer: NodeId,
         /// The ID of the offer.
-        offer: u64,
+        offer_id: u64,
         /// The workload of the offered slot.
         workload: WorkloadName,
         /// The offered slot.
@@ -37,7 +37,7 @@ pub(crate) enum AfterCommit {
     /// Notify a holder of exclusive work that its lease is granted.
     SendLeaseGrant {
         /// The node that requested the lease.
-        to: NodeId,
+        requester: NodeId,
         /// The lease request that was granted.
         request: LeaseRequest,
     },
@@ -56,7 +56,7 @@ pub(crate) struct RecordDraft {
     pub kind: RecordKind,
     pub key: String,
     pub body: Vec<u8>,
-    pub after_commit_actions: Vec<AfterCommit>,
+    pub after_commit_actions: Vec<AfterCommitAction>,
     /// Whether the record corrects a wrong version that peers may hold, and so must be published even if it
     /// is unchanged.
     pub is_correction: bool,
@@ -129,7 +129,13 @@ impl Context {
     }
 
     /// Queues a record to be published once it is durable.
-    pub fn publish_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>, after: Vec<AfterCommit>) {
+    pub fn publish_record(
+        &mut self,
+        kind: RecordKind,
+        key: &str,
+        body: Vec<u8>,
+        after: Vec<AfterCommitAction>,
+    ) {
         self.outbox.record_drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),

@@ -16,7 +16,7 @@ pub(crate) enum DurabilityMessage {
     Copy(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] CopyMessage),
     /// A signed record, sent directly to the peer so that it arrives sooner than by gossip.
     #[n(17)]
-    Record(#[n(0)] ByteVec),
+    SignedRecord(#[n(0)] ByteVec),
     /// A liveness probe for a voter in another zone, which the membership protocol does not monitor.
     #[n(18)]
     Ping,
@@ -25,7 +25,7 @@ pub(crate) enum DurabilityMessage {
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
     /// the workload, the voter set and the digest. The digest is the sum of the registers' ballots.
     #[n(20)]
-    Digest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
+    StoreDigest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -145,8 +145,8 @@ mod tests {
             ("copy-entries", copy(CopyMessage::Registers(vec![entry]))),
             ("copy-restart", copy(CopyMessage::RestartSession)),
             ("copy-close", copy(CopyMessage::CloseSession)),
-            ("digest", DurabilityMessage::Digest(workload.clone(), Change::default(), 7)),
-            ("record", DurabilityMessage::Record(vec![1, 2].into())),
+            ("digest", DurabilityMessage::StoreDigest(workload.clone(), Change::default(), 7)),
+            ("record", DurabilityMessage::SignedRecord(vec![1, 2].into())),
             ("ping", DurabilityMessage::Ping),
             ("pong", DurabilityMessage::Pong),
         ] {

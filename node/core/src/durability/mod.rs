@@ -10,8 +10,8 @@ pub(crate) mod roster;
 pub use error::StoreError;
 pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
 pub use report::{
-    GroupHealth, GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, StoreUsage, VoterChangeObstacle,
-    VoterChangeReport, VoterReport, VoterState,
+    NodeStopRisk, NodeStopRiskKind, StoreUsage, VoterChangeObstacle, VoterChangeReport, VoterGroupHealth,
+    VoterGroupKind, VoterGroupReport, VoterReport, VoterState,
 };
 pub use roster::VoterChangeRequest;
 

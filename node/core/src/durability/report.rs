@@ -5,13 +5,13 @@ use orbweave_model::{Namespace, NodeId, WorkloadName};
 
 /// A report on one workload's voters and the data that they hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupReport {
+pub struct VoterGroupReport {
     /// The workload whose data the voters hold.
     pub workload: WorkloadName,
     /// The workload's namespace.
     pub namespace: Namespace,
     /// The kind of data that the voters hold.
-    pub kind: GroupKind,
+    pub kind: VoterGroupKind,
     /// Whether the workload is deleted while its data is kept.
     pub is_deleted: bool,
     /// The ID of the current voter set. A [`VoterChangeRequest`](super::VoterChangeRequest) refers to this
@@ -24,7 +24,7 @@ pub struct GroupReport {
     /// The target number of copies.
     pub target_copies: usize,
     /// The overall health of the workload's voter group.
-    pub health: GroupHealth,
+    pub health: VoterGroupHealth,
     /// The change of voters that is in progress, if any. A change lasts until every live new voter has all
     /// the data.
     pub voter_change: Option<VoterChangeReport>,
@@ -40,16 +40,16 @@ pub struct GroupReport {
 
 /// The kind of data that a group of voters holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupKind {
+pub enum VoterGroupKind {
     /// Key-value stores and containers.
     Stores,
     /// The leases and data of exclusive work.
-    Exclusive,
+    ExclusiveWork,
 }
 
 /// The health of a workload's voter group. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum GroupHealth {
+pub enum VoterGroupHealth {
     /// All copies are available.
     Healthy,
     /// All voters are ready, but the group has fewer than three voters.
@@ -129,7 +129,7 @@ pub struct StoreUsage {
     /// Number of keys or objects.
     pub key_count: u64,
     /// The size in bytes, as counted towards the size limit.
-    pub bytes: u64,
+    pub size_bytes: u64,
     /// The size limit. `None` if the manifest no longer names the store.
     pub bytes_max: Option<u64>,
 }

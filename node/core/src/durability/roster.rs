@@ -132,7 +132,7 @@ pub(crate) struct RosterStoreUsage {
     #[n(1)]
     pub key_count: u64,
     #[n(2)]
-    pub bytes: u64,
+    pub size_bytes: u64,
 }
 
 impl Roster {
@@ -231,7 +231,11 @@ mod tests {
                 percent: 40,
                 is_nearly_complete: false,
             }),
-            store_usage: vec![RosterStoreUsage { store: "default".to_owned(), key_count: 2, bytes: 300 }],
+            store_usage: vec![RosterStoreUsage {
+                store: "default".to_owned(),
+                key_count: 2,
+                size_bytes: 300,
+            }],
             unreachable_voters: voters,
             lost_object_count: 1,
             incarnation: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),

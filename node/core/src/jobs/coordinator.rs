@@ -73,7 +73,7 @@ pub(crate) struct JobCoordinator {
     /// Whether the newest ticket, which may cancel the job, is persisted.
     pub is_newest_ticket_durable: bool,
     /// The hash that distinguishes the job from other jobs with the same name.
-    pub identity: Hash,
+    pub identity_hash: Hash,
     pub promised_ballot: u64,
     pub registers_by_batch: BTreeMap<u32, BatchRegister>,
     /// When this node last received a message from the leader.
@@ -106,7 +106,7 @@ impl JobCoordinator {
     fn new(ticket: Record, spec: Arc<JobSpec>, release: Option<Release>, now: Mono) -> Self {
         let expires_at = spec.deadline + JOB_RETENTION;
         Self {
-            identity: spec.identity(&ticket.id().author),
+            identity_hash: spec.identity(&ticket.id().author),
             received_or_restored_at: now,
             ticket,
             spec,
@@ -151,7 +151,7 @@ impl JobCoordinator {
 
     /// Returns whether a receipt belongs to this batch of this job, and is within the limits.
     pub fn is_valid_receipt(&self, batch: u32, receipt: &Receipt) -> bool {
-        self.spec.is_valid_receipt(receipt, self.identity, batch)
+        self.spec.is_valid_receipt(receipt, self.identity_hash, batch)
     }
 
     pub fn other_coordinators(&self, me: NodeId) -> Vec<NodeId> {
@@ -185,9 +185,9 @@ impl JobCoordinator {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PendingConclusion {
     /// A batch result to record, with the job's name and the leader that sent the request.
-    Record(WorkloadName, LotReport, NodeId),
+    RecordResult(WorkloadName, LotReport, NodeId),
     /// A receipt that this node, as the leader, proposes once it has the output.
-    Propose { job: WorkloadName, batch: u32, worker: NodeId, receipt: ByteVec },
+    ProposeReceipt { job: WorkloadName, batch: u32, worker: NodeId, receipt: ByteVec },
 }
 
 impl Jobs {
@@ -204,11 +204,11 @@ impl Jobs {
         for pending in waiting {
             match pending {
                 // If the fetch failed, the leader repeats its request.
-                PendingConclusion::Record(job, batch, leader) if outcome.is_ok() => {
-                    self.write_register(ctx, &job, batch, leader)
+                PendingConclusion::RecordResult(job, batch, leader) if outcome.is_ok() => {
+                    self.write_batch_register(ctx, &job, batch, leader)
                 }
-                PendingConclusion::Record(..) => {}
-                PendingConclusion::Propose { job, batch, worker, receipt } => {
+                PendingConclusion::RecordResult(..) => {}
+                PendingConclusion::ProposeReceipt { job, batch, worker, receipt } => {
                     self.on_output_fetched(ctx, view, (&job, batch), worker, receipt, outcome.is_ok())
                 }
             }
@@ -313,18 +313,24 @@ impl Jobs {
                 // The first leader checked that the signer was an eligible worker. Later leaders can only
                 // propose the recorded receipt again, so rejecting it here would block the batch forever.
                 if coordinator.is_valid_receipt(report.lot, &receipt) {
-                    let pending = PendingConclusion::Record(name.clone(), report, from);
+                    let pending = PendingConclusion::RecordResult(name.clone(), report, from);
                     self.fetch_output_and_defer_conclusion(ctx, &name, worker, receipt.output, pending);
                 }
             }
             Conclusion::GivenUp(why) | Conclusion::NotRun(why) if why.len() > REASON_BYTES_MAX => {}
             Conclusion::GivenUp(_) | Conclusion::NotRun(_) | Conclusion::Cancelled => {
-                self.write_register(ctx, &name, report, from)
+                self.write_batch_register(ctx, &name, report, from)
             }
         }
     }
 
-    fn write_register(&mut self, ctx: &mut Context, name: &WorkloadName, report: LotReport, leader: NodeId) {
+    fn write_batch_register(
+        &mut self,
+        ctx: &mut Context,
+        name: &WorkloadName,
+        report: LotReport,
+        leader: NodeId,
+    ) {
         let Some(coordinator) =
             self.coordinated_jobs.get_mut(name).filter(|coordinator| coordinator.can_vote())
         else {
@@ -387,7 +393,7 @@ impl Jobs {
                     && coordinator.promised_ballot == 0
                     && coordinator.ballot_owner(0) == me;
                 if leads_first {
-                    coordinator.leadership = Some(Leadership::candidate(0, now));
+                    coordinator.leadership = Some(Leadership::new_candidate(0, now));
                 }
                 for to in awaiting_ack {
                     ctx.send(to, JobMessage::Taken(name.clone(), digest, None));
@@ -436,7 +442,7 @@ impl Jobs {
         let Some(coordinator) = self.coordinated_jobs.remove(name) else { return };
         let mut others: BTreeSet<Hash> =
             self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes).collect();
-        others.extend(view.mesh.local_output_hashes());
+        others.extend(view.mesh_queries.local_output_hashes());
         for hash in coordinator.blob_hashes().difference(&others) {
             ctx.set_blob_shared(*hash, false);
         }

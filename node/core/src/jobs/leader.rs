@@ -13,7 +13,7 @@ use crate::job::message::{JobMessage, Ran, StewardMessage};
 use crate::job::outcome::{Conclusion, LotReport, truncate_reason};
 use crate::job::ticket::JobSpec;
 use crate::jobs::Jobs;
-use crate::jobs::source::SourceOutputs;
+use crate::jobs::source::SourceJobOutputs;
 use crate::jobs::view::JobsView;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
@@ -54,7 +54,7 @@ struct DispatchedBatch {
 
 /// The flow control window that limits a worker's concurrent batches.
 #[derive(Debug, Clone, Copy)]
-struct WorkerWindow {
+struct WorkerFlowWindow {
     batches_in_flight_max: u32,
     batches_in_flight: u32,
     paused_until: Mono,
@@ -63,9 +63,9 @@ struct WorkerWindow {
 /// A batch's final result that the leader has proposed under the current ballot. There is at most one
 /// proposal per batch.
 #[derive(Debug, Clone)]
-struct Proposal {
+struct ConclusionProposal {
     conclusion: Conclusion,
-    recorded_by: BTreeSet<NodeId>,
+    recording_coordinators: BTreeSet<NodeId>,
     proposed_at: Mono,
     last_request_at: Mono,
 }
@@ -81,20 +81,20 @@ pub(crate) struct Leadership {
     /// The results that followers recorded under earlier leaders, by batch. Only the result with the highest
     /// ballot is kept, together with that ballot.
     conclusions_from_earlier_leaders: BTreeMap<u32, (u64, Conclusion)>,
-    proposals: BTreeMap<u32, Proposal>,
+    proposals_by_batch: BTreeMap<u32, ConclusionProposal>,
     /// Batches whose final result a majority of the coordinators have recorded.
     concluded_batches: BTreeSet<u32>,
     pub batches_ready_to_dispatch: BTreeSet<u32>,
     /// Batches whose input the source job has not written yet.
     pub batches_awaiting_input: BTreeSet<u32>,
-    pub source_job_outputs: SourceOutputs,
+    pub source_job_outputs: SourceJobOutputs,
     dispatched_batches: BTreeMap<u32, DispatchedBatch>,
     /// Batches that have been sent to a worker at least once.
     ever_dispatched_batches: BTreeSet<u32>,
     failed_attempts_by_batch: BTreeMap<u32, u32>,
     /// Batches whose output is being fetched, each with the worker that produced it.
     output_fetches_in_progress: BTreeSet<(u32, NodeId)>,
-    worker_windows: BTreeMap<NodeId, WorkerWindow>,
+    worker_windows: BTreeMap<NodeId, WorkerFlowWindow>,
     /// Nodes that refused this job, each with the time until which it is skipped.
     refusing_workers_skipped_until: BTreeMap<NodeId, Mono>,
     /// Number of dispatch rounds in which all nodes refused the job, counted since a batch last ran.
@@ -111,7 +111,7 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     /// Creates the state of a candidate, which has a ballot but no followers yet.
-    pub fn candidate(ballot: u64, now: Mono) -> Self {
+    pub fn new_candidate(ballot: u64, now: Mono) -> Self {
         Self {
             ballot,
             started_at: now,
@@ -119,11 +119,11 @@ impl Leadership {
             followers: BTreeSet::new(),
             is_elected: false,
             conclusions_from_earlier_leaders: BTreeMap::new(),
-            proposals: BTreeMap::new(),
+            proposals_by_batch: BTreeMap::new(),
             concluded_batches: BTreeSet::new(),
             batches_ready_to_dispatch: BTreeSet::new(),
             batches_awaiting_input: BTreeSet::new(),
-            source_job_outputs: SourceOutputs::default(),
+            source_job_outputs: SourceJobOutputs::default(),
             dispatched_batches: BTreeMap::new(),
             ever_dispatched_batches: BTreeSet::new(),
             failed_attempts_by_batch: BTreeMap::new(),
@@ -143,8 +143,8 @@ impl Leadership {
         self.dispatched_batches.iter().map(|(batch, run)| (*batch, run.worker)).collect()
     }
 
-    fn worker_window_mut(&mut self, worker: NodeId) -> &mut WorkerWindow {
-        self.worker_windows.entry(worker).or_insert(WorkerWindow {
+    fn worker_window_mut(&mut self, worker: NodeId) -> &mut WorkerFlowWindow {
+        self.worker_windows.entry(worker).or_insert(WorkerFlowWindow {
             batches_in_flight_max: WORKER_WINDOW_INITIAL_AND_MAX.0,
             batches_in_flight: 0,
             paused_until: Mono(0),
@@ -163,7 +163,7 @@ impl Leadership {
     /// the limit.
     fn requeue_batch(&mut self, batch: u32, counts_as_attempt: bool) -> bool {
         self.unassign_batch(batch);
-        if self.proposals.contains_key(&batch) {
+        if self.proposals_by_batch.contains_key(&batch) {
             return false;
         }
         let attempts = self.failed_attempts_by_batch.entry(batch).or_insert(0);
@@ -423,8 +423,10 @@ impl Jobs {
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         let longest = spec.max_batch_duration();
         for (batch, run) in leadership.dispatched_batches.clone() {
-            let is_alive =
-                matches!(view.mesh.member_state(run.worker), MemberState::Alive | MemberState::Suspect);
+            let is_alive = matches!(
+                view.mesh_queries.member_state(run.worker),
+                MemberState::Alive | MemberState::Suspect
+            );
             // Regardless of the worker's reports, the batch should have finished by now.
             let is_late = now >= run.dispatched_at + longest;
             if is_alive && now < run.worker_last_seen + WORKER_TIMEOUT && !is_late {
@@ -451,7 +453,8 @@ impl Jobs {
         let now = ctx.now.mono;
         let Some((leadership, _)) = self.leadership_mut(name) else { return };
         let is_silent = |batch: &u32, run: &DispatchedBatch| {
-            now >= run.last_request_at + REQUEST_RETRY_DELAY && !leadership.proposals.contains_key(batch)
+            now >= run.last_request_at + REQUEST_RETRY_DELAY
+                && !leadership.proposals_by_batch.contains_key(batch)
         };
         let silent = leadership.dispatched_batches.iter().filter(|(batch, run)| is_silent(batch, run));
         for (batch, worker) in silent.map(|(batch, run)| (*batch, run.worker)).collect::<Vec<_>>() {

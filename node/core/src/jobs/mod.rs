@@ -63,7 +63,7 @@ impl Jobs {
             JobMessage::Held(ticket) => self.on_job_accepted(ctx, view, from, &ticket),
             JobMessage::Among(job, identity, message) => {
                 let known = self.coordinated_jobs.get(&job);
-                if known.is_some_and(|known| known.identity == identity) {
+                if known.is_some_and(|known| known.identity_hash == identity) {
                     self.handle_coordinator_message(ctx, view, from, job, message);
                 }
             }
@@ -107,7 +107,7 @@ impl Jobs {
     /// Wraps a message for another coordinator of a job. Returns `None` if this node does not coordinate the
     /// job.
     fn wrap_coordinator_message(&self, job: &WorkloadName, message: StewardMessage) -> Option<JobMessage> {
-        let identity = self.coordinated_jobs.get(job)?.identity;
+        let identity = self.coordinated_jobs.get(job)?.identity_hash;
         Some(JobMessage::Among(job.clone(), identity, message))
     }
 

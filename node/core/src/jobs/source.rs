@@ -21,17 +21,17 @@ const SOURCE_QUERY_INTERVAL: Duration = Duration::from_secs(1);
 /// The outputs of a source job, which another job reads as its input. The leader of the reading job keeps
 /// this state.
 #[derive(Debug, Default)]
-pub(crate) struct SourceOutputs {
+pub(crate) struct SourceJobOutputs {
     last_request_at: Option<Mono>,
     /// The latest report from each coordinator of the source job.
-    reports: BTreeMap<NodeId, JobReport>,
+    reports_by_coordinator: BTreeMap<NodeId, JobReport>,
     /// For each finished batch of the source job, the batch's output or the reason why there is none.
     outputs_by_batch: BTreeMap<u32, Result<Pack, String>>,
     /// The task count and batch size of the source job, once known.
     task_count_and_batch_size: Option<(u32, u32)>,
 }
 
-impl SourceOutputs {
+impl SourceJobOutputs {
     /// Returns the input of a batch of `spec`, or `None` if the source job has not written it yet.
     pub fn input_for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
         match self.source_packs_for_batch(spec, batch) {
@@ -52,7 +52,8 @@ impl SourceOutputs {
         }
         if (tasks, size) != (spec.tasks, spec.lot) {
             return Some(Err(format!(
-                "the source job has {tasks} tasks in batches of {size}, which does not match this job"
+                "the source job has {tasks} tasks in batches of {size}, but this job must have the same \
+                 number of tasks and the same batch size to read its output"
             )));
         }
         self.outputs_by_batch.get(&batch).cloned().map(|pack| pack.map(|pack| vec![pack]))
@@ -65,8 +66,8 @@ impl SourceOutputs {
 
     fn add_report(&mut self, spec: &JobSpec, report: JobReport) {
         self.task_count_and_batch_size = Some((spec.tasks, spec.lot));
-        self.reports.insert(report.steward, report);
-        let reports: Vec<JobReport> = self.reports.values().cloned().collect();
+        self.reports_by_coordinator.insert(report.steward, report);
+        let reports: Vec<JobReport> = self.reports_by_coordinator.values().cloned().collect();
         for (batch, conclusion) in
             concluded(spec, &reports).into_iter().filter(|(batch, _)| *batch < spec.lots())
         {
@@ -79,10 +80,15 @@ fn output_pack_of_conclusion(conclusion: &Conclusion) -> Result<Pack, String> {
     match conclusion {
         Conclusion::Ran(receipt) => match Receipt::decode_unverified(receipt) {
             Some(receipt) if receipt.failed == 0 => Ok(receipt.output),
-            Some(receipt) => {
-                Err(format!("{} of the source job's tasks that produce this input failed", receipt.failed))
+            Some(receipt) => Err(format!(
+                "the input is missing, because {} of the source job's tasks that produce this input \
+                     failed",
+                receipt.failed
+            )),
+            None => {
+                Err("cannot read the job's input: the source job's record of its result is malformed"
+                    .to_owned())
             }
-            None => Err("cannot read the job's input".to_owned()),
         },
         Conclusion::Cancelled => Err("the source job was cancelled".to_owned()),
         Conclusion::GivenUp(why) | Conclusion::NotRun(why) => {

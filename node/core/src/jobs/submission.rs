@@ -34,24 +34,24 @@ const TICKETS_PER_SUBMISSION_MAX: usize = 8;
 /// A submitted ticket, with the responses of its coordinators.
 #[derive(Debug)]
 struct SubmittedTicket {
-    bytes: ByteVec,
+    encoded_ticket: ByteVec,
     digest: Hash,
     coordinators: Vec<NodeId>,
     /// Number of coordinators contacted so far, in order.
     contacted_coordinator_count: usize,
-    accepted_by: BTreeSet<NodeId>,
-    refusals: BTreeMap<NodeId, String>,
+    accepting_coordinators: BTreeSet<NodeId>,
+    refusal_reasons: BTreeMap<NodeId, String>,
 }
 
 impl SubmittedTicket {
     fn new(ticket: &Record, spec: &JobSpec) -> Self {
         Self {
-            bytes: ticket.bytes().to_vec().into(),
+            encoded_ticket: ticket.bytes().to_vec().into(),
             digest: ticket.digest(),
             coordinators: spec.stewards.clone(),
             contacted_coordinator_count: 0,
-            accepted_by: BTreeSet::new(),
-            refusals: BTreeMap::new(),
+            accepting_coordinators: BTreeSet::new(),
+            refusal_reasons: BTreeMap::new(),
         }
     }
 
@@ -61,13 +61,17 @@ impl SubmittedTicket {
 
     /// Returns the coordinators that have not accepted the ticket.
     fn pending_coordinators(&self) -> impl Iterator<Item = NodeId> {
-        self.coordinators.iter().copied().filter(|coordinator| !self.accepted_by.contains(coordinator))
+        self.coordinators
+            .iter()
+            .copied()
+            .filter(|coordinator| !self.accepting_coordinators.contains(coordinator))
     }
 
     /// Returns whether a contacted coordinator has not responded.
     fn awaits_response(&self) -> bool {
-        let has_responded =
-            |node: &NodeId| self.accepted_by.contains(node) || self.refusals.contains_key(node);
+        let has_responded = |node: &NodeId| {
+            self.accepting_coordinators.contains(node) || self.refusal_reasons.contains_key(node)
+        };
         !self.coordinators[..self.contacted_coordinator_count].iter().all(has_responded)
     }
 }
@@ -117,7 +121,8 @@ impl Jobs {
                 blob_hashes: blobs,
             },
         );
-        let is_alive = |coordinator: &NodeId| view.mesh.member_state(*coordinator) == MemberState::Alive;
+        let is_alive =
+            |coordinator: &NodeId| view.mesh_queries.member_state(*coordinator) == MemberState::Alive;
         let first = spec.stewards.iter().position(is_alive).filter(|_| accepts_other_job);
         self.send_ticket(ctx, id, 0, first.map_or(spec.stewards.len(), |first| first + 1));
     }
@@ -129,7 +134,7 @@ impl Jobs {
         let Some(ticket) = submission.and_then(|submission| submission.tickets.get_mut(nth)) else { return };
         ticket.contacted_coordinator_count =
             count.clamp(ticket.contacted_coordinator_count, ticket.coordinators.len());
-        let message = JobMessage::Take(ticket.bytes.clone());
+        let message = JobMessage::Take(ticket.encoded_ticket.clone());
         let contacted = &ticket.coordinators[..ticket.contacted_coordinator_count];
         let lacking: Vec<NodeId> =
             ticket.pending_coordinators().filter(|coordinator| contacted.contains(coordinator)).collect();
@@ -173,9 +178,9 @@ impl Jobs {
         let Some(nth) = submission.tickets.iter().position(matches_response) else { return };
         let ticket = &mut submission.tickets[nth];
         let Some(why) = refused else {
-            ticket.refusals.remove(&from);
-            ticket.accepted_by.insert(from);
-            if ticket.accepted_by.len() >= ticket.majority_size() {
+            ticket.refusal_reasons.remove(&from);
+            ticket.accepting_coordinators.insert(from);
+            if ticket.accepting_coordinators.len() >= ticket.majority_size() {
                 self.submissions.remove(&id);
                 return ctx.reply(id, Ok(()));
             }
@@ -187,7 +192,7 @@ impl Jobs {
             return;
         };
         let is_name_taken = accepts_other_job && is_name_taken(&why);
-        ticket.refusals.insert(from, why.clone());
+        ticket.refusal_reasons.insert(from, why.clone());
         if is_name_taken {
             let name = submission.name.clone();
             // Request only the ticket, without any batches.
@@ -197,7 +202,7 @@ impl Jobs {
             return;
         }
         let contacted = ticket.contacted_coordinator_count;
-        if ticket.coordinators.len() - ticket.refusals.len() < ticket.majority_size() {
+        if ticket.coordinators.len() - ticket.refusal_reasons.len() < ticket.majority_size() {
             self.submissions.remove(&id);
             ctx.reply(id, Err(why));
         } else if contacted < ticket.coordinators.len() {
@@ -258,7 +263,7 @@ impl Jobs {
                 counts.push(ticket.contacted_coordinator_count + next);
                 // Retry after a name conflict: it may be resolved, or the coordinator that reported it may be
                 // gone.
-                ticket.refusals.retain(|_, why| !is_name_taken(why));
+                ticket.refusal_reasons.retain(|_, why| !is_name_taken(why));
             }
             for (nth, count) in counts.into_iter().enumerate() {
                 self.send_ticket(ctx, id, nth, count);
@@ -269,15 +274,18 @@ impl Jobs {
     /// Fails a submission that no majority of the coordinators accepted before the timeout.
     fn time_out_submission(&mut self, ctx: &mut Context, view: &JobsView<'_>, id: CommandId) {
         let Some(submission) = self.submissions.remove(&id) else { return };
-        let Some(ticket) = submission.tickets.iter().max_by_key(|ticket| ticket.accepted_by.len()) else {
+        let Some(ticket) = submission.tickets.iter().max_by_key(|ticket| ticket.accepting_coordinators.len())
+        else {
             return;
         };
-        let lacking: Vec<String> =
-            ticket.pending_coordinators().map(|coordinator| view.mesh.display_name(coordinator)).collect();
+        let lacking: Vec<String> = ticket
+            .pending_coordinators()
+            .map(|coordinator| view.mesh_queries.display_name(coordinator))
+            .collect();
         let why = format!(
             "only {} of {} coordinators have the job {} after {} s, and a majority is required; it is \
              missing on: {}. The job may still run: submit it again under the same name, or cancel it",
-            ticket.accepted_by.len(),
+            ticket.accepting_coordinators.len(),
             ticket.coordinators.len(),
             submission.name,
             SUBMISSION_TIMEOUT.as_secs(),

@@ -19,23 +19,26 @@ pub(crate) enum TicketError {
     #[error("the record is not a job ticket")]
     NotAJob,
     #[error("the job {name} is invalid: {flaw}")]
-    Invalid { name: WorkloadName, flaw: String },
-    #[error("the signer of the job ticket is no longer authorized to run jobs in this mesh")]
+    InvalidJob { name: WorkloadName, flaw: String },
+    #[error(
+        "the signer of the job ticket is no longer authorized to run jobs in this mesh: its delegation has \
+         expired; renew it with `orbweave grant`"
+    )]
     DelegationExpired,
     #[error("the signer of the job ticket is not authorized to run jobs in this mesh")]
     NotAnOperator,
     #[error("the ticket does not name this node as a coordinator")]
     NotACoordinator,
     #[error("the job has expired: its deadline and retention time have passed")]
-    Expired,
+    JobExpired,
     #[error(transparent)]
-    Record(#[from] RecordError),
+    InvalidRecord(#[from] RecordError),
     #[error(transparent)]
     InvalidName(#[from] IdError),
     #[error(transparent)]
     MalformedBody(#[from] WireError),
     #[error(transparent)]
-    Release(#[from] ReleaseError),
+    InvalidRelease(#[from] ReleaseError),
 }
 
 impl JobsView<'_> {
@@ -63,7 +66,7 @@ impl JobsView<'_> {
         let name: WorkloadName = id.key.parse()?;
         let spec = JobSpec::of(&ticket)?;
         if let Some(flaw) = spec.flaw() {
-            return Err(TicketError::Invalid { name, flaw });
+            return Err(TicketError::InvalidJob { name, flaw });
         }
         Ok((name, ticket, spec))
     }
@@ -98,7 +101,7 @@ impl JobsView<'_> {
         }
         self.authorize_submission(ctx, ticket)?;
         if spec.deadline + JOB_RETENTION <= ctx.wall_time() {
-            return Err(TicketError::Expired);
+            return Err(TicketError::JobExpired);
         }
         self.verify_release(ctx, spec)
     }

@@ -23,7 +23,7 @@ pub(crate) struct JobsView<'a> {
     /// The gateways of this zone, leader first.
     pub gateways: &'a [NodeId],
     pub is_gateway: bool,
-    pub mesh: &'a dyn MeshQueries,
+    pub mesh_queries: &'a dyn MeshQueries,
 }
 
 /// Queries about the mesh that are computed on demand, because they are rarely needed.

@@ -57,7 +57,9 @@ impl JobsView<'_> {
     /// Returns whether `from` may dispatch a job's batches to this node. The job's coordinators may, and so
     /// may gateways, which forward batches.
     pub fn may_dispatch(&self, from: NodeId, spec: &JobSpec) -> bool {
-        spec.stewards.contains(&from) || self.gateways.contains(&from) || self.mesh.is_in_other_zone(from)
+        spec.stewards.contains(&from)
+            || self.gateways.contains(&from)
+            || self.mesh_queries.is_in_other_zone(from)
     }
 
     /// Returns the other nodes in this zone that may have capacity for a task. This node receives capacity
@@ -69,17 +71,17 @@ impl JobsView<'_> {
         require_report: bool,
     ) -> Vec<NodeId> {
         let is_alive =
-            |node| matches!(self.mesh.member_state(node), MemberState::Alive | MemberState::Suspect);
+            |node| matches!(self.mesh_queries.member_state(node), MemberState::Alive | MemberState::Suspect);
         let fits = |(node, info): &(&NodeId, &Arc<NodeInfo>)| {
             let has_capacity = || {
-                self.mesh
+                self.mesh_queries
                     .reported_free_capacity(**node)
                     .map_or(!require_report, |free| room(&free, &spec.need) > 0)
             };
             **node != ctx.me
                 && is_alive(**node)
                 && spec.requires.matches(&info.labels)
-                && self.mesh.cordon_state(**node) == Service::Open
+                && self.mesh_queries.cordon_state(**node) == Service::Open
                 && has_capacity()
         };
         self.nodes.iter().filter(fits).map(|(node, _)| *node).collect()
@@ -88,10 +90,10 @@ impl JobsView<'_> {
     /// Returns this zone's live gateways if another zone has capacity for the job. Used when no local node
     /// can run it.
     pub fn gateways_for_forwarding(&self, spec: &JobSpec) -> Vec<NodeId> {
-        if !self.mesh.has_remote_capacity(&spec.requires, &spec.need) {
+        if !self.mesh_queries.has_remote_capacity(&spec.requires, &spec.need) {
             return Vec::new();
         }
-        let is_alive = |node: &NodeId| self.mesh.member_state(*node) == MemberState::Alive;
+        let is_alive = |node: &NodeId| self.mesh_queries.member_state(*node) == MemberState::Alive;
         self.gateways.iter().copied().filter(is_alive).collect()
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Lease {
     /// The value is 0 if the voter's latest response granted the lease.
     ballot_to_exceed_by_voter: BTreeMap<NodeId, u64>,
     /// Whether the vote is split: another node has some of the grants, and neither node has a majority.
-    is_contested: bool,
+    is_vote_split: bool,
     next_request_at: Mono,
     expires_at: Mono,
 }
@@ -214,7 +214,7 @@ impl Leases {
             lease.next_request_at = now + LEASE_REQUEST_RETRY_DELAY;
             return;
         }
-        if std::mem::take(&mut lease.is_contested) {
+        if std::mem::take(&mut lease.is_vote_split) {
             // Wait until the grants of both nodes have expired. The jitter lets one of them request first.
             lease.next_request_at = now + voter_lease_duration(exclusive.lease()) + jitter;
             return;
@@ -268,7 +268,7 @@ impl Leases {
             let wait = Duration::from_millis(refusal.wait_ms);
             let has_some = lease.grants.values().any(|grant| grant.requested_at + exclusive.lease() > now);
             if !could_run && has_some {
-                lease.is_contested |= wait > exclusive.lease() / 2;
+                lease.is_vote_split |= wait > exclusive.lease() / 2;
             } else if !could_run && wait > LEASE_REQUEST_RETRY_DELAY {
                 lease.next_request_at = now + wait.min(exclusive.lease());
             }
@@ -286,7 +286,7 @@ impl Leases {
         let Some(since) = lease.majority_granted_at(&exclusive) else { return };
         lease.expires_at = since + exclusive.lease();
         if lease.expires_at > now {
-            lease.is_contested = false;
+            lease.is_vote_split = false;
             let soon = if lease.is_granted_under_mixed_ballots(&exclusive, now) {
                 now
             } else {

@@ -22,7 +22,7 @@ pub(crate) mod view;
 mod voter;
 
 pub(crate) use holder::{REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE};
-pub(crate) use state_loss::StateLoss;
+pub(crate) use state_loss::VoterStateLoss;
 pub(crate) use stores::VoterStatus;
 pub(crate) use succession::{VoterChangeError, effective_voters, successors_sealed_by_majority};
 
@@ -47,7 +47,7 @@ pub(crate) enum VoterRole {
     /// The voters grant the leases of exclusive work. Holds the number of slots.
     GrantLeases(u32),
     /// The voters hold the workload's shared stores. Holds the time at which the stores were created.
-    HoldStores(Wall),
+    HoldSharedStores(Wall),
 }
 
 /// A node's state for exclusive work, and for the voter sets of shared stores.
@@ -64,7 +64,7 @@ pub(crate) struct Leases {
     /// Workloads for which this node acquired a lease since the last call to `take_newly_leased_workloads`.
     newly_leased_workloads: BTreeSet<WorkloadName>,
     /// Leases that this node granted as a voter.
-    granted_leases: BTreeMap<SlotKey, voter::Grant>,
+    granted_leases: BTreeMap<SlotKey, voter::LeaseGrant>,
     /// For each workload, the voter set in which this node grants leases.
     voter_set_memberships: BTreeMap<WorkloadName, succession::VoterSetMembership>,
     /// The voter changes in progress that involve this node, by workload.
@@ -79,7 +79,7 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    pub fn new(now: Mono, loss: Option<StateLoss>) -> Self {
+    pub fn new(now: Mono, loss: Option<VoterStateLoss>) -> Self {
         Self {
             voter_sets: BTreeMap::new(),
             held_leases: BTreeMap::new(),

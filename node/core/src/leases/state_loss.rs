@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 /// is known to be complete despite the loss.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct StateLoss {
+pub(crate) struct VoterStateLoss {
     /// When the loss was detected.
     #[n(0)]
     detected_at: Wall,
@@ -37,17 +37,17 @@ pub(crate) struct StateLossTracker {
     loss_detection_started_at: Mono,
     /// The time since which the recorded grants are complete. Earlier grants may have been lost.
     grants_complete_since: Mono,
-    loss: Option<StateLoss>,
+    loss: Option<VoterStateLoss>,
 }
 
 impl StateLossTracker {
     /// Creates the tracker for a node that starts at `now`, with its persisted loss record, if any.
-    pub fn new(now: Mono, loss: Option<StateLoss>) -> Self {
+    pub fn new(now: Mono, loss: Option<VoterStateLoss>) -> Self {
         Self { loss_detection_started_at: now, grants_complete_since: now, loss }
     }
 
     /// Returns the details of this node's state loss, if any, so that they can be persisted.
-    pub fn state_loss(&self) -> Option<StateLoss> {
+    pub fn state_loss(&self) -> Option<VoterStateLoss> {
         self.loss.clone()
     }
 
@@ -63,7 +63,7 @@ impl StateLossTracker {
 
     fn record_loss(&mut self, now: Mono, wall: Wall) {
         self.grants_complete_since = now;
-        self.loss = Some(StateLoss {
+        self.loss = Some(VoterStateLoss {
             detected_at: wall,
             slots_copied_since_loss: BTreeSet::new(),
             workloads_created_after_loss: None,
@@ -81,10 +81,11 @@ impl StateLossTracker {
 
     /// Returns whether this node's replica of a slot's data contains every write that it acknowledged.
     fn is_replica_complete(&self, slot: &SlotKey, now: Mono) -> bool {
-        let is_newer = |loss: &StateLoss| {
+        let is_newer = |loss: &VoterStateLoss| {
             loss.workloads_created_after_loss.as_ref().is_some_and(|younger| younger.contains(&slot.0))
         };
-        let is_unaffected = |loss: &StateLoss| loss.slots_copied_since_loss.contains(slot) || is_newer(loss);
+        let is_unaffected =
+            |loss: &VoterStateLoss| loss.slots_copied_since_loss.contains(slot) || is_newer(loss);
         now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_none_or(is_unaffected)
     }
@@ -100,7 +101,7 @@ impl StateLossTracker {
     /// `since` is the time at which the data was created.
     pub fn has_lost_writes_since(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
         let is_lost =
-            |loss: &StateLoss| since <= loss.detected_at && !loss.slots_copied_since_loss.contains(slot);
+            |loss: &VoterStateLoss| since <= loss.detected_at && !loss.slots_copied_since_loss.contains(slot);
         now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
             && self.loss.as_ref().is_some_and(is_lost)
     }
@@ -135,7 +136,7 @@ impl Leases {
     }
 
     /// Returns the details of this node's state loss, if any, so that they can be persisted.
-    pub fn state_loss(&self) -> Option<StateLoss> {
+    pub fn state_loss(&self) -> Option<VoterStateLoss> {
         self.state_loss_tracker.state_loss()
     }
 

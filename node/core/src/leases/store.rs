@@ -23,7 +23,7 @@ const COMBINED_WRITE_BYTES_MAX: usize = 128 * 1024;
 
 /// The reason why an operation on a slot store failed.
 #[derive(Debug, thiserror::Error)]
-enum OperationError {
+enum SlotStoreOperationError {
     #[error("this node no longer holds the slot")]
     SlotNotHeld,
     /// This node lost the slot while the write was in progress. This is the only error after which the
@@ -32,11 +32,11 @@ enum OperationError {
     Indeterminate,
     #[error("the store's limits would be exceeded: 4,096 keys of up to 256 bytes, 512 KiB in total")]
     LimitExceeded,
-    #[error("too many keys or bytes requested in one operation")]
+    #[error("too many keys or bytes requested in one operation: request fewer keys at a time")]
     ReadTooLarge,
     #[error("cannot increment {key}: its value is not an unsigned integer, or the result would overflow")]
     NotANumber { key: String },
-    #[error("too many operations are queued for the store")]
+    #[error("too many operations are queued for the store: try again in a moment")]
     Overloaded,
 }
 
@@ -53,9 +53,9 @@ enum SlotStoreOpeningStage {
 /// A write that a quorum has not acknowledged yet.
 #[derive(Debug, Default)]
 struct PendingWrite {
-    sequence: u64,
+    sequence_number: u64,
     changes: Changes,
-    outcomes: Vec<(CommandId, Outcome)>,
+    operation_outcomes: Vec<(CommandId, Outcome)>,
 }
 
 /// The store of a slot that this node holds.
@@ -111,21 +111,22 @@ impl SlotStore {
     fn resolve_interrupted_write(
         &mut self,
         (opening, writing): (SlotStoreSessionId, PendingWrite),
-    ) -> Vec<(CommandId, Result<Outcome, OperationError>)> {
-        let PendingWrite { sequence: number, changes, outcomes: answers } = writing;
+    ) -> Vec<(CommandId, Result<Outcome, SlotStoreOperationError>)> {
+        let PendingWrite { sequence_number: number, changes, operation_outcomes: answers } = writing;
         let is_same_opening = (self.version_at_open.0, self.version_at_open.1) == opening;
         if is_same_opening && self.version_at_open.2.checked_add(1) == Some(number) {
             self.acknowledging_replicas.clear();
             self.pending_write = Some(PendingWrite {
-                sequence: self.committed_sequence.saturating_add(1),
+                sequence_number: self.committed_sequence.saturating_add(1),
                 changes,
-                outcomes: answers,
+                operation_outcomes: answers,
             });
             return Vec::new();
         }
         let is_done = is_same_opening && self.version_at_open.2 >= number;
-        let answer =
-            |(id, outcome)| (id, if is_done { Ok(outcome) } else { Err(OperationError::Indeterminate) });
+        let answer = |(id, outcome)| {
+            (id, if is_done { Ok(outcome) } else { Err(SlotStoreOperationError::Indeterminate) })
+        };
         answers.into_iter().map(answer).collect()
     }
 
@@ -138,16 +139,18 @@ impl SlotStore {
     }
 
     /// Combines queued operations into one write. Each operation sees the effects of the earlier ones.
-    fn build_next_write(&mut self, refused: &mut Vec<(CommandId, OperationError)>) -> PendingWrite {
-        let mut writing =
-            PendingWrite { sequence: self.committed_sequence.saturating_add(1), ..PendingWrite::default() };
+    fn build_next_write(&mut self, refused: &mut Vec<(CommandId, SlotStoreOperationError)>) -> PendingWrite {
+        let mut writing = PendingWrite {
+            sequence_number: self.committed_sequence.saturating_add(1),
+            ..PendingWrite::default()
+        };
         let mut draft =
             UncommittedOverlay { entries: &self.entries, changed_entries: BTreeMap::new(), total_bytes: 0 };
         while draft.total_bytes < COMBINED_WRITE_BYTES_MAX
             && let Some((id, operation)) = self.queued_operations.pop_front()
         {
             match draft.execute(operation) {
-                Ok(outcome) => writing.outcomes.push((id, outcome)),
+                Ok(outcome) => writing.operation_outcomes.push((id, outcome)),
                 Err(why) => refused.push((id, why)),
             }
         }
@@ -180,13 +183,13 @@ impl UncommittedOverlay<'_> {
         self.changed_entries.get(key).map_or_else(|| self.entries.get(key), Option::as_ref)
     }
 
-    fn execute(&mut self, operation: Operation) -> Result<Outcome, OperationError> {
+    fn execute(&mut self, operation: Operation) -> Result<Outcome, SlotStoreOperationError> {
         match operation {
             Operation::Get(keys) => {
                 let sizes = keys.iter().map(|key| self.get(key).map_or(0, Vec::len));
                 let size: usize = sizes.sum();
                 if keys.len() > KEYS_MAX || size > 2 * VAULT_BYTES_MAX {
-                    return Err(OperationError::ReadTooLarge);
+                    return Err(SlotStoreOperationError::ReadTooLarge);
                 }
                 self.total_bytes += size;
                 Ok(Outcome::Values(keys.iter().map(|key| self.get(key).cloned()).collect()))
@@ -195,19 +198,22 @@ impl UncommittedOverlay<'_> {
                 let all: BTreeSet<&String> = self.entries.keys().chain(self.changed_entries.keys()).collect();
                 Ok(Outcome::Keys(all.into_iter().filter(|key| self.get(key).is_some()).cloned().collect()))
             }
-            Operation::Set(changes) => self.set(changes).map(|()| Outcome::Done),
+            Operation::Set(changes) => self.set_entries(changes).map(|()| Outcome::Done),
             Operation::Add(key, delta) => {
                 let sum = parse_counter(self.get(&key)).and_then(|number| number.checked_add(delta));
-                let sum = sum.ok_or_else(|| OperationError::NotANumber { key: key.clone() })?;
-                self.set(vec![(key, Some(sum.to_string().into_bytes()))])?;
+                let sum = sum.ok_or_else(|| SlotStoreOperationError::NotANumber { key: key.clone() })?;
+                self.set_entries(vec![(key, Some(sum.to_string().into_bytes()))])?;
                 Ok(Outcome::Number(sum))
             }
         }
     }
 
-    fn set(&mut self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), OperationError> {
+    fn set_entries(
+        &mut self,
+        changes: Vec<(String, Option<Vec<u8>>)>,
+    ) -> Result<(), SlotStoreOperationError> {
         if changes.len() > KEYS_MAX || changes.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX) {
-            return Err(OperationError::LimitExceeded);
+            return Err(SlotStoreOperationError::LimitExceeded);
         }
         // Skip deletions of keys that do not exist.
         let changes: Vec<_> =
@@ -220,7 +226,7 @@ impl UncommittedOverlay<'_> {
         let old = old.map(|(key, value)| (key, value.len()));
         let new = next.iter().filter_map(|(key, value)| Some((key, value.as_ref()?.len())));
         if !fits_store_limits(old.chain(new)) {
-            return Err(OperationError::LimitExceeded);
+            return Err(SlotStoreOperationError::LimitExceeded);
         }
         (self.changed_entries, self.total_bytes) = (next, self.total_bytes + bytes);
         Ok(())
@@ -243,12 +249,12 @@ impl Leases {
         operation: Operation,
     ) {
         let Some(ballot) = self.granted_ballot(ctx, &key) else {
-            return self.complete_operation(ctx, id, Err(OperationError::SlotNotHeld));
+            return self.complete_operation(ctx, id, Err(SlotStoreOperationError::SlotNotHeld));
         };
         self.open_store(ctx, view, &key, ballot);
         let Some(store) = self.slot_stores.get_mut(&key) else { return };
         if store.queued_operations.len() >= QUEUED_OPERATIONS_MAX {
-            return self.complete_operation(ctx, id, Err(OperationError::Overloaded));
+            return self.complete_operation(ctx, id, Err(SlotStoreOperationError::Overloaded));
         }
         store.queued_operations.push_back((id, operation));
         self.process_store_queue(ctx, &key);
@@ -279,7 +285,7 @@ impl Leases {
         &mut self,
         ctx: &mut Context,
         id: CommandId,
-        result: Result<Outcome, OperationError>,
+        result: Result<Outcome, SlotStoreOperationError>,
     ) {
         ctx.emit(Output::Vault { id, result: result.map_err(|e| e.to_string()) });
     }
@@ -288,11 +294,13 @@ impl Leases {
     fn close_store(&mut self, ctx: &mut Context, key: &SlotKey) {
         let Some(store) = self.slot_stores.remove(key) else { return };
         let carried = store.interrupted_write.map(|(_, writing)| writing);
-        for (id, _) in store.pending_write.into_iter().chain(carried).flat_map(|writing| writing.outcomes) {
-            self.complete_operation(ctx, id, Err(OperationError::Indeterminate));
+        for (id, _) in
+            store.pending_write.into_iter().chain(carried).flat_map(|writing| writing.operation_outcomes)
+        {
+            self.complete_operation(ctx, id, Err(SlotStoreOperationError::Indeterminate));
         }
         for (id, _) in store.queued_operations {
-            self.complete_operation(ctx, id, Err(OperationError::SlotNotHeld));
+            self.complete_operation(ctx, id, Err(SlotStoreOperationError::SlotNotHeld));
         }
     }
 
@@ -338,7 +346,7 @@ impl Leases {
             (SlotStoreOpeningStage::ReadingReplicas(_), _) => Words::Open,
             (SlotStoreOpeningStage::WritingBackNewestCopy, _) => Words::Replace(store.snapshot()),
             (SlotStoreOpeningStage::Ready, Some(writing)) => {
-                Words::Change(writing.sequence, writing.changes.clone())
+                Words::Change(writing.sequence_number, writing.changes.clone())
             }
             (SlotStoreOpeningStage::Ready, None) => return,
         };
@@ -429,20 +437,20 @@ impl Leases {
                     self.process_store_queue(ctx, key);
                 }
             }
-            (SlotStoreOpeningStage::Ready, Some(writing)) if number < writing.sequence => {
-                let payload = Words::Change(writing.sequence, writing.changes.clone());
+            (SlotStoreOpeningStage::Ready, Some(writing)) if number < writing.sequence_number => {
+                let payload = Words::Change(writing.sequence_number, writing.changes.clone());
                 let opening = store.session;
                 ctx.send(from.1, slot_store_message(key, opening, payload));
             }
-            (SlotStoreOpeningStage::Ready, Some(writing)) if number == writing.sequence => {
+            (SlotStoreOpeningStage::Ready, Some(writing)) if number == writing.sequence_number => {
                 store.acknowledging_replicas.insert(from);
                 if !exclusive.is_most(|replica| store.acknowledging_replicas.contains(&replica)) {
                     return;
                 }
                 let Some(writing) = store.pending_write.take() else { return };
-                store.committed_sequence = writing.sequence;
+                store.committed_sequence = writing.sequence_number;
                 store.apply_changes(writing.changes);
-                for (id, outcome) in writing.outcomes {
+                for (id, outcome) in writing.operation_outcomes {
                     self.complete_operation(ctx, id, Ok(outcome));
                 }
                 self.process_store_queue(ctx, key);
@@ -466,7 +474,7 @@ impl Leases {
                 self.send_to_replicas(ctx, key);
             } else {
                 // Only reads. The lease is valid, so no other node can have written anything.
-                for (id, outcome) in std::mem::take(&mut writing.outcomes) {
+                for (id, outcome) in std::mem::take(&mut writing.operation_outcomes) {
                     self.complete_operation(ctx, id, Ok(outcome));
                 }
             }
@@ -481,6 +489,8 @@ impl Leases {
 mod tests {
     #[test]
     fn an_indeterminate_write_ends_with_the_documented_phrase() {
-        assert!(super::OperationError::Indeterminate.to_string().ends_with("it may have been written"));
+        assert!(
+            super::SlotStoreOperationError::Indeterminate.to_string().ends_with("it may have been written")
+        );
     }
 }

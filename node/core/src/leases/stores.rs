@@ -31,7 +31,7 @@ pub(crate) struct VoterStatus {
 impl Leases {
     pub(super) fn shared_store_voters(&self, name: &WorkloadName) -> Option<(&Exclusive, Wall)> {
         match self.voter_sets.get(name)? {
-            (voters, VoterRole::HoldStores(since)) => Some((voters, *since)),
+            (voters, VoterRole::HoldSharedStores(since)) => Some((voters, *since)),
             _ => None,
         }
     }
@@ -54,7 +54,7 @@ impl Leases {
     }
 
     pub fn voter_status(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> VoterStatus {
-        let Some(voters) = self.voters(name) else { return VoterStatus::default() };
+        let Some(voters) = self.effective_voters_of(name) else { return VoterStatus::default() };
         let slot = (name.clone(), SHARED_STORES_PSEUDO_SLOT);
         let since = self
             .shared_store_voters(name)

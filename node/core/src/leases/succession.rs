@@ -17,11 +17,11 @@
 //! leases are granted for the workload.
 
 use super::view::LeasesView;
-use super::voter::{Grant, highest_plausible_ballot};
+use super::voter::{LeaseGrant, highest_plausible_ballot};
 use super::{Leases, VoterRole};
 use super::{NO_SESSION, slot_store_message};
 use crate::common::Quorum;
-use crate::context::AfterCommit;
+use crate::context::AfterCommitAction;
 use crate::context::Context;
 use crate::exclusive::{Change, EXCLUSIVE_REPLICAS_MAX, Exclusive, Successors, voter_lease_duration};
 use crate::vault::message::{Copy, Words};
@@ -100,7 +100,7 @@ impl VoterHandover {
 pub(crate) enum VoterChangeError {
     #[error("{name} has a lease of {}ms, which cannot be changed: specify the same lease, or choose another \
          name", .lease_ms)]
-    LeaseChanged { name: WorkloadName, lease_ms: u64 },
+    LeaseDurationChanged { name: WorkloadName, lease_ms: u64 },
     #[error("{name} already has different voters: use `orbweave voters` to list or change them")]
     VotersMismatch { name: WorkloadName },
     #[error(
@@ -113,14 +113,17 @@ pub(crate) enum VoterChangeError {
          when they are back, or run `orbweave store recover {name}` if they are lost for good"
     )]
     NoQuorumOfCurrentVoters { name: WorkloadName },
-    #[error("a majority of the new voters of {name} is not alive, so they could not form a quorum")]
+    #[error(
+        "too few of the new voters of {name} are alive to form a majority: start those nodes, or choose \
+         other voters"
+    )]
     NoQuorumOfNewVoters { name: WorkloadName },
 }
 
 impl Leases {
     /// Returns a workload's effective voters: those in its specification or, if those have handed over to
     /// successors, the successors.
-    pub fn voters(&self, name: &WorkloadName) -> Option<&Exclusive> {
+    pub fn effective_voters_of(&self, name: &WorkloadName) -> Option<&Exclusive> {
         self.voter_sets.get(name).map(|(voters, _)| voters)
     }
 
@@ -133,7 +136,7 @@ impl Leases {
     /// Returns whether a majority of a workload's newest voters report that they have taken over. Only then
     /// may the voters be changed again.
     pub fn is_handover_complete(&self, name: &WorkloadName, votes: &[(NodeId, Votes)]) -> bool {
-        let next = self.voters(name).and_then(|exclusive| exclusive.next.as_ref());
+        let next = self.effective_voters_of(name).and_then(|exclusive| exclusive.next.as_ref());
         next.is_none_or(|next| have_successors_taken_over(votes, next))
     }
 
@@ -188,9 +191,14 @@ impl Leases {
         votes: &[(NodeId, Votes)],
         is_alive: impl Fn(&NodeId) -> bool,
     ) -> Result<(), VoterChangeError> {
-        let Some(before) = self.voters(name).filter(|before| *before != after) else { return Ok(()) };
+        let Some(before) = self.effective_voters_of(name).filter(|before| *before != after) else {
+            return Ok(());
+        };
         if before.lease_ms != after.lease_ms {
-            return Err(VoterChangeError::LeaseChanged { name: name.clone(), lease_ms: before.lease_ms });
+            return Err(VoterChangeError::LeaseDurationChanged {
+                name: name.clone(),
+                lease_ms: before.lease_ms,
+            });
         }
         if *after == before.with_forced_voters(after.lenders().to_vec()) {
             return Ok(());
@@ -217,7 +225,9 @@ impl Leases {
     /// takes over the previous voters' grants.
     pub fn advance_voter_handovers(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         for name in self.voter_handovers.keys().cloned().collect::<Vec<_>>() {
-            let Some(Exclusive { voters, next: Some(next), lease_ms }) = self.voters(&name).cloned() else {
+            let Some(Exclusive { voters, next: Some(next), lease_ms }) =
+                self.effective_voters_of(&name).cloned()
+            else {
                 self.voter_handovers.remove(&name);
                 continue;
             };
@@ -342,14 +352,14 @@ impl Leases {
         let votes: Vec<Vote> = granted.into_values().map(above).collect();
         for vote in &votes {
             let granted =
-                Grant { vote: *vote, granted_at: ctx.now.mono, expires_at: until, is_durable: false };
+                LeaseGrant { vote: *vote, granted_at: ctx.now.mono, expires_at: until, is_durable: false };
             self.granted_leases.insert((name.clone(), vote.slot), granted);
         }
         self.voter_set_memberships.entry(name.clone()).or_default().joined_voter_set = next.change;
         self.publish_votes(
             ctx,
             name,
-            vec![AfterCommit::StartGrantingInheritedLeases { workload: name.clone(), votes }],
+            vec![AfterCommitAction::StartGrantingInheritedLeases { workload: name.clone(), votes }],
         );
     }
 
@@ -410,7 +420,9 @@ impl Leases {
         copy: Copy,
     ) {
         let (name, slot) = key;
-        let Some(Exclusive { voters, next: Some(next), .. }) = self.voters(name).cloned() else { return };
+        let Some(Exclusive { voters, next: Some(next), .. }) = self.effective_voters_of(name).cloned() else {
+            return;
+        };
         let was_requested = self
             .voter_handovers
             .get(name)

@@ -10,7 +10,7 @@ use super::Leases;
 use super::VoterRole;
 use super::succession::VoterSetMembership;
 use super::view::LeasesView;
-use crate::context::AfterCommit;
+use crate::context::AfterCommitAction;
 use crate::context::Context;
 use crate::exclusive::{Change, Exclusive, LEASE, voter_lease_duration};
 use crate::io::Output;
@@ -49,7 +49,7 @@ pub(crate) fn highest_plausible_ballot(ballots: impl Iterator<Item = u64>, voter
 
 /// A lease on a slot that this node granted as a voter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Grant {
+pub(crate) struct LeaseGrant {
     pub vote: Vote,
     /// When the slot was first granted under this ballot.
     pub granted_at: Mono,
@@ -88,7 +88,7 @@ impl Leases {
                 until = until.max(grant.expires_at);
                 if request.ballot <= highest {
                     if grant.is_durable {
-                        self.granted_leases.insert(key, Grant { expires_at: until, ..grant });
+                        self.granted_leases.insert(key, LeaseGrant { expires_at: until, ..grant });
                         self.send_lease_response(ctx, from, &request, None);
                     }
                     return;
@@ -122,9 +122,9 @@ impl Leases {
         }
         let vote = Vote { slot: request.slot, ballot: request.ballot, holder: from };
         self.granted_leases
-            .insert(key, Grant { vote, granted_at: now, expires_at: until, is_durable: false });
+            .insert(key, LeaseGrant { vote, granted_at: now, expires_at: until, is_durable: false });
         let name = request.workload.clone();
-        self.publish_votes(ctx, &name, vec![AfterCommit::SendLeaseGrant { to: from, request }]);
+        self.publish_votes(ctx, &name, vec![AfterCommitAction::SendLeaseGrant { requester: from, request }]);
     }
 
     /// Returns the holder and ballot of a slot's latest grant.
@@ -132,7 +132,7 @@ impl Leases {
         self.granted_leases.get(key).map(|grant| (grant.vote.holder, grant.vote.ballot))
     }
 
-    pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommit>) {
+    pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommitAction>) {
         let VoterSetMembership { joined_voter_set: change, sealed_successor_sets: seals } =
             self.voter_set_memberships.get(name).cloned().unwrap_or_default();
         let votes = Votes {
@@ -151,7 +151,7 @@ impl Leases {
     /// Marks a vote as durable and sends the grant to the holder.
     pub fn on_grant_persisted(&mut self, ctx: &mut Context, to: NodeId, request: &LeaseRequest) {
         let key = (request.workload.clone(), request.slot);
-        let same = |grant: &&mut Grant| (grant.vote.holder, grant.vote.ballot) == (to, request.ballot);
+        let same = |grant: &&mut LeaseGrant| (grant.vote.holder, grant.vote.ballot) == (to, request.ballot);
         if let Some(grant) = self.granted_leases.get_mut(&key).filter(same) {
             grant.is_durable = true;
             self.send_lease_response(ctx, to, request, None);
@@ -185,7 +185,7 @@ impl Leases {
             self.voter_set_memberships.insert(name.clone(), VoterSetMembership::from_votes(votes));
         }
         for vote in &votes.votes {
-            let grant = Grant { vote: *vote, granted_at: Mono(0), expires_at: until, is_durable: true };
+            let grant = LeaseGrant { vote: *vote, granted_at: Mono(0), expires_at: until, is_durable: true };
             self.granted_leases.insert((name.clone(), vote.slot), grant);
         }
     }

@@ -14,11 +14,13 @@ use std::time::Duration;
 
 /// Backoff between dials of one peer. The maximum delay is also the interval between dials of lost peers.
 /// Lost peers are dialled one at a time in rotation, because each failed dial sends 4 KB.
-const DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+const DIAL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
 /// Backoff between dials of lost peers while this node has no links at all. The first delay is short because
 /// another process with this node's key may have taken over the links. This node needs a link to detect such
 /// a duplicate.
-const ISOLATED_DIAL_BACKOFF: Backoff = Backoff { initial: Duration::from_secs(2), max: DIAL_BACKOFF.max };
+const ISOLATED_DIAL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_secs(2), max_delay: DIAL_BACKOFF.max_delay };
 /// Maximum delay between dials of a voter in another zone. It is short because stores may be blocked until
 /// the voter is reachable.
 const REMOTE_VOTER_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
@@ -49,7 +51,7 @@ pub(super) struct Peer {
     /// The peer's addresses from configuration and discovery, ordered from least to most recently reported.
     known_addresses: Vec<SocketAddr>,
     /// Whether a `--peer` flag or a ticket named the peer.
-    is_configured: bool,
+    is_bootstrap_peer: bool,
     /// Whether the peer is a voter in another zone, and is therefore dialled even if this node is not a
     /// gateway.
     is_pinned_remote_voter: bool,
@@ -70,14 +72,14 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn is_remote(&self) -> bool {
+    pub fn is_in_other_zone(&self) -> bool {
         self.remote_zone.is_some()
     }
 
     /// Returns whether this node should have a link to the peer. A peer in another zone needs a link only if
     /// it is a voter that this node depends on, or if `links_across_zones` is set, as on gateways.
     fn should_link(&self, links_across_zones: bool) -> bool {
-        !self.is_remote() || links_across_zones || self.is_pinned_remote_voter
+        !self.is_in_other_zone() || links_across_zones || self.is_pinned_remote_voter
     }
 
     fn has_address(&self) -> bool {
@@ -146,7 +148,7 @@ impl Links {
         self.peers_awaiting_zone.remove(&peer);
         let Some(entry) = self.peers.get_mut(&peer) else { return false };
         entry.is_linked = false;
-        entry.next_dial_at = Some(now + DIAL_BACKOFF.initial);
+        entry.next_dial_at = Some(now + DIAL_BACKOFF.initial_delay);
         entry.link_down_at = Some(now);
         self.unlinked_peers.insert(peer);
         self.next_dial_at = now;
@@ -174,7 +176,7 @@ impl Links {
         addresses: Vec<SocketAddr>,
     ) {
         let Some(entry) = self.get_or_insert_peer(view, peer) else { return };
-        (entry.is_configured, entry.is_known_only_from_discovery) = (true, false);
+        (entry.is_bootstrap_peer, entry.is_known_only_from_discovery) = (true, false);
         self.add_addresses(ctx, view, peer, addresses);
     }
 
@@ -221,7 +223,7 @@ impl Links {
         }
         entry.dial_attempts = 0;
         entry.schedule_dial_no_later_than(
-            entry.last_dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial)),
+            entry.last_dialled_at.map_or(now, |at| now.max(at + DIAL_BACKOFF.initial_delay)),
         );
         self.unlinked_peers.insert(peer);
         self.next_dial_at = now;
@@ -260,13 +262,14 @@ impl Links {
     }
 
     /// Pins a voter in another zone, so that this node keeps a link to it even if it is not a gateway.
-    pub fn pin_peer(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
+    pub fn pin_remote_voter(&mut self, ctx: &Context, node: NodeId, zone: &str, addresses: Vec<SocketAddr>) {
         let peer = self.peers.entry(node).or_default();
         let is_new =
             !std::mem::replace(&mut peer.is_pinned_remote_voter, true) | peer.add_known_addresses(addresses);
         if is_new && !peer.is_linked {
             peer.schedule_dial_no_later_than(
-                peer.last_dialled_at.map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial)),
+                peer.last_dialled_at
+                    .map_or(ctx.now.mono, |at| ctx.now.mono.max(at + DIAL_BACKOFF.initial_delay)),
             );
             self.next_dial_at = ctx.now.mono;
             self.unlinked_peers.insert(node);
@@ -338,7 +341,7 @@ impl Links {
     fn next_dial_time(&self, view: &LinksView<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
         let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
-            self.next_lost_peer_dial_at[usize::from(peer.is_remote())]
+            self.next_lost_peer_dial_at[usize::from(peer.is_in_other_zone())]
         } else {
             Mono(0)
         };
@@ -363,7 +366,7 @@ impl Links {
             let is_lost = is_peer_lost(view, node, peer, is_isolated);
             // Remote peers have their own rotation, so that gateways do not wait behind this zone's dead
             // members.
-            let next_lost = &mut self.next_lost_peer_dial_at[usize::from(peer.is_remote())];
+            let next_lost = &mut self.next_lost_peer_dial_at[usize::from(peer.is_in_other_zone())];
             if (is_lost && now < *next_lost) || !peer.has_address() {
                 continue;
             }
@@ -371,7 +374,7 @@ impl Links {
                 let pause = if is_isolated {
                     ISOLATED_DIAL_BACKOFF.delay_after_failures(self.dials_while_isolated)
                 } else {
-                    DIAL_BACKOFF.max
+                    DIAL_BACKOFF.max_delay
                 };
                 *next_lost = now + pause;
                 self.dials_while_isolated =
@@ -462,6 +465,6 @@ impl Links {
 fn is_peer_lost(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
     let is_down = || matches!(view.queries.member_state(node), MemberState::Down | MemberState::Left);
     let skips_the_queue =
-        peer.is_likely_alive || peer.is_pinned_remote_voter || (is_isolated && peer.is_configured);
+        peer.is_likely_alive || peer.is_pinned_remote_voter || (is_isolated && peer.is_bootstrap_peer);
     !skips_the_queue && (peer.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST || is_down())
 }

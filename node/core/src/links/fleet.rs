@@ -34,7 +34,7 @@ const CONTACT_LOOKAHEAD: Duration = Duration::from_secs(6 * 3_600);
 
 /// The known satellites (nodes on scheduled links) and ground stations.
 #[derive(Debug, Default)]
-pub(super) struct Fleet {
+pub(super) struct SatelliteFleet {
     /// Other nodes on scheduled links.
     scheduled_nodes: BTreeMap<NodeId, ScheduledNode>,
     /// Ground stations, including this node if it is one.
@@ -56,12 +56,12 @@ struct ScheduledNode {
     last_reachable_at: Option<Wall>,
 }
 
-impl Fleet {
+impl SatelliteFleet {
     fn len(&self) -> usize {
         self.scheduled_nodes.len().max(self.stations.len())
     }
 
-    pub fn is_scheduled(&self, node: NodeId) -> bool {
+    pub fn is_on_scheduled_links(&self, node: NodeId) -> bool {
         self.scheduled_nodes.contains_key(&node)
     }
 
@@ -71,7 +71,7 @@ impl Fleet {
     }
 
     fn contains(&self, node: NodeId) -> bool {
-        self.is_scheduled(node) || self.stations.contains_key(&node)
+        self.is_on_scheduled_links(node) || self.stations.contains_key(&node)
     }
 
     /// Returns the stations that this node considers alive.
@@ -154,8 +154,8 @@ impl Links {
     }
 
     /// Returns whether another node is on scheduled links.
-    pub fn is_scheduled(&self, node: NodeId) -> bool {
-        self.satellite_fleet.is_scheduled(node)
+    pub fn is_on_scheduled_links(&self, node: NodeId) -> bool {
+        self.satellite_fleet.is_on_scheduled_links(node)
     }
 
     /// Removes the link plan of a node whose record expired.

@@ -9,7 +9,7 @@ pub(crate) mod view;
 
 use attachment::ContactAttachment;
 use dialling::Peer;
-use fleet::Fleet;
+use fleet::SatelliteFleet;
 use orbweave_model::{Mono, NodeId};
 use orbweave_scheduler::coordinate::Coordinate;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub(crate) struct Links {
     has_seen_remote_peer: bool,
     /// This node's network coordinate, from which round-trip times are estimated.
     network_coordinate: Coordinate,
-    satellite_fleet: Fleet,
+    satellite_fleet: SatelliteFleet,
     contact_attachment: ContactAttachment,
     changes: LinkChanges,
 }
@@ -62,7 +62,7 @@ impl Links {
             peers_awaiting_zone: BTreeMap::new(),
             has_seen_remote_peer: false,
             network_coordinate: Coordinate::default(),
-            satellite_fleet: Fleet::default(),
+            satellite_fleet: SatelliteFleet::default(),
             contact_attachment: ContactAttachment::default(),
             changes: LinkChanges::default(),
         }
@@ -95,27 +95,27 @@ impl Links {
     /// Returns whether a peer is in another zone. Called for every datagram, so it has a fast path for meshes
     /// with a single zone.
     pub fn is_in_other_zone(&self, peer: NodeId) -> bool {
-        self.has_seen_remote_peer && self.peers.get(&peer).is_some_and(Peer::is_remote)
+        self.has_seen_remote_peer && self.peers.get(&peer).is_some_and(Peer::is_in_other_zone)
     }
 
     /// Returns the linked peers in this zone or in an unknown zone, excluding those on scheduled links.
     pub fn linked_local_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_local = |(id, p): &(&NodeId, &Peer)| {
-            p.is_linked && !p.is_remote() && !self.satellite_fleet.is_scheduled(**id)
+            p.is_linked && !p.is_in_other_zone() && !self.satellite_fleet.is_on_scheduled_links(**id)
         };
         self.peers.iter().filter(is_local).map(|(id, _)| *id)
     }
 
     /// Returns the linked peers in other zones.
     pub fn linked_remote_peers(&self) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(|(_, peer)| peer.is_linked && peer.is_remote()).map(|(id, _)| *id)
+        self.peers.iter().filter(|(_, peer)| peer.is_linked && peer.is_in_other_zone()).map(|(id, _)| *id)
     }
 
     /// Returns the linked peers that are on scheduled links.
     pub fn linked_scheduled_peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers
             .iter()
-            .filter(|(id, peer)| peer.is_linked && self.satellite_fleet.is_scheduled(**id))
+            .filter(|(id, peer)| peer.is_linked && self.satellite_fleet.is_on_scheduled_links(**id))
             .map(|(id, _)| *id)
     }
 

@@ -57,7 +57,7 @@ pub struct Silence {
     /// The wall-clock time of the next reachability sample to evaluate.
     next_sample_at: Wall,
     /// Number of samples in which the node was in reach but silent.
-    silent_samples: u64,
+    silent_sample_count: u64,
 }
 
 impl Silence {
@@ -69,7 +69,7 @@ impl Silence {
         Self {
             last_seen,
             next_sample_at: if begins == update_due { begins } else { ends },
-            silent_samples: 0,
+            silent_sample_count: 0,
         }
     }
 
@@ -92,7 +92,7 @@ impl Silence {
             self.next_sample_at = allocation(horizon).begins;
         }
         while self.next_sample_at <= horizon {
-            self.silent_samples += u64::from(in_reach(self.next_sample_at));
+            self.silent_sample_count += u64::from(in_reach(self.next_sample_at));
             self.next_sample_at = self.next_sample_at + SAMPLE;
         }
     }
@@ -104,7 +104,7 @@ impl Silence {
 
     /// Returns the total time for which the node was in reach of a station without sending a liveness update.
     pub fn lasted(&self) -> Duration {
-        SAMPLE.saturating_mul(u32::try_from(self.silent_samples).unwrap_or(u32::MAX))
+        SAMPLE.saturating_mul(u32::try_from(self.silent_sample_count).unwrap_or(u32::MAX))
     }
 
     /// Returns whether the node is well, overdue or lost, based on the silent time counted so far.

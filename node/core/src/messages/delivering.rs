@@ -2,11 +2,11 @@
 
 use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::{DeliveryStage, QueuedMessage};
-use super::{MessageOutput, Messages, Target, Timer, seen};
+use super::{DeliveryTarget, MessageOutput, MessageTimer, Messages, seen};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
-use crate::messaging::{Address, Delivery, DeliveryId, Message};
+use crate::messaging::{Delivery, DeliveryId, Message, MessageAddress};
 use orbweave_model::{InstanceId, Mono};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use std::time::Duration;
 const ACTIVE_DELIVERIES_MAX: usize = 64;
 /// Backoff between attempts to deliver a rejected message.
 const DELIVERY_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
 /// Number of consecutive rejections of a message after which an event is emitted.
 const DELIVERY_REJECTIONS_BEFORE_EVENT: u32 = 3;
 /// Maximum number of times that a message is rechecked if its target workload does not subscribe to its
@@ -28,7 +28,7 @@ const DELIVERY_TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct ActiveDelivery {
     message_number: u64,
-    target: Target,
+    target: DeliveryTarget,
     /// When the delivery is considered lost.
     deadline: Mono,
 }
@@ -36,7 +36,7 @@ pub(super) struct ActiveDelivery {
 impl Messages {
     /// Delivers ready messages to local instances, most urgent first.
     pub(super) fn deliver_locally(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        for (target, instances) in self.routing.local_targets() {
+        for (target, instances) in self.routing_table.local_targets() {
             // Further deliveries would wait for a permit, and count as rejected if the wait is too long.
             let calls = target.workload().map_or(1, |workload| view.node_queries.concurrency_limit(workload))
                 as usize;
@@ -62,7 +62,7 @@ impl Messages {
 
     /// Schedules another check of a message whose target workload does not subscribe to its topic. After too
     /// many checks, removes that target from the message instead.
-    fn schedule_subscription_recheck(&mut self, ctx: &mut Context, number: u64, target: &Target) {
+    fn schedule_subscription_recheck(&mut self, ctx: &mut Context, number: u64, target: &DeliveryTarget) {
         match self.queue.target_state_mut(number, target) {
             Some(leg) if leg.rejection_count < SUBSCRIPTION_CHECKS_MAX => {
                 leg.rejection_count += 1;
@@ -78,7 +78,7 @@ impl Messages {
         ctx: &mut Context,
         view: &MessagingView<'_>,
         number: u64,
-        target: &Target,
+        target: &DeliveryTarget,
         instances: &[(u32, InstanceId)],
     ) {
         let index = self.started_delivery_count as usize % instances.len().max(1);
@@ -88,7 +88,7 @@ impl Messages {
         let Some(QueuedMessage { message, .. }) = self.queue.get(number) else { return };
         self.started_delivery_count += 1;
         let id = DeliveryId(self.started_delivery_count);
-        self.outputs.push_back(MessageOutput::Deliver(Box::new(Delivery {
+        self.pending_outputs.push_back(MessageOutput::Deliver(Box::new(Delivery {
             id,
             instance,
             workload: workload.clone(),
@@ -101,7 +101,7 @@ impl Messages {
         })));
         self.queue.set_stage(number, target, DeliveryStage::Delivering(id));
         let until = ctx.now.mono + view.node_queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;
-        self.timers.insert((until, Timer::DeliveryTimeout(id)));
+        self.timers.insert((until, MessageTimer::DeliveryTimeout(id)));
         self.active_deliveries
             .insert(id, ActiveDelivery { message_number: number, target: target.clone(), deadline: until });
         *self.active_delivery_count_by_target.entry(target.clone()).or_default() += 1;
@@ -114,7 +114,7 @@ impl Messages {
         else {
             return;
         };
-        self.timers.remove(&(until, Timer::DeliveryTimeout(id)));
+        self.timers.remove(&(until, MessageTimer::DeliveryTimeout(id)));
         if let Some(active) = self.active_delivery_count_by_target.get_mut(&target) {
             *active -= 1;
             if *active == 0 {
@@ -130,7 +130,7 @@ impl Messages {
         };
         let Err(why) = outcome else {
             if let Some(queued) = self.queue.get(number) {
-                self.duplicate_filter.record(
+                self.duplicate_filter.record_handled_copy(
                     queued.message.id,
                     &target,
                     seen::DELIVERED_HOP_COUNT,
@@ -159,13 +159,15 @@ impl Messages {
 
 impl MessagingView<'_> {
     /// Returns whether the target's current specification allows it to receive `message`.
-    fn may_receive(&self, target: &Target, message: &Message) -> bool {
+    fn may_receive(&self, target: &DeliveryTarget, message: &Message) -> bool {
         match (
             message.destination(),
             target.workload().map(|workload| self.node_queries.workload_status(workload)),
         ) {
-            (Address::Topic(topic), Some(WorkloadStatus::Deployed(topics))) => topics.subscribes_to(topic),
-            (Address::Inbox { .. }, Some(WorkloadStatus::Deployed(_))) => true,
+            (MessageAddress::Topic(topic), Some(WorkloadStatus::Deployed(topics))) => {
+                topics.subscribes_to(topic)
+            }
+            (MessageAddress::Inbox { .. }, Some(WorkloadStatus::Deployed(_))) => true,
             _ => false,
         }
     }

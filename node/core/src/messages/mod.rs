@@ -62,7 +62,7 @@ use seen::DuplicateFilter;
 use sending::{PeerFlowControl, PendingTransfer};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
-use target::Target;
+use target::DeliveryTarget;
 use view::MessagingView;
 use waiting::{DeliveryStage, MessageQueue, QueuedMessage};
 
@@ -107,45 +107,45 @@ pub enum MessageOutput {
 /// The messaging state of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    outputs: VecDeque<MessageOutput>,
+    pending_outputs: VecDeque<MessageOutput>,
     options: MessageOptions,
     queue: MessageQueue,
     /// Messages that the next write batch will persist. They move to `messages_being_persisted` while the
     /// batch is being written.
     messages_awaiting_write_batch: Vec<StagedMessage>,
     messages_being_persisted: BTreeMap<BatchId, Vec<StagedMessage>>,
-    timers: BTreeSet<(Mono, Timer)>,
+    timers: BTreeSet<(Mono, MessageTimer)>,
     /// Custody transfers and offers that await a peer's response, by request ID.
     pending_transfers: BTreeMap<u64, PendingTransfer>,
     flow_control_by_peer: BTreeMap<NodeId, PeerFlowControl>,
     /// Deliveries that local instances are processing.
     active_deliveries: BTreeMap<DeliveryId, ActiveDelivery>,
     /// Number of active deliveries per target.
-    active_delivery_count_by_target: BTreeMap<Target, usize>,
+    active_delivery_count_by_target: BTreeMap<DeliveryTarget, usize>,
     started_delivery_count: u64,
     /// Number of messages that expired or were dropped since startup before all targets received them.
     dropped_message_count: u64,
     duplicate_filter: DuplicateFilter,
-    routing: RoutingTable,
+    routing_table: RoutingTable,
 }
 
 /// A queued message that is waiting for some of its targets (recipients) to be written to disk.
 #[derive(Debug)]
 struct StagedMessage {
     message_number: u64,
-    targets: Vec<Target>,
+    targets: Vec<DeliveryTarget>,
     /// The publish request to acknowledge once the message is persisted.
     publish_command: Option<(CommandId, MessageId)>,
-    /// Whether `targets` resulted from expanding the placeholder `Target::OtherSubscribers` into the actual
+    /// Whether `targets` resulted from expanding the placeholder `DeliveryTarget::UnresolvedSubscribers` into the actual
     /// subscribers.
     has_resolved_subscribers: bool,
 }
 
 /// A scheduled messaging event. A stale timer has no effect.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Timer {
+enum MessageTimer {
     /// The retry delay has elapsed for the message with this queue number and the given target.
-    Retry(u64, Target),
+    RetryDelayElapsed(u64, DeliveryTarget),
     /// A peer did not respond in time to the custody transfer or offer with this request ID.
     TransferTimeout(u64),
     /// An instance did not complete a delivery in time.
@@ -159,7 +159,7 @@ impl Messages {
 
     /// Returns the next action for the driver, or `None` if there is none.
     pub fn poll_output(&mut self) -> Option<MessageOutput> {
-        self.outputs.pop_front()
+        self.pending_outputs.pop_front()
     }
 
     /// Returns how many messages expired or were dropped since startup before all targets received them.
@@ -170,7 +170,7 @@ impl Messages {
     /// Returns when `advance` must next be called, or `None` if nothing is pending.
     pub fn next_timeout(&self) -> Option<Mono> {
         let refresh =
-            (!self.queue.ready_messages_by_target().is_empty()).then_some(self.routing.refresh_at());
+            (!self.queue.ready_messages_by_target().is_empty()).then_some(self.routing_table.refresh_at());
         let timer = self.timers.first().map(|(at, _)| *at);
         let expiry = self.queue.next_expiry().map(|(at, _)| at);
         timer.into_iter().chain(expiry).chain(refresh).min()
@@ -182,9 +182,9 @@ impl Messages {
         while let Some((_, timer)) = self.timers.first().filter(|(at, _)| *at <= ctx.now.mono).cloned() {
             self.timers.pop_first();
             match timer {
-                Timer::Retry(number, target) => self.end_delivery_backoff(number, &target),
-                Timer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
-                Timer::DeliveryTimeout(id) => self.on_delivered(
+                MessageTimer::RetryDelayElapsed(number, target) => self.end_delivery_backoff(number, &target),
+                MessageTimer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
+                MessageTimer::DeliveryTimeout(id) => self.on_delivered(
                     ctx,
                     id,
                     Err("the subscribing replica did not respond to the message in time".to_owned()),
@@ -194,10 +194,10 @@ impl Messages {
         if self.queue.ready_messages_by_target().is_empty() {
             return;
         }
-        if self.routing.refresh_at() <= ctx.now.mono {
+        if self.routing_table.refresh_at() <= ctx.now.mono {
             self.refresh_routes(ctx, view);
         }
-        self.find_routes(ctx, view);
+        self.find_missing_routes(ctx, view);
         self.deliver_locally(ctx, view);
         self.forward_ready_messages(ctx, view);
     }
@@ -225,7 +225,7 @@ impl Messages {
             }
             targets.iter().for_each(|target| self.on_target_persisted(ctx, number, target));
             if let Some((id, message)) = command {
-                self.outputs.push_back(MessageOutput::Published { id, result: Ok(message) });
+                self.pending_outputs.push_back(MessageOutput::Published { id, result: Ok(message) });
             }
         }
         true
@@ -237,7 +237,7 @@ impl Messages {
         &mut self,
         ctx: &mut Context,
         queued: QueuedMessage,
-        (targets, hops): (Vec<Target>, u32),
+        (targets, hops): (Vec<DeliveryTarget>, u32),
         command: Option<CommandId>,
     ) {
         let id = queued.message.id;
@@ -254,15 +254,21 @@ impl Messages {
     }
 
     /// Makes a message ready for a target after `delay`, or immediately if `delay` is zero.
-    fn schedule_delivery_attempt(&mut self, ctx: &Context, number: u64, target: &Target, delay: Duration) {
+    fn schedule_delivery_attempt(
+        &mut self,
+        ctx: &Context,
+        number: u64,
+        target: &DeliveryTarget,
+        delay: Duration,
+    ) {
         if delay.is_zero() {
             return self.queue.set_stage(number, target, DeliveryStage::ReadyToSend);
         }
         self.queue.set_stage(number, target, DeliveryStage::BackingOff);
-        self.timers.insert((ctx.now.mono + delay, Timer::Retry(number, target.clone())));
+        self.timers.insert((ctx.now.mono + delay, MessageTimer::RetryDelayElapsed(number, target.clone())));
     }
 
-    fn end_delivery_backoff(&mut self, number: u64, target: &Target) {
+    fn end_delivery_backoff(&mut self, number: u64, target: &DeliveryTarget) {
         if self
             .queue
             .target_state_mut(number, target)

@@ -3,11 +3,13 @@
 
 use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::{MessageSource, QueuedMessage};
-use super::{MessageOutput, Messages, Target};
+use super::{DeliveryTarget, MessageOutput, Messages};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::CommandId;
-use crate::messaging::{Address, BODY_BYTES_MAX, LIFETIME_MAX, Message, Publication, PublishError, Quota};
+use crate::messaging::{
+    BODY_BYTES_MAX, LIFETIME_MAX, Message, MessageAddress, Publication, PublishError, Quota,
+};
 use orbweave_model::WorkloadName;
 use rand::RngExt;
 
@@ -21,7 +23,7 @@ impl Messages {
         publication: &Publication,
     ) {
         if let Err(why) = self.try_publish(ctx, view, id, publication) {
-            self.outputs.push_back(MessageOutput::Published { id, result: Err(why) });
+            self.pending_outputs.push_back(MessageOutput::Published { id, result: Err(why) });
         }
     }
 
@@ -33,14 +35,14 @@ impl Messages {
         publication: &Publication,
     ) -> Result<(), PublishError> {
         let Publication { workload, topic, body, reply_to, lifetime, .. } = publication;
-        let to = Address::parse(topic)?;
+        let to = MessageAddress::parse(topic)?;
         if let Some(reply_to) = reply_to {
-            Address::parse(reply_to)?;
+            MessageAddress::parse(reply_to)?;
         }
         let is_allowed = match (view.node_queries.workload_status(workload), &to) {
-            (WorkloadStatus::Deployed(topics), Address::Topic(topic)) => topics.may_publish(topic),
+            (WorkloadStatus::Deployed(topics), MessageAddress::Topic(topic)) => topics.may_publish(topic),
             // Any workload that receives messages may reply to them.
-            (WorkloadStatus::Deployed(topics), Address::Inbox { .. }) => !topics.subscribes.is_empty(),
+            (WorkloadStatus::Deployed(topics), MessageAddress::Inbox { .. }) => !topics.subscribes.is_empty(),
             _ => false,
         };
         if !is_allowed {
@@ -57,7 +59,7 @@ impl Messages {
         let source = MessageSource::Workload(workload.clone());
         self.make_queue_space(ctx, view, &source, message.len())?;
         let mut queued = QueuedMessage::new(ctx.now.mono, message, source, (*lifetime).min(LIFETIME_MAX));
-        queued.excluded_workloads = targets.iter().filter_map(Target::workload).cloned().collect();
+        queued.excluded_workloads = targets.iter().filter_map(DeliveryTarget::workload).cloned().collect();
         self.stage_message(ctx, queued, (targets, 0), Some(id));
         Ok(())
     }
@@ -79,13 +81,17 @@ impl Messages {
             let is_unwanted = |queued: &QueuedMessage| {
                 view.has_discovered_all_members
                     && !view.is_on_scheduled_links
-                    && queued.targets.keys().all(|to| *to == Target::OtherSubscribers)
+                    && queued.targets.keys().all(|to| *to == DeliveryTarget::UnresolvedSubscribers)
                     && view.resolve_targets(queued.message.destination(), &queued.excluded_workloads)
-                        == [Target::OtherSubscribers]
+                        == [DeliveryTarget::UnresolvedSubscribers]
             };
             let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
             let Some(number) = unwanted.map(|(number, _)| number) else {
-                return Err(PublishError::Full { messages: used.messages, bytes: used.bytes, whose });
+                return Err(PublishError::Full {
+                    messages: used.message_count,
+                    bytes: used.total_bytes,
+                    whose,
+                });
             };
             if let Some(queued) = self.queue.remove(ctx, number) {
                 self.dropped_message_count += 1;
@@ -102,22 +108,31 @@ impl Messages {
 
 impl MessagingView<'_> {
     /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If no
-    /// subscriber is known, returns `Target::OtherSubscribers`, so that the message waits for the first
+    /// subscriber is known, returns `DeliveryTarget::UnresolvedSubscribers`, so that the message waits for the first
     /// subscriber.
-    pub(super) fn resolve_targets(&self, to: &Address, all_but: &[WorkloadName]) -> Vec<Target> {
+    pub(super) fn resolve_targets(
+        &self,
+        to: &MessageAddress,
+        all_but: &[WorkloadName],
+    ) -> Vec<DeliveryTarget> {
         let topic = match to {
-            Address::Inbox { node, workload, .. } => return vec![Target::Inbox(*node, workload.clone())],
-            Address::Topic(topic) => topic,
+            MessageAddress::Inbox { node, workload, .. } => {
+                return vec![DeliveryTarget::Inbox(*node, workload.clone())];
+            }
+            MessageAddress::Topic(topic) => topic,
         };
         let subscribers =
             self.node_queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
         if self.is_on_scheduled_links {
             // A node on scheduled links knows only the workloads that run or ran on it.
             let here = subscribers.filter(|name| !self.node_queries.local_instances(name).is_empty());
-            return here.map(Target::Workload).chain([Target::OtherSubscribers]).collect();
+            return here
+                .map(DeliveryTarget::Workload)
+                .chain([DeliveryTarget::UnresolvedSubscribers])
+                .collect();
         }
-        let known: Vec<Target> =
-            subscribers.filter(|_| self.has_discovered_all_members).map(Target::Workload).collect();
-        if known.is_empty() { vec![Target::OtherSubscribers] } else { known }
+        let known: Vec<DeliveryTarget> =
+            subscribers.filter(|_| self.has_discovered_all_members).map(DeliveryTarget::Workload).collect();
+        if known.is_empty() { vec![DeliveryTarget::UnresolvedSubscribers] } else { known }
     }
 }

@@ -5,7 +5,7 @@
 
 use super::view::MessagingView;
 use super::waiting::{DeliveryStage, MessageSource, QUOTA_BYTES_PER_EXTRA_TARGET, QueuedMessage};
-use super::{Messages, StagedMessage, Target, seen};
+use super::{DeliveryTarget, Messages, StagedMessage, seen};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::messaging::custody::{
@@ -22,7 +22,7 @@ const ROUTING_LOOP_HOP_THRESHOLD: u32 = 8;
 const TARGETS_PER_MESSAGE_MAX: usize = 1_024;
 /// Delay applied at each further hop of a looping message.
 const ROUTING_LOOP_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
 
 impl Messages {
     /// Handles a message of the custody protocol, by which a peer hands over responsibility for undelivered
@@ -60,13 +60,18 @@ impl Messages {
         self.extend_expiry(ctx, number, ttl);
         let queued = number.and_then(|number| self.queue.get(number));
         let targets = match queued {
-            Some(queued) => Target::from_wire_subscribers(&queued.message, &offer.share),
-            None => offer.share.subscribers.iter().cloned().map(Target::Workload).collect(),
+            Some(queued) => DeliveryTarget::from_wire_subscribers(&queued.message, &offer.share),
+            None => offer.share.subscribers.iter().cloned().map(DeliveryTarget::Workload).collect(),
         };
-        let others = offer.share.all_but.iter().map(|_| Target::OtherSubscribers);
-        for target in targets.into_iter().filter(|target| *target != Target::OtherSubscribers).chain(others) {
-            let leg =
-                queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| offer.hops <= leg.hops);
+        let others = offer.share.all_but.iter().map(|_| DeliveryTarget::UnresolvedSubscribers);
+        for target in targets
+            .into_iter()
+            .filter(|target| *target != DeliveryTarget::UnresolvedSubscribers)
+            .chain(others)
+        {
+            let leg = queued
+                .and_then(|queued| queued.targets.get(&target))
+                .filter(|leg| offer.hops <= leg.hop_count);
             match leg {
                 Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
                 Some(_) => {}
@@ -131,14 +136,14 @@ impl Messages {
         let all_but = share.all_but.as_deref().unwrap_or_default();
         let others =
             share.all_but.iter().flat_map(|all_but| view.resolve_targets(message.destination(), all_but));
-        let named = Target::from_wire_subscribers(&message, share)
+        let named = DeliveryTarget::from_wire_subscribers(&message, share)
             .into_iter()
-            .filter(|target| *target != Target::OtherSubscribers);
+            .filter(|target| *target != DeliveryTarget::UnresolvedSubscribers);
         let number = self.queue.queue_number_of(message.id);
         let mut new_targets = Vec::new();
         for target in named.chain(others) {
             let queued = number.and_then(|number| self.queue.get(number));
-            match queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| *hops <= leg.hops) {
+            match queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| *hops <= leg.hop_count) {
                 Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
                 Some(_) => {}
                 None if self.duplicate_filter.is_duplicate(ctx.now.mono, message.id, &target, *hops, ttl) => {
@@ -157,7 +162,8 @@ impl Messages {
         if !has_capacity || !ctx.disk.is_writable() {
             return Some(Reply::Full);
         }
-        let resolved = share.all_but.is_some() && !new_targets.contains(&Target::OtherSubscribers);
+        let resolved =
+            share.all_but.is_some() && !new_targets.contains(&DeliveryTarget::UnresolvedSubscribers);
         match number {
             Some(number) => self.merge_message_copy(ctx, number, (*hops, all_but), new_targets),
             None => {
@@ -184,10 +190,10 @@ impl Messages {
         ctx: &mut Context,
         number: u64,
         (hops, all_but): (u32, &[WorkloadName]),
-        targets: Vec<Target>,
+        targets: Vec<DeliveryTarget>,
     ) {
         let Some(queued) = self.queue.get_mut(number) else { return };
-        if queued.targets.contains_key(&Target::OtherSubscribers) {
+        if queued.targets.contains_key(&DeliveryTarget::UnresolvedSubscribers) {
             queued.excluded_workloads.retain(|name| all_but.contains(name));
         } else {
             queued.excluded_workloads = all_but.to_vec();
@@ -203,13 +209,13 @@ impl Messages {
     }
 
     /// Makes a persisted message ready for a target, after a delay if the message appears to be looping.
-    pub(super) fn on_target_persisted(&mut self, ctx: &Context, number: u64, target: &Target) {
+    pub(super) fn on_target_persisted(&mut self, ctx: &Context, number: u64, target: &DeliveryTarget) {
         if let Some(leg) = self
             .queue
             .target_state_mut(number, target)
             .filter(|leg| leg.stage == DeliveryStage::AwaitingPersist)
         {
-            let excess_hops = leg.hops.checked_sub(ROUTING_LOOP_HOP_THRESHOLD).filter(|more| *more > 0);
+            let excess_hops = leg.hop_count.checked_sub(ROUTING_LOOP_HOP_THRESHOLD).filter(|more| *more > 0);
             self.schedule_delivery_attempt(
                 ctx,
                 number,
@@ -219,14 +225,15 @@ impl Messages {
         }
     }
 
-    /// Records that this node expanded a message's `Target::OtherSubscribers` into `targets`, so that
+    /// Records that this node expanded a message's `DeliveryTarget::UnresolvedSubscribers` into `targets`, so that
     /// duplicates of the message are recognized.
-    pub(super) fn on_subscribers_resolved(&mut self, number: u64, targets: &[Target]) {
+    pub(super) fn on_subscribers_resolved(&mut self, number: u64, targets: &[DeliveryTarget]) {
         let Some(queued) = self.queue.get(number) else { return };
-        let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
-        self.duplicate_filter.record(
+        let hops =
+            targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hop_count).max();
+        self.duplicate_filter.record_handled_copy(
             queued.message.id,
-            &Target::OtherSubscribers,
+            &DeliveryTarget::UnresolvedSubscribers,
             hops.unwrap_or(0),
             queued.expires_at,
         );

@@ -1,8 +1,8 @@
 //! Reports on queued messages.
 
 use super::routing::Route;
-use super::{Messages, Target};
-use crate::messaging::Address;
+use super::{DeliveryTarget, Messages};
+use crate::messaging::MessageAddress;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub enum Way {
 impl Messages {
     /// Returns a summary of all queued messages, grouped by target.
     pub fn queue_summaries(&self, now: Mono) -> Vec<Queue> {
-        let mut queues: Vec<(Target, Queue)> = Vec::new();
+        let mut queues: Vec<(DeliveryTarget, Queue)> = Vec::new();
         for (_, queued) in self.queue.iter() {
             for target in queued.targets.keys() {
                 let at = queues.binary_search_by(|(known, _)| known.cmp(target));
@@ -63,7 +63,7 @@ impl Messages {
                 // restarts.
                 let age = queued.message.lifetime.saturating_sub(queued.remaining_ttl(now));
                 queue.oldest = queue.oldest.max(age);
-                if let Address::Topic(topic) = queued.message.destination()
+                if let MessageAddress::Topic(topic) = queued.message.destination()
                     && queue.topics.len() < REPORTED_TOPICS_MAX
                 {
                     queue.topics.insert(topic.to_string());
@@ -73,9 +73,9 @@ impl Messages {
         queues.into_iter().map(|(_, queue)| queue).collect()
     }
 
-    fn next_hop(&self, target: &Target) -> Way {
-        match self.routing.route(target) {
-            Some(Route::Local(_)) => Way::Here,
+    fn next_hop(&self, target: &DeliveryTarget) -> Way {
+        match self.routing_table.route(target) {
+            Some(Route::DeliverLocally(_)) => Way::Here,
             Some(Route::Forward(nodes)) => nodes.first().map_or(Way::Nowhere, |node| Way::To(*node)),
             Some(Route::Wait(Some((node, begins)))) => Way::Contact(*node, *begins),
             Some(Route::Wait(None) | Route::Discard) | None => Way::Nowhere,

@@ -1,7 +1,7 @@
 //! Restores messages from disk, and expires messages.
 
 use super::waiting::{DeliveryStage, MessageSource, QueuedMessage};
-use super::{Messages, Target};
+use super::{DeliveryTarget, Messages};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::messaging::custody::{Custody, CustodyEntry};
@@ -34,7 +34,7 @@ impl Messages {
                 .min(LIFETIME_MAX);
             let source =
                 from.map_or_else(|| MessageSource::Workload(message.workload.clone()), MessageSource::Peer);
-            let targets = Target::from_wire_subscribers(&message, &share);
+            let targets = DeliveryTarget::from_wire_subscribers(&message, &share);
             let mut queued = QueuedMessage::new(ctx.now.mono, message, source, ttl);
             (queued.excluded_workloads, queued.wall_clock_expiry) =
                 (share.all_but.unwrap_or_default(), Some(expires));
@@ -81,7 +81,8 @@ impl Messages {
             by_workload.entry(&queued.message.workload).or_default().push(queued);
         }
         for (workload, all) in by_workload {
-            let missing = all.iter().flat_map(|queued| queued.targets.keys()).find_map(Target::workload);
+            let missing =
+                all.iter().flat_map(|queued| queued.targets.keys()).find_map(DeliveryTarget::workload);
             let text = format!("{} messages published by {workload} expired", all.len());
             let event = Event::new(EventKind::MessageExpired, text).of(workload);
             ctx.emit_event(event.because(match missing {

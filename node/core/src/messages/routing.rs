@@ -5,10 +5,10 @@
 use super::sending::PeerFlowControl;
 use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::DeliveryStage;
-use super::{Messages, OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL, ROUTE_REFRESH_INTERVAL, Target};
+use super::{DeliveryTarget, Messages, OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL, ROUTE_REFRESH_INTERVAL};
 use crate::context::Context;
 use crate::event::{Event, EventKind};
-use crate::messaging::{Address, Topic};
+use crate::messaging::{MessageAddress, Topic};
 use orbweave_contact::{Contact, ContactPlan, DelayRange, Micros, Shipment};
 use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ const STALLED_MESSAGES_REPORT_DELAY: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Route {
     /// Deliver to one of these local instances.
-    Local(Vec<(u32, InstanceId)>),
+    DeliverLocally(Vec<(u32, InstanceId)>),
     /// Forward to the first of these nodes that accepts the messages.
     Forward(Vec<NodeId>),
     /// Keep the messages queued. Holds the next contact of a node on scheduled links, if one is known.
@@ -40,14 +40,14 @@ pub(super) enum Route {
 /// The routes of all targets that have queued messages.
 #[derive(Debug, Default)]
 pub(super) struct RoutingTable {
-    routes: BTreeMap<Target, Route>,
+    routes: BTreeMap<DeliveryTarget, Route>,
     refresh_at: Mono,
     cached_contacts_by_node: BTreeMap<NodeId, CachedContacts>,
     /// Whether contacts were predicted since the last refresh. Prediction is slow with many stations, so it
     /// runs at most once per refresh.
     has_predicted_contacts_since_refresh: bool,
     /// Targets whose queued messages have been reported in an event.
-    targets_reported_as_stalled: BTreeSet<Target>,
+    targets_reported_as_stalled: BTreeSet<DeliveryTarget>,
 }
 
 /// The cached upcoming contacts of a node on scheduled links.
@@ -68,21 +68,21 @@ impl RoutingTable {
         self.refresh_at = Mono(0);
     }
 
-    pub fn route(&self, target: &Target) -> Option<&Route> {
+    pub fn route(&self, target: &DeliveryTarget) -> Option<&Route> {
         self.routes.get(target)
     }
 
     /// Returns the targets that have local instances, with those instances.
-    pub fn local_targets(&self) -> Vec<(Target, Vec<(u32, InstanceId)>)> {
-        let here = |(target, route): (&Target, &Route)| match route {
-            Route::Local(instances) => Some((target.clone(), instances.clone())),
+    pub fn local_targets(&self) -> Vec<(DeliveryTarget, Vec<(u32, InstanceId)>)> {
+        let here = |(target, route): (&DeliveryTarget, &Route)| match route {
+            Route::DeliverLocally(instances) => Some((target.clone(), instances.clone())),
             _ => None,
         };
         self.routes.iter().filter_map(here).collect()
     }
 
     /// Returns the targets that are reached through other nodes, with those nodes.
-    pub fn forwarded_targets(&self) -> impl Iterator<Item = (&Target, &[NodeId])> {
+    pub fn forwarded_targets(&self) -> impl Iterator<Item = (&DeliveryTarget, &[NodeId])> {
         self.routes.iter().filter_map(|(target, route)| match route {
             Route::Forward(nodes) => Some((target, &nodes[..])),
             _ => None,
@@ -94,16 +94,16 @@ impl Messages {
     /// Clears all routes so that they are recomputed, prunes stale state, and checks for new subscribers.
     pub(super) fn refresh_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let is_dark = view.is_on_scheduled_links && view.node_queries.attached_ground_nodes().is_empty();
-        self.routing.refresh_at = ctx.now.mono
+        self.routing_table.refresh_at = ctx.now.mono
             + if is_dark { OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL } else { ROUTE_REFRESH_INTERVAL };
-        self.routing.routes.clear();
-        self.routing.has_predicted_contacts_since_refresh = false;
-        self.routing
+        self.routing_table.routes.clear();
+        self.routing_table.has_predicted_contacts_since_refresh = false;
+        self.routing_table
             .targets_reported_as_stalled
             .retain(|target| self.queue.ready_messages_by_target().contains_key(target));
         let recent = |peer: &PeerFlowControl| peer.has_recent_contact(ctx.now.mono);
         self.flow_control_by_peer.retain(|node, peer| view.node_queries.is_linked(*node) || recent(peer));
-        self.routing
+        self.routing_table
             .cached_contacts_by_node
             .retain(|_, plan| plan.computed_at + CONTACT_CACHE_TTL > ctx.now.mono);
         if !view.is_on_scheduled_links && view.has_discovered_all_members {
@@ -112,8 +112,8 @@ impl Messages {
     }
 
     /// Computes routes for the targets that have ready messages but no route yet.
-    pub(super) fn find_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let new = |target: &&Target| !self.routing.routes.contains_key(*target);
+    pub(super) fn find_missing_routes(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        let new = |target: &&DeliveryTarget| !self.routing_table.routes.contains_key(*target);
         for target in self.queue.ready_messages_by_target().keys().filter(new).cloned().collect::<Vec<_>>() {
             let route = self.find_route(ctx, view, &target);
             if route == Route::Discard {
@@ -121,32 +121,33 @@ impl Messages {
             } else {
                 self.report_stalled_messages(ctx, view, &target, &route);
             }
-            self.routing.routes.insert(target, route);
+            self.routing_table.routes.insert(target, route);
         }
     }
 
     /// Assigns messages that had no subscribers to workloads that have subscribed since.
     fn assign_messages_to_new_subscribers(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let waiting = self.queue.ready_messages_by_target().get(&Target::OtherSubscribers);
+        let waiting = self.queue.ready_messages_by_target().get(&DeliveryTarget::UnresolvedSubscribers);
         let numbers: Vec<u64> = waiting.into_iter().flatten().map(|(_, number)| *number).collect();
         let mut subscribers: BTreeMap<Topic, Vec<WorkloadName>> = BTreeMap::new();
         for number in numbers {
             let Some(queued) = self.queue.get(number) else { continue };
-            let Address::Topic(topic) = queued.message.destination() else { continue };
+            let MessageAddress::Topic(topic) = queued.message.destination() else { continue };
             let all =
                 subscribers.entry(topic.clone()).or_insert_with(|| view.node_queries.subscribers(topic));
             let mut new = all
                 .iter()
                 .filter(|name| !queued.excluded_workloads.contains(name))
                 .cloned()
-                .map(Target::Workload)
+                .map(DeliveryTarget::Workload)
                 .peekable();
             if new.peek().is_none() {
                 continue;
             }
-            let hops = queued.targets.get(&Target::OtherSubscribers).map_or(0, |leg| leg.hops);
+            let hops =
+                queued.targets.get(&DeliveryTarget::UnresolvedSubscribers).map_or(0, |leg| leg.hop_count);
             let (now, ttl) = (ctx.now.mono, queued.remaining_ttl(ctx.now.mono));
-            let is_duplicate = |target: &Target| {
+            let is_duplicate = |target: &DeliveryTarget| {
                 self.duplicate_filter.is_duplicate(now, queued.message.id, target, hops, ttl)
             };
             // The new targets need not be persisted first: they are resolved again after a crash.
@@ -154,11 +155,11 @@ impl Messages {
                 self.queue.add_target(number, &target, hops);
                 self.queue.set_stage(number, &target, DeliveryStage::ReadyToSend);
             }
-            self.queue.remove_target(ctx, number, &Target::OtherSubscribers);
+            self.queue.remove_target(ctx, number, &DeliveryTarget::UnresolvedSubscribers);
         }
     }
 
-    fn find_route(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
+    fn find_route(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &DeliveryTarget) -> Route {
         match self.route_to_target(ctx, view, target) {
             // A drained node's disk may be removed, so pass its messages to a neighbour.
             Route::Wait(None) if view.is_drained => {
@@ -168,19 +169,19 @@ impl Messages {
         }
     }
 
-    fn route_to_target(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &Target) -> Route {
+    fn route_to_target(&mut self, ctx: &Context, view: &MessagingView<'_>, target: &DeliveryTarget) -> Route {
         let (workload, inbox_node) = match target {
-            Target::OtherSubscribers if view.is_on_scheduled_links => {
+            DeliveryTarget::UnresolvedSubscribers if view.is_on_scheduled_links => {
                 return forward_or_wait(view.node_queries.attached_ground_nodes());
             }
-            Target::OtherSubscribers => return Route::Wait(None),
-            Target::Workload(workload) => (workload, None),
-            Target::Inbox(node, workload) => (workload, Some(*node)),
+            DeliveryTarget::UnresolvedSubscribers => return Route::Wait(None),
+            DeliveryTarget::Workload(workload) => (workload, None),
+            DeliveryTarget::Inbox(node, workload) => (workload, Some(*node)),
         };
         if inbox_node.is_none_or(|node| node == ctx.me) {
             let here = view.node_queries.local_instances(workload);
             if !here.is_empty() {
-                return Route::Local(here);
+                return Route::DeliverLocally(here);
             }
         }
         if inbox_node == Some(ctx.me)
@@ -217,17 +218,17 @@ impl Messages {
         ctx: &Context,
         view: &MessagingView<'_>,
         node: NodeId,
-        target: &Target,
+        target: &DeliveryTarget,
     ) -> Option<(Micros, NodeId, NodeId, Wall)> {
         let now = ctx.wall_time();
         let (_, number) = self.queue.ready_messages_by_target().get(target)?.first()?;
         let queued = self.queue.get(*number)?;
-        if !self.routing.cached_contacts_by_node.contains_key(&node)
-            && std::mem::replace(&mut self.routing.has_predicted_contacts_since_refresh, true)
+        if !self.routing_table.cached_contacts_by_node.contains_key(&node)
+            && std::mem::replace(&mut self.routing_table.has_predicted_contacts_since_refresh, true)
         {
             return None;
         }
-        let plan = self.routing.cached_contacts_by_node.entry(node).or_insert_with(|| CachedContacts {
+        let plan = self.routing_table.cached_contacts_by_node.entry(node).or_insert_with(|| CachedContacts {
             computed_at: ctx.now.mono,
             contacts: view.node_queries.predict_contacts(node, now),
         });
@@ -256,14 +257,14 @@ impl Messages {
     }
 
     /// Drops the ready messages of a target that no longer exists.
-    fn drop_messages_for_target(&mut self, ctx: &mut Context, target: &Target) {
+    fn drop_messages_for_target(&mut self, ctx: &mut Context, target: &DeliveryTarget) {
         let entries = self.queue.ready_messages_by_target().get(target).cloned().unwrap_or_default();
         for (_, number) in &entries {
             self.queue.remove_target(ctx, *number, target);
         }
         self.dropped_message_count += entries.len() as u64;
         // Dropping a reply whose requester is gone does not warrant an event.
-        if let Target::Workload(workload) = target {
+        if let DeliveryTarget::Workload(workload) = target {
             let text = format!("dropped {} messages for {workload}: the workload was deleted", entries.len());
             ctx.emit_event(Event::new(EventKind::MessageDropped, text).of(workload));
         }
@@ -275,11 +276,11 @@ impl Messages {
         &mut self,
         ctx: &mut Context,
         view: &MessagingView<'_>,
-        target: &Target,
+        target: &DeliveryTarget,
         route: &Route,
     ) {
         let Route::Wait(contact) = route else {
-            self.routing.targets_reported_as_stalled.remove(target);
+            self.routing_table.targets_reported_as_stalled.remove(target);
             return;
         };
         let Some(workload) = target.workload() else { return };
@@ -288,7 +289,7 @@ impl Messages {
         let is_old = |since: Mono| since + STALLED_MESSAGES_REPORT_DELAY <= ctx.now.mono;
         let count = entries.map_or(0, BTreeSet::len);
         if !oldest.into_iter().any(|queued| is_old(queued.queued_at))
-            || !self.routing.targets_reported_as_stalled.insert(target.clone())
+            || !self.routing_table.targets_reported_as_stalled.insert(target.clone())
         {
             return;
         }

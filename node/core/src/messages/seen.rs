@@ -8,7 +8,7 @@
 //! A copy with a longer remaining lifetime than the forwarded one is also accepted: the sender of the earlier
 //! copy may have understated the lifetime, so that it expired in transit.
 
-use super::Target;
+use super::DeliveryTarget;
 use crate::messaging::MessageId;
 use orbweave_model::Mono;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,37 +33,43 @@ type DuplicateFilterKey = [u8; 16];
 /// The hop count and expiry of a message copy that this node forwarded or delivered.
 #[derive(Debug, Clone, Copy)]
 struct HandledMessageCopy {
-    hops: u32,
+    hop_count: u32,
     expires_at: Mono,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct DuplicateFilter {
-    copies: BTreeMap<DuplicateFilterKey, HandledMessageCopy>,
+    handled_copies: BTreeMap<DuplicateFilterKey, HandledMessageCopy>,
     insertion_order: VecDeque<DuplicateFilterKey>,
 }
 
 impl DuplicateFilter {
     /// Records that this node forwarded or delivered a copy of a message, with the given hop count and
     /// expiry, for `target`.
-    pub fn record(&mut self, message: MessageId, target: &Target, hops: u32, expires_at: Mono) {
+    pub fn record_handled_copy(
+        &mut self,
+        message: MessageId,
+        target: &DeliveryTarget,
+        hops: u32,
+        expires_at: Mono,
+    ) {
         let key = duplicate_filter_key(message, target);
-        let known = self.copies.entry(key).or_insert_with(|| {
+        let known = self.handled_copies.entry(key).or_insert_with(|| {
             self.insertion_order.push_back(key);
-            HandledMessageCopy { hops, expires_at }
+            HandledMessageCopy { hop_count: hops, expires_at }
         });
         if expires_at > known.expires_at + EXPIRY_COMPARISON_TOLERANCE {
-            *known = HandledMessageCopy { hops, expires_at };
+            *known = HandledMessageCopy { hop_count: hops, expires_at };
         } else if expires_at + EXPIRY_COMPARISON_TOLERANCE >= known.expires_at {
             *known = HandledMessageCopy {
-                hops: hops.max(known.hops),
+                hop_count: hops.max(known.hop_count),
                 expires_at: expires_at.max(known.expires_at),
             };
         }
         if self.insertion_order.len() > DUPLICATE_FILTER_ENTRIES_MAX
             && let Some(oldest) = self.insertion_order.pop_front()
         {
-            self.copies.remove(&oldest);
+            self.handled_copies.remove(&oldest);
         }
     }
 
@@ -73,7 +79,7 @@ impl DuplicateFilter {
         &self,
         now: Mono,
         message: MessageId,
-        target: &Target,
+        target: &DeliveryTarget,
         hops: u32,
         ttl: Duration,
     ) -> bool {
@@ -84,13 +90,14 @@ impl DuplicateFilter {
         // a loss.
         let is_counted = hops < DELIVERED_HOP_COUNT - 1;
         let is_old = |seen: &HandledMessageCopy| {
-            seen.hops == DELIVERED_HOP_COUNT || (is_counted && hops <= seen.hops && expires_no_later(seen))
+            seen.hop_count == DELIVERED_HOP_COUNT
+                || (is_counted && hops <= seen.hop_count && expires_no_later(seen))
         };
-        self.copies.get(&duplicate_filter_key(message, target)).is_some_and(is_old)
+        self.handled_copies.get(&duplicate_filter_key(message, target)).is_some_and(is_old)
     }
 }
 
-fn duplicate_filter_key(message: MessageId, target: &Target) -> DuplicateFilterKey {
+fn duplicate_filter_key(message: MessageId, target: &DeliveryTarget) -> DuplicateFilterKey {
     let mut hasher = blake3::Hasher::new();
     hasher.update(message.0.as_bytes()).update(target.to_string().as_bytes());
     let mut key = DuplicateFilterKey::default();
@@ -111,57 +118,65 @@ mod tests {
 
     #[test]
     fn duplicates_are_detected_until_the_entry_is_evicted() {
-        let (mut seen, target, now) = (DuplicateFilter::default(), Target::OtherSubscribers, Mono(0));
-        seen.record(message(0), &target, 3, now + DAY);
+        let (mut seen, target, now) =
+            (DuplicateFilter::default(), DeliveryTarget::UnresolvedSubscribers, Mono(0));
+        seen.record_handled_copy(message(0), &target, 3, now + DAY);
         let is_duplicate =
             |seen: &DuplicateFilter, n, hops| seen.is_duplicate(now, message(n), &target, hops, DAY);
         assert!(is_duplicate(&seen, 0, 3) && !is_duplicate(&seen, 0, 4));
-        assert!(!seen.is_duplicate(now, message(0), &Target::Workload("shop".parse().unwrap()), 1, DAY));
-        seen.record(message(0), &target, 1, now + DAY);
+        assert!(!seen.is_duplicate(
+            now,
+            message(0),
+            &DeliveryTarget::Workload("shop".parse().unwrap()),
+            1,
+            DAY
+        ));
+        seen.record_handled_copy(message(0), &target, 1, now + DAY);
         assert!(is_duplicate(&seen, 0, 3), "the highest hop count is kept");
         for n in 1..=DUPLICATE_FILTER_ENTRIES_MAX as u32 {
-            seen.record(message(n), &target, DELIVERED_HOP_COUNT, now + DAY);
+            seen.record_handled_copy(message(n), &target, DELIVERED_HOP_COUNT, now + DAY);
         }
         assert!(!is_duplicate(&seen, 0, 0), "the oldest entry is evicted");
         assert!(is_duplicate(&seen, 1, DELIVERED_HOP_COUNT - 1));
-        seen.record(
+        seen.record_handled_copy(
             message(2),
-            &Target::Workload("shop".parse().unwrap()),
+            &DeliveryTarget::Workload("shop".parse().unwrap()),
             DELIVERED_HOP_COUNT - 1,
             now + DAY,
         );
         assert!(!seen.is_duplicate(
             now,
             message(2),
-            &Target::Workload("shop".parse().unwrap()),
+            &DeliveryTarget::Workload("shop".parse().unwrap()),
             DELIVERED_HOP_COUNT - 1,
             DAY
         ));
         assert_eq!(
-            (seen.copies.len(), seen.insertion_order.len()),
+            (seen.handled_copies.len(), seen.insertion_order.len()),
             (DUPLICATE_FILTER_ENTRIES_MAX, DUPLICATE_FILTER_ENTRIES_MAX)
         );
     }
 
     #[test]
     fn a_short_lived_copy_does_not_suppress_a_longer_lived_one() {
-        let (mut seen, target, now) = (DuplicateFilter::default(), Target::OtherSubscribers, Mono(0));
+        let (mut seen, target, now) =
+            (DuplicateFilter::default(), DeliveryTarget::UnresolvedSubscribers, Mono(0));
         let minute = Duration::from_secs(60);
-        seen.record(message(0), &target, 900, now + minute);
+        seen.record_handled_copy(message(0), &target, 900, now + minute);
         assert!(seen.is_duplicate(now, message(0), &target, 3, minute));
         assert!(
             !seen.is_duplicate(now, message(0), &target, 3, DAY),
             "a copy with an understated lifetime must not suppress the genuine one"
         );
-        seen.record(message(0), &target, 3, now + DAY);
+        seen.record_handled_copy(message(0), &target, 3, now + DAY);
         assert!(seen.is_duplicate(now, message(0), &target, 3, DAY));
         assert!(
             !seen.is_duplicate(now, message(0), &target, 4, DAY),
             "the hop count of the short-lived copy is discarded"
         );
-        seen.record(message(0), &target, 900, now + minute);
+        seen.record_handled_copy(message(0), &target, 900, now + minute);
         assert!(!seen.is_duplicate(now, message(0), &target, 4, DAY));
-        seen.record(message(0), &target, DELIVERED_HOP_COUNT, now + DAY);
+        seen.record_handled_copy(message(0), &target, DELIVERED_HOP_COUNT, now + DAY);
         assert!(
             seen.is_duplicate(now, message(0), &target, 7, 30 * DAY),
             "every copy of a delivered message is a duplicate"

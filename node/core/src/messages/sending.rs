@@ -7,7 +7,7 @@
 
 use super::view::MessagingView;
 use super::waiting::{DeliveryStage, QueuePosition};
-use super::{Messages, Target, Timer, seen};
+use super::{DeliveryTarget, MessageTimer, Messages, seen};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::messaging::custody::{
@@ -29,7 +29,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOWEST_LINK_BYTES_PER_SEC: u64 = 32 << 10;
 /// Backoff before sending again to a peer that did not respond.
 const UNRESPONSIVE_PEER_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(5), max: Duration::from_secs(60) };
+    Backoff { initial_delay: Duration::from_secs(5), max_delay: Duration::from_secs(60) };
 /// Delay before sending again to a peer whose queue is full.
 const PEER_QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of offers sent in one custody message. This many fit into one message even if each lists
@@ -40,7 +40,7 @@ const CUSTODY_OFFER_BATCH_SIZE_MAX: usize = 16;
 const UNCONFIRMED_TRANSFER_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Backoff between attempts to transfer a message that a peer rejected.
 const TRANSFER_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(60) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
 /// Idle time after which the next transfer counts as part of a new contact.
 const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -48,11 +48,11 @@ const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// transfer it.
 #[derive(Debug)]
 pub(super) struct PendingTransfer {
-    to: NodeId,
+    receiving_peer: NodeId,
     message_number: u64,
-    targets: Vec<Target>,
+    targets: Vec<DeliveryTarget>,
     /// Size of the message in flight, in bytes. Zero for an offer.
-    bytes: u64,
+    in_flight_bytes: u64,
     /// When the request times out.
     deadline: Mono,
 }
@@ -105,8 +105,8 @@ impl PeerFlowControl {
 impl Messages {
     /// Forwards ready messages to their next hops.
     pub(super) fn forward_ready_messages(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let mut by_peer: BTreeMap<NodeId, Vec<Target>> = BTreeMap::new();
-        for (target, nodes) in self.routing.forwarded_targets() {
+        let mut by_peer: BTreeMap<NodeId, Vec<DeliveryTarget>> = BTreeMap::new();
+        for (target, nodes) in self.routing_table.forwarded_targets() {
             let is_available = |node: &&NodeId| {
                 let is_paused =
                     self.flow_control_by_peer.get(node).is_some_and(|peer| peer.paused_until > ctx.now.mono);
@@ -141,7 +141,7 @@ impl Messages {
         ctx: &Context,
         view: &MessagingView<'_>,
         to: NodeId,
-        targets: &[Target],
+        targets: &[DeliveryTarget],
     ) -> Option<QueuePosition> {
         let first = |target| self.queue.ready_messages_by_target().get(target)?.first().copied();
         let position = targets.iter().filter_map(first).min()?;
@@ -170,24 +170,26 @@ impl Messages {
         ctx: &mut Context,
         view: &MessagingView<'_>,
         to: NodeId,
-        targets: &[Target],
+        targets: &[DeliveryTarget],
         (urgency, number): QueuePosition,
     ) -> Option<Offered> {
-        let is_ready = |target: &&Target| {
+        let is_ready = |target: &&DeliveryTarget| {
             self.queue
                 .ready_messages_by_target()
                 .get(*target)
                 .is_some_and(|places| places.contains(&(urgency, number)))
         };
-        let targets: Vec<Target> = targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
+        let targets: Vec<DeliveryTarget> =
+            targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
         let (queued, peer) = (self.queue.get(number)?, self.flow_control_by_peer.entry(to).or_default());
         let is_unconfirmed =
             |target| queued.targets.get(target).is_some_and(|leg| leg.unconfirmed_custodian == Some(to));
         let is_offer = !peer.is_responsive || targets.iter().any(is_unconfirmed);
         let (message, left_ms) = (&queued.message, queued.remaining_ttl(ctx.now.mono).as_millis() as u64);
-        let hops = targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hops).max();
+        let hops =
+            targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hop_count).max();
         let (ticket, hops) = (ctx.rng.random(), seen::increment_hops(hops.unwrap_or(0)));
-        let share = Target::to_wire_subscribers(&targets, &queued.excluded_workloads);
+        let share = DeliveryTarget::to_wire_subscribers(&targets, &queued.excluded_workloads);
         let bytes = if is_offer { 0 } else { message.len() };
         let offered = is_offer.then(|| Offered {
             ticket,
@@ -208,15 +210,23 @@ impl Messages {
         let transit_time = Duration::from_secs(peer.bytes_in_flight / SLOWEST_LINK_BYTES_PER_SEC)
             + view.node_queries.round_trip_time(to) * 4;
         let until = ctx.now.mono + RESPONSE_TIMEOUT + transit_time;
-        self.timers.insert((until, Timer::TransferTimeout(ticket)));
+        self.timers.insert((until, MessageTimer::TransferTimeout(ticket)));
         targets
             .iter()
             .for_each(|target| self.queue.set_stage(number, target, DeliveryStage::SentToPeer(ticket)));
         if plant::on(Plant::CustodyEndsEarly) && !is_offer {
             targets.iter().for_each(|target| self.queue.remove_target(ctx, number, target));
         }
-        self.pending_transfers
-            .insert(ticket, PendingTransfer { to, message_number: number, targets, bytes, deadline: until });
+        self.pending_transfers.insert(
+            ticket,
+            PendingTransfer {
+                receiving_peer: to,
+                message_number: number,
+                targets,
+                in_flight_bytes: bytes,
+                deadline: until,
+            },
+        );
         offered
     }
 
@@ -224,10 +234,10 @@ impl Messages {
     /// ignored.
     pub(super) fn on_responses(&mut self, ctx: &mut Context, from: NodeId, responses: &[Answer]) {
         for Answer { ticket, reply } in responses.iter().take(OFFERS_MAX) {
-            if self.pending_transfers.get(ticket).is_some_and(|sent| sent.to == from)
+            if self.pending_transfers.get(ticket).is_some_and(|sent| sent.receiving_peer == from)
                 && let Some(sent) = self.pending_transfers.remove(ticket)
             {
-                self.timers.remove(&(sent.deadline, Timer::TransferTimeout(*ticket)));
+                self.timers.remove(&(sent.deadline, MessageTimer::TransferTimeout(*ticket)));
                 self.on_response(ctx, from, *ticket, &sent, *reply);
             }
         }
@@ -242,13 +252,14 @@ impl Messages {
         reply: Reply,
     ) {
         let peer = self.flow_control_by_peer.entry(from).or_default();
-        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
+        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.in_flight_bytes);
         peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
         peer.is_responsive = true;
         match reply {
             Reply::Taken => {
                 peer.timeout_count = 0;
-                peer.window_bytes = (peer.window_bytes + sent.bytes).min(SEND_WINDOW_INITIAL_AND_MAX_BYTES.1);
+                peer.window_bytes =
+                    (peer.window_bytes + sent.in_flight_bytes).min(SEND_WINDOW_INITIAL_AND_MAX_BYTES.1);
             }
             Reply::Full => peer.paused_until = ctx.now.mono + PEER_QUEUE_FULL_RETRY_DELAY,
             Reply::Wanted | Reply::Refused => {}
@@ -265,14 +276,19 @@ impl Messages {
             };
             match reply {
                 Reply::Taken => {
-                    let hops = leg.hops;
+                    let hops = leg.hop_count;
                     if let Some(queued) = self.queue.get(sent.message_number) {
-                        self.duplicate_filter.record(queued.message.id, target, hops, queued.expires_at);
+                        self.duplicate_filter.record_handled_copy(
+                            queued.message.id,
+                            target,
+                            hops,
+                            queued.expires_at,
+                        );
                     }
                     self.queue.remove_target(ctx, sent.message_number, target);
                 }
                 Reply::Full => self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend),
-                Reply::Wanted if sent.bytes == 0 => {
+                Reply::Wanted if sent.in_flight_bytes == 0 => {
                     leg.unconfirmed_custodian = None;
                     self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend);
                 }
@@ -288,8 +304,8 @@ impl Messages {
     /// Handles a transfer or offer that timed out.
     pub(super) fn on_transfer_timeout(&mut self, ctx: &mut Context, ticket: u64) {
         let Some(sent) = self.pending_transfers.remove(&ticket) else { return };
-        let peer = self.flow_control_by_peer.entry(sent.to).or_default();
-        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.bytes);
+        let peer = self.flow_control_by_peer.entry(sent.receiving_peer).or_default();
+        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.in_flight_bytes);
         peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
         peer.window_bytes = (peer.window_bytes / 2).max(SEND_WINDOW_INITIAL_AND_MAX_BYTES.0);
         peer.is_responsive = false;
@@ -310,7 +326,7 @@ impl Messages {
                 .target_state_mut(sent.message_number, target)
                 .filter(|leg| leg.stage == DeliveryStage::SentToPeer(ticket));
             if let Some(leg) = leg {
-                leg.unconfirmed_custodian = Some(sent.to);
+                leg.unconfirmed_custodian = Some(sent.receiving_peer);
                 self.schedule_delivery_attempt(
                     ctx,
                     sent.message_number,
@@ -326,7 +342,7 @@ impl Messages {
         if let Some(peer) = self.flow_control_by_peer.get_mut(&peer) {
             (peer.paused_until, peer.timeout_count) = (Mono(0), 0);
         }
-        self.routing.invalidate();
+        self.routing_table.invalidate();
     }
 
     /// Marks all transfers in flight to a disconnected peer as unconfirmed, and invalidates the routes.
@@ -334,7 +350,7 @@ impl Messages {
         let lost: Vec<u64> = self
             .pending_transfers
             .iter()
-            .filter(|(_, sent)| sent.to == peer)
+            .filter(|(_, sent)| sent.receiving_peer == peer)
             .map(|(ticket, _)| *ticket)
             .collect();
         for ticket in lost {
@@ -348,6 +364,6 @@ impl Messages {
                 ..PeerFlowControl::default()
             };
         }
-        self.routing.invalidate();
+        self.routing_table.invalidate();
     }
 }

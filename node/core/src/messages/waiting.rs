@@ -1,7 +1,7 @@
 //! The message queue: the targets of each message, the delivery progress per target, and quota accounting.
 //! Messages and their targets are persisted; the progress is not.
 
-use super::Target;
+use super::DeliveryTarget;
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::Write;
@@ -53,7 +53,7 @@ pub(super) enum DeliveryStage {
 pub(super) struct TargetDeliveryState {
     pub stage: DeliveryStage,
     /// Number of custody transfers so far.
-    pub hops: u32,
+    pub hop_count: u32,
     /// Number of consecutive times that an instance or a peer rejected the message.
     pub rejection_count: u32,
     /// A peer that may have taken custody but has not confirmed it.
@@ -66,9 +66,9 @@ pub(super) struct QueuedMessage {
     pub message: Message,
     pub source: MessageSource,
     /// Bytes charged against the quota, for memory and disk.
-    quota_bytes: u64,
-    pub targets: BTreeMap<Target, TargetDeliveryState>,
-    /// Workloads excluded from [`Target::OtherSubscribers`].
+    charged_bytes: u64,
+    pub targets: BTreeMap<DeliveryTarget, TargetDeliveryState>,
+    /// Workloads excluded from [`DeliveryTarget::UnresolvedSubscribers`].
     pub excluded_workloads: Vec<WorkloadName>,
     /// When the message was queued on this node.
     pub queued_at: Mono,
@@ -81,8 +81,8 @@ pub(super) struct QueuedMessage {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct QueueUsage {
-    pub messages: usize,
-    pub bytes: u64,
+    pub message_count: usize,
+    pub total_bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -90,9 +90,9 @@ pub(super) struct MessageQueue {
     messages_by_queue_number: BTreeMap<u64, QueuedMessage>,
     queue_numbers_by_message_id: BTreeMap<MessageId, u64>,
     /// Message numbers ordered by expiry.
-    expiries: BTreeSet<(Mono, u64)>,
+    numbers_by_expiry: BTreeSet<(Mono, u64)>,
     /// The messages that can be delivered or forwarded, by target.
-    ready_messages_by_target: BTreeMap<Target, BTreeSet<QueuePosition>>,
+    ready_messages_by_target: BTreeMap<DeliveryTarget, BTreeSet<QueuePosition>>,
     usage_by_source: BTreeMap<MessageSource, QueueUsage>,
     total_usage: QueueUsage,
     last_message_number: u64,
@@ -100,16 +100,17 @@ pub(super) struct MessageQueue {
 
 impl QueueUsage {
     fn add(&mut self, bytes: u64) {
-        (self.messages, self.bytes) = (self.messages + 1, self.bytes + bytes);
+        (self.message_count, self.total_bytes) = (self.message_count + 1, self.total_bytes + bytes);
     }
 
     fn remove(&mut self, bytes: u64) {
-        (self.messages, self.bytes) = (self.messages.saturating_sub(1), self.bytes.saturating_sub(bytes));
+        (self.message_count, self.total_bytes) =
+            (self.message_count.saturating_sub(1), self.total_bytes.saturating_sub(bytes));
     }
 
     fn has_capacity_for(&self, bytes: u64, quota_divisor: u64, bytes_max: u64) -> bool {
-        self.messages < QUEUED_MESSAGES_MAX / quota_divisor as usize
-            && self.bytes.saturating_add(bytes) <= bytes_max / quota_divisor
+        self.message_count < QUEUED_MESSAGES_MAX / quota_divisor as usize
+            && self.total_bytes.saturating_add(bytes) <= bytes_max / quota_divisor
     }
 }
 
@@ -146,7 +147,7 @@ impl MessageQueue {
         self.usage_by_source.entry(queued.source.clone()).or_default().add(bytes);
         self.total_usage.add(bytes);
         self.queue_numbers_by_message_id.insert(queued.message.id, self.last_message_number);
-        self.expiries.insert((queued.expires_at, self.last_message_number));
+        self.numbers_by_expiry.insert((queued.expires_at, self.last_message_number));
         self.messages_by_queue_number.insert(self.last_message_number, queued);
         self.last_message_number
     }
@@ -165,14 +166,14 @@ impl MessageQueue {
 
     /// Returns the earliest expiry and the number of its message.
     pub fn next_expiry(&self) -> Option<(Mono, u64)> {
-        self.expiries.first().copied()
+        self.numbers_by_expiry.first().copied()
     }
 
     /// Changes the expiry of a message.
     pub fn set_expiry(&mut self, number: u64, at: Mono) {
         if let Some(queued) = self.messages_by_queue_number.get_mut(&number) {
-            self.expiries.remove(&(queued.expires_at, number));
-            self.expiries.insert((at, number));
+            self.numbers_by_expiry.remove(&(queued.expires_at, number));
+            self.numbers_by_expiry.insert((at, number));
             queued.expires_at = at;
         }
     }
@@ -183,40 +184,44 @@ impl MessageQueue {
     }
 
     /// Returns the messages that can be delivered or forwarded, by target.
-    pub fn ready_messages_by_target(&self) -> &BTreeMap<Target, BTreeSet<QueuePosition>> {
+    pub fn ready_messages_by_target(&self) -> &BTreeMap<DeliveryTarget, BTreeSet<QueuePosition>> {
         &self.ready_messages_by_target
     }
 
-    pub fn target_state_mut(&mut self, number: u64, target: &Target) -> Option<&mut TargetDeliveryState> {
+    pub fn target_state_mut(
+        &mut self,
+        number: u64,
+        target: &DeliveryTarget,
+    ) -> Option<&mut TargetDeliveryState> {
         self.messages_by_queue_number.get_mut(&number)?.targets.get_mut(target)
     }
 
     /// Adds a delivery target to a queued message, or raises the hop count of an existing target. Delivery to
     /// that target then waits until the change is persisted, unless an instance is already processing the
     /// message.
-    pub fn add_target(&mut self, number: u64, target: &Target, hops: u32) {
+    pub fn add_target(&mut self, number: u64, target: &DeliveryTarget, hops: u32) {
         let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         if !queued.targets.is_empty() && !queued.targets.contains_key(target) {
-            queued.quota_bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
-            self.total_usage.bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
-            self.usage_by_source.entry(queued.source.clone()).or_default().bytes +=
+            queued.charged_bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
+            self.total_usage.total_bytes += QUOTA_BYTES_PER_EXTRA_TARGET;
+            self.usage_by_source.entry(queued.source.clone()).or_default().total_bytes +=
                 QUOTA_BYTES_PER_EXTRA_TARGET;
         }
         let new = TargetDeliveryState {
             stage: DeliveryStage::AwaitingPersist,
-            hops,
+            hop_count: hops,
             rejection_count: 0,
             unconfirmed_custodian: None,
         };
         let state = queued.targets.entry(target.clone()).or_insert(new);
-        state.hops = hops.max(state.hops);
+        state.hop_count = hops.max(state.hop_count);
         if !matches!(state.stage, DeliveryStage::Delivering(_)) {
             self.set_stage(number, target, DeliveryStage::AwaitingPersist);
         }
     }
 
     /// Sets the delivery stage of a message for one target.
-    pub fn set_stage(&mut self, number: u64, target: &Target, stage: DeliveryStage) {
+    pub fn set_stage(&mut self, number: u64, target: &DeliveryTarget, stage: DeliveryStage) {
         let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         let Some(state) = queued.targets.get_mut(target) else { return };
@@ -228,7 +233,7 @@ impl MessageQueue {
         }
     }
 
-    fn remove_from_ready(&mut self, target: &Target, position: QueuePosition) {
+    fn remove_from_ready(&mut self, target: &DeliveryTarget, position: QueuePosition) {
         if let Some(positions) = self.ready_messages_by_target.get_mut(target) {
             positions.remove(&position);
             if positions.is_empty() {
@@ -238,7 +243,7 @@ impl MessageQueue {
     }
 
     /// Removes a target from a message, and removes the message if it was the last target.
-    pub fn remove_target(&mut self, ctx: &mut Context, number: u64, target: &Target) {
+    pub fn remove_target(&mut self, ctx: &mut Context, number: u64, target: &DeliveryTarget) {
         let Some(queued) = self.messages_by_queue_number.get_mut(&number) else { return };
         let position = (Reverse(queued.message.urgency), number);
         queued.targets.remove(target);
@@ -254,14 +259,14 @@ impl MessageQueue {
     /// Removes a message with all its targets from memory and disk.
     pub fn remove(&mut self, ctx: &mut Context, number: u64) -> Option<QueuedMessage> {
         let queued = self.messages_by_queue_number.remove(&number)?;
-        let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.quota_bytes);
+        let (position, bytes) = ((Reverse(queued.message.urgency), number), queued.charged_bytes);
         queued.targets.keys().for_each(|target| self.remove_from_ready(target, position));
         self.queue_numbers_by_message_id.remove(&queued.message.id);
-        self.expiries.remove(&(queued.expires_at, number));
+        self.numbers_by_expiry.remove(&(queued.expires_at, number));
         self.total_usage.remove(bytes);
         if let Some(used) = self.usage_by_source.get_mut(&queued.source) {
             used.remove(bytes);
-            if used.messages == 0 {
+            if used.message_count == 0 {
                 self.usage_by_source.remove(&queued.source);
             }
         }
@@ -285,10 +290,10 @@ impl MessageQueue {
         let ttl = queued.remaining_ttl(ctx.now.mono);
         let custody = Custody {
             message: queued.message.id,
-            share: Target::to_wire_subscribers(queued.targets.keys(), &queued.excluded_workloads),
+            share: DeliveryTarget::to_wire_subscribers(queued.targets.keys(), &queued.excluded_workloads),
             expires: queued.wall_clock_expiry.unwrap_or_else(|| ctx.wall_time() + ttl),
             left_ms: ttl.as_millis() as u64,
-            hops: queued.targets.values().map(|state| state.hops).max().unwrap_or(0),
+            hops: queued.targets.values().map(|state| state.hop_count).max().unwrap_or(0),
             from: match queued.source {
                 MessageSource::Peer(node) => Some(node),
                 MessageSource::Workload(_) => None,
@@ -306,7 +311,7 @@ impl QueuedMessage {
         Self {
             message,
             source,
-            quota_bytes: room,
+            charged_bytes: room,
             targets: legs,
             excluded_workloads: all_but,
             queued_at: now,

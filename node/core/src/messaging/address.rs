@@ -8,16 +8,16 @@ use std::fmt;
 /// Returns the address at which an instance of `workload` on `node` receives replies. `number` must be unique
 /// among that workload's inboxes in use on that node.
 pub fn inbox(node: NodeId, workload: &WorkloadName, number: u64) -> String {
-    Address::Inbox { node, workload: workload.clone(), number }.to_string()
+    MessageAddress::Inbox { node, workload: workload.clone(), inbox_number: number }.to_string()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Address {
+pub(crate) enum MessageAddress {
     Topic(Topic),
-    Inbox { node: NodeId, workload: WorkloadName, number: u64 },
+    Inbox { node: NodeId, workload: WorkloadName, inbox_number: u64 },
 }
 
-impl Address {
+impl MessageAddress {
     /// Parses an address supplied by a guest.
     pub fn parse(text: &str) -> Result<Self, PublishError> {
         match text.strip_prefix(INBOX_SCHEME).and_then(Self::parse_inbox) {
@@ -31,16 +31,18 @@ impl Address {
         let mut parts = text.strip_prefix("//")?.split('/');
         let (node, workload) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let number = parts.next()?.parse().ok()?;
-        parts.next().is_none().then_some(Self::Inbox { node, workload, number })
+        parts.next().is_none().then_some(Self::Inbox { node, workload, inbox_number: number })
     }
 }
 
 /// Formats the address as guests see it.
-impl fmt::Display for Address {
+impl fmt::Display for MessageAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Topic(topic) => topic.fmt(f),
-            Self::Inbox { node, workload, number } => write!(f, "{INBOX_SCHEME}//{node}/{workload}/{number}"),
+            Self::Inbox { node, workload, inbox_number: number } => {
+                write!(f, "{INBOX_SCHEME}//{node}/{workload}/{number}")
+            }
         }
     }
 }
@@ -53,12 +55,18 @@ mod tests {
     fn an_inbox_address_round_trips_and_malformed_ones_are_rejected() {
         let (node, workload) = (NodeId([7; 32]), "shop".parse::<WorkloadName>().unwrap());
         let text = inbox(node, &workload, 3);
-        assert_eq!(Address::parse(&text), Ok(Address::Inbox { node, workload, number: 3 }));
-        assert_eq!(Address::parse("orders.new"), Ok(Address::Topic("orders.new".parse().unwrap())));
+        assert_eq!(
+            MessageAddress::parse(&text),
+            Ok(MessageAddress::Inbox { node, workload, inbox_number: 3 })
+        );
+        assert_eq!(
+            MessageAddress::parse("orders.new"),
+            Ok(MessageAddress::Topic("orders.new".parse().unwrap()))
+        );
         for wrong in
             [format!("{text}/1"), text.replace("shop", "Shop"), "dtn://07/shop/3".into(), "dtn:none".into()]
         {
-            assert!(Address::parse(&wrong).is_err(), "{wrong}");
+            assert!(MessageAddress::parse(&wrong).is_err(), "{wrong}");
         }
     }
 }

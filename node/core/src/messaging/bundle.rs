@@ -4,7 +4,7 @@
 //! [inbox](super::inbox). The payload is a [`BundlePayload`] map. Other blocks are dropped: recipients, age
 //! and hop count are [sent separately](super::custody), so the bytes stay as they were published.
 
-use super::{Address, BODY_BYTES_MAX, LIFETIME_MAX, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
+use super::{BODY_BYTES_MAX, LIFETIME_MAX, MessageAddress, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
 use hardy_bpv7::bpsec::key::KeySet;
 use hardy_bpv7::builder::Builder;
 use hardy_bpv7::bundle::{Flags, ParsedBundle};
@@ -67,7 +67,7 @@ pub struct Message {
     pub lifetime: Duration,
     /// The priority of the message.
     pub urgency: Urgency,
-    destination: Address,
+    destination: MessageAddress,
 }
 
 impl Message {
@@ -76,7 +76,7 @@ impl Message {
     pub(crate) fn from_publication(
         (mesh, node): (MeshId, NodeId),
         publication: &Publication,
-        to: Address,
+        to: MessageAddress,
         (at, number): (Wall, u64),
     ) -> Result<Self, WireError> {
         let workload = &publication.workload;
@@ -86,8 +86,10 @@ impl Message {
             body: &publication.body,
         };
         let destination = match &to {
-            Address::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
-            Address::Inbox { node, workload, number } => dtn_endpoint(node, format!("{workload}/{number}")),
+            MessageAddress::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
+            MessageAddress::Inbox { node, workload, inbox_number: number } => {
+                dtn_endpoint(node, format!("{workload}/{number}"))
+            }
         };
         // `None` means that the clock has no usable time.
         let time = at.0.checked_sub(DTN_EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
@@ -128,8 +130,8 @@ impl Message {
         let (authority, name) = split_endpoint(&bundle.destination)
             .ok_or_else(|| malformed_bundle_error("the destination is not a dtn endpoint"))?;
         let to = match name.strip_prefix(GROUP_ENDPOINT_PREFIX) {
-            Some(topic) => Address::Topic(topic.parse().map_err(malformed_bundle_error)?),
-            None => Address::parse_inbox(&format!("//{authority}/{name}"))
+            Some(topic) => MessageAddress::Topic(topic.parse().map_err(malformed_bundle_error)?),
+            None => MessageAddress::parse_inbox(&format!("//{authority}/{name}"))
                 .ok_or_else(|| malformed_bundle_error("the destination is not a valid inbox"))?,
         };
         let created = bundle.id.timestamp.creation_time().map_or(0, DtnTime::millisecs);
@@ -157,7 +159,7 @@ impl Message {
     }
 
     /// Returns the destination address.
-    pub(crate) fn destination(&self) -> &Address {
+    pub(crate) fn destination(&self) -> &MessageAddress {
         &self.destination
     }
 
@@ -238,7 +240,7 @@ mod tests {
     const AT: Wall = Wall(1_800_000_000_000);
 
     fn message(publication: &Publication) -> Message {
-        let to = Address::parse(&publication.topic).unwrap();
+        let to = MessageAddress::parse(&publication.topic).unwrap();
         Message::from_publication((MeshId([1; 32]), NodeId([2; 32])), publication, to, (AT, 7)).unwrap()
     }
 

@@ -6,7 +6,7 @@ mod bundle;
 pub mod custody;
 mod topic;
 
-pub(crate) use address::Address;
+pub(crate) use address::MessageAddress;
 pub use address::inbox;
 pub use bundle::Message;
 pub use topic::{FILTERS_MAX, TOPIC_BYTES_MAX, Topic, TopicError, TopicFilter, Topics};
@@ -158,7 +158,10 @@ pub enum PublishError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Quota {
     /// The limit on the messages that one workload may queue on a node.
-    #[error("this workload's message quota on this node is exhausted")]
+    #[error(
+        "this workload's message quota on this node is exhausted: try again when some of its queued \
+         messages have been delivered"
+    )]
     Workload,
     /// The limit on all messages queued on the node.
     #[error("this node's message queue is full")]

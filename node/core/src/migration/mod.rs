@@ -134,7 +134,7 @@ impl Participant {
 
     fn advance(&mut self, now: Mono, ledger: &mut Ledger, local: &Local) -> Result<(), CancelReason> {
         if self.observed_ledger_version.is_some_and(|(seen, _)| ledger.version < seen) {
-            return Err(CancelReason::DataLost);
+            return Err(CancelReason::OldProviderLostData);
         }
         let in_phase = time_since_last_change(&mut self.observed_phase, (ledger.phase, ledger.freezes), now);
         let unchanged = time_since_last_change(&mut self.observed_ledger_version, ledger.version, now);
@@ -159,7 +159,7 @@ impl Participant {
                 }
             }
             Phase::Copying if unchanged >= MIGRATION_STALL_TIMEOUT => {
-                return Err(CancelReason::CopyStalled { node: ledger.members[0].name.clone() });
+                return Err(CancelReason::CopyStalled { node_name: ledger.members[0].name.clone() });
             }
             Phase::Copying
                 if index == 0
@@ -215,11 +215,11 @@ impl Participant {
 #[derive(Debug, thiserror::Error)]
 enum CancelReason {
     #[error("the old provider lost data during the migration")]
-    DataLost,
+    OldProviderLostData,
     #[error("{} did not take part in the migration", .nodes)]
     WritersDidNotJoin { nodes: String },
-    #[error("{} stopped copying the keys", .node)]
-    CopyStalled { node: String },
+    #[error("{} stopped copying the keys", .node_name)]
+    CopyStalled { node_name: String },
     #[error("{} did not copy the last writes in time", .nodes)]
     FinalCopyTimedOut { nodes: String },
     #[error("{name} was restarted during the migration")]

@@ -37,8 +37,8 @@ impl Node {
     /// Calls `act` on the agent, the subsystem that runs this node's replicas. Then queues the affected
     /// workloads for re-evaluation and starts the requested blob fetches.
     pub(super) fn with_agent<T>(&mut self, act: impl FnOnce(&mut Agent, &mut Context, &Catalogue) -> T) -> T {
-        let result = act(&mut self.agent, &mut self.ctx, &self.catalogue);
-        let AgentChanges { workloads_to_evaluate: touched, fetches } = self.agent.take_changes();
+        let result = act(&mut self.replica_agent, &mut self.ctx, &self.catalogue);
+        let AgentChanges { workloads_to_evaluate: touched, fetches } = self.replica_agent.take_changes();
         self.reconcile_queue.enqueue_many(touched);
         for ComponentFetch { hash, size_bytes: size, workload } in fetches {
             let providers = self.component_sources(&workload);
@@ -49,7 +49,7 @@ impl Node {
 
     /// Handles an offer of slots from a placer, which may be this node.
     pub(crate) fn on_offer(&mut self, from: NodeId, offer: Offer) {
-        match self.agent.evaluate_offer(&self.ctx, &self.agent_view(), from, &offer) {
+        match self.replica_agent.evaluate_offer(&self.ctx, &self.agent_view(), from, &offer) {
             OfferDecision::Respond(verdict) => {
                 self.respond_to_offer(from, offer.id, &offer.workload, verdict)
             }
@@ -75,7 +75,7 @@ impl Node {
     /// Notifies the offering node that its offer of a slot is accepted, unless the slot has since been
     /// released. Called once the claim on the slot is durable.
     pub(super) fn accept_offer(&mut self, to: NodeId, offer: u64, key: &(WorkloadName, u32)) {
-        if self.agent.holds_slot(key) {
+        if self.replica_agent.holds_slot(key) {
             self.respond_to_offer(to, offer, &key.0, Verdict::Fits);
         }
     }
@@ -83,12 +83,12 @@ impl Node {
     /// Reconciles this node's slots of a workload with the desired state. Slots are handled in order, because
     /// the decision for one may depend on the earlier ones.
     pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
-        let rollout = self.agent.compute_rollout_state(&self.agent_view(), name);
+        let rollout = self.replica_agent.compute_rollout_state(&self.agent_view(), name);
         self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
-        let review = self.agent.start_slot_review(&self.agent_view(), name);
+        let review = self.replica_agent.start_slot_review(&self.agent_view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
-            let decision = match self.agent.decide_slot_action(&self.agent_view(), &key, &review) {
+            let decision = match self.replica_agent.decide_slot_action(&self.agent_view(), &key, &review) {
                 SlotAction::Run | SlotAction::KeepUntilReplaced if !self.check_or_request_lease(&key) => {
                     SlotAction::Suspend(REASON_NO_LEASE)
                 }
@@ -100,7 +100,7 @@ impl Node {
 
     /// Prepares a workload's component if this node is a standby for it.
     pub(crate) fn prepare_standby(&mut self, name: &WorkloadName) {
-        if let Some(release) = self.agent.pending_standby_release(&self.agent_view(), name) {
+        if let Some(release) = self.replica_agent.pending_standby_release(&self.agent_view(), name) {
             self.with_agent(|agent, ctx, _| agent.prepare_as_standby(ctx, name, release));
         }
     }
@@ -141,19 +141,19 @@ impl Node {
     /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
     pub(super) fn advance_slots(&mut self) {
         let now = self.ctx.now.mono;
-        let Some(due) = self.agent.due_slots(now) else { return };
+        let Some(due) = self.replica_agent.due_slots(now) else { return };
         for key in due {
             self.with_agent(|agent, ctx, catalogue| agent.handle_slot_deadlines(ctx, catalogue, &key));
         }
-        self.agent.update_next_deadline(now);
+        self.replica_agent.update_next_deadline(now);
     }
 
     /// Signs and stages the claims that are due.
     pub(super) fn publish_claims(&mut self) {
         for (name, PendingClaim { after_commit_actions: after, is_correction: contradicts, .. }) in
-            self.agent.take_due_claims(self.ctx.now.mono)
+            self.replica_agent.take_due_claims(self.ctx.now.mono)
         {
-            let claim = self.agent.build_claim(&name);
+            let claim = self.replica_agent.build_claim(&name);
             self.stage_claim(&name, &claim, after, contradicts);
         }
     }
@@ -177,25 +177,25 @@ impl Node {
     pub(crate) fn current_load(&self) -> Load {
         let (jobs, writes) = (self.resources_used_by_jobs_and_stores(), self.ctx.disk.is_writable());
         Load {
-            free: self.agent.free_capacity(&self.own_node_info.capacity, jobs, writes),
-            slots: self.agent.slots().len() as u32,
+            free: self.replica_agent.free_capacity(&self.own_node_info.capacity, jobs, writes),
+            slots: self.replica_agent.slots().len() as u32,
             coordinate: Some(self.links.coordinate()),
         }
     }
 
     /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
     pub(crate) fn local_slot_count(&self, name: &WorkloadName) -> u32 {
-        self.agent.held_slot_count(name)
+        self.replica_agent.held_slot_count(name)
     }
 
     /// Returns the claims on a slot by holders that are present.
     pub(crate) fn claims_on_slot(&self, name: &WorkloadName, slot: u32) -> Vec<Holding> {
-        self.agent.claims_on_slot(&self.agent_view(), name, slot)
+        self.replica_agent.claims_on_slot(&self.agent_view(), name, slot)
     }
 
     /// Returns whether a holder should give up a slot so that the replica moves to another node.
     pub(crate) fn should_move_replica(&self, name: &WorkloadName, slot: u32, holder: NodeId) -> bool {
-        self.agent.should_yield(&self.agent_view(), name, slot, holder)
+        self.replica_agent.should_yield(&self.agent_view(), name, slot, holder)
     }
 
     /// Splits a holder's slots into ranges that should move to another node (`true`) and ranges that may stay
@@ -217,7 +217,7 @@ impl Node {
         slot: u32,
         holder: NodeId,
     ) -> Option<String> {
-        self.agent.yield_reason(&self.agent_view(), name, slot, holder)
+        self.replica_agent.yield_reason(&self.agent_view(), name, slot, holder)
     }
 
     /// Returns the reason why a holder's replica would have to move to another node under `spec`, which may
@@ -229,7 +229,7 @@ impl Node {
         holder: NodeId,
         spec: &WorkloadSpec,
     ) -> Option<String> {
-        self.agent.yield_reason_for_spec(&self.agent_view(), name, slot, holder, spec)
+        self.replica_agent.yield_reason_for_spec(&self.agent_view(), name, slot, holder, spec)
     }
 
     /// Returns the nodes that have a workload's component ready for a failover.
@@ -240,13 +240,13 @@ impl Node {
     /// Returns the reason why this node rejects the release that a slot would run, or `None` if it accepts
     /// the release.
     pub(crate) fn release_rejection_reason(&self, name: &WorkloadName, slot: u32) -> Option<&String> {
-        self.agent.desired_revision(&self.catalogue, name, slot)?.release.as_ref().err()
+        self.replica_agent.desired_revision(&self.catalogue, name, slot)?.release.as_ref().err()
     }
 
     /// Returns the progress of a workload's rollout, or `None` if there is no previous revision to roll back
     /// to.
     pub fn progress(&self, name: &WorkloadName) -> Option<Progress> {
-        self.agent.rollout_progress(&self.agent_view(), name)
+        self.replica_agent.rollout_progress(&self.agent_view(), name)
     }
 }
 

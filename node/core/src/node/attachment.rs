@@ -37,7 +37,7 @@ impl Node {
     pub(super) fn on_ground_node_link_down(&mut self, host: NodeId) {
         self.links.detach_from_ground_node(host);
         if !self.links.is_attached_to_ground_node() {
-            self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
+            self.record_sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         }
     }
 
@@ -55,19 +55,19 @@ impl Node {
     pub(crate) fn schedule_record_exchange(&mut self) {
         self.links.set_record_exchange_due(true);
         if self.links.is_attached_to_ground_node() {
-            self.sync.reconcile_no_later_than(self.ctx.now.mono + RECORD_EXCHANGE_DELAY);
+            self.record_sync.reconcile_no_later_than(self.ctx.now.mono + RECORD_EXCHANGE_DELAY);
         }
     }
 
     /// Starts a record exchange if one is due, trying the hosts in rotation until an exchange succeeds.
     pub(super) fn exchange_records_if_due(&mut self) {
-        if self.ctx.now.mono < self.sync.next_reconciliation_at() {
+        if self.ctx.now.mono < self.record_sync.next_reconciliation_at() {
             return;
         }
-        self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
+        self.record_sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         let Some((host, is_first)) = self.links.next_record_exchange_peer() else { return };
-        self.sync.set_next_reconciliation_at(self.ctx.now.mono + RECORD_EXCHANGE_RETRY_DELAY);
-        if self.sync.has_outbound_session() {
+        self.record_sync.set_next_reconciliation_at(self.ctx.now.mono + RECORD_EXCHANGE_RETRY_DELAY);
+        if self.record_sync.has_outbound_session() {
             return;
         }
         // Records written from now on belong to the next exchange.
@@ -87,7 +87,7 @@ impl Node {
         if !succeeded {
             self.links.set_record_exchange_due(true);
         } else if !self.links.is_record_exchange_due() {
-            self.sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
+            self.record_sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
         }
     }
 

@@ -19,14 +19,14 @@ impl Node {
     /// Returns the hashes of the blobs that this node must keep because a workload, its previous revision or
     /// a job on this node refers to them.
     #[doc(hidden)]
-    pub fn live_blobs(&self) -> BTreeSet<Hash> {
+    pub fn referenced_blobs(&self) -> BTreeSet<Hash> {
         // The agent assumes that components are not deleted once they are fetched.
         let mut live = self.catalogue.components();
         for desired in self.catalogue.workloads().values().filter(|desired| !desired.spec.deleted) {
             live.extend(self.components_of_invalid_releases(desired).into_iter().map(|(hash, _)| hash));
         }
         live.extend(self.jobs.blob_hashes());
-        live.extend(self.worker.blob_hashes_in_use(&self.ctx));
+        live.extend(self.job_worker.blob_hashes_in_use(&self.ctx));
         live
     }
 
@@ -35,7 +35,7 @@ impl Node {
     fn components_of_invalid_releases(&self, desired: &DesiredWorkload) -> Vec<(Hash, u64)> {
         let before_stop = desired.release.is_err().then(|| desired.spec.original_before_revocation());
         let current = before_stop.as_ref().map(|spec| &spec.as_ref().unwrap_or(&*desired.spec).release[..]);
-        let is_refused = desired.previous.as_ref().is_some_and(|previous| previous.release.is_err());
+        let is_refused = desired.previous_revision.as_ref().is_some_and(|previous| previous.release.is_err());
         let previous = desired.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
         let previous = previous.filter(|_| is_refused).map(|previous| &previous.release[..]);
         let read = |release: &[u8]| Release::read(release, &*self.ctx.signature_verifier).ok();
@@ -46,7 +46,7 @@ impl Node {
     /// The copies keep a component available if the node that received the deployment is lost. Rendezvous
     /// hashing picks the storing nodes among the live ground nodes that are not drained.
     #[doc(hidden)]
-    pub fn spare_components(&self) -> BTreeMap<Hash, u64> {
+    pub fn spare_component_copies(&self) -> BTreeMap<Hash, u64> {
         let me = self.ctx.me;
         let is_eligible = |node: NodeId| self.service(node) != Service::Drained && !self.is_scheduled(node);
         if self.is_leaving || !is_eligible(me) {

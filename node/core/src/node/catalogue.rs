@@ -23,7 +23,7 @@ impl Node {
             record_store: self.records.store(),
             authority: &self.authority,
             is_multi_zone: self.zones.is_multi_zone(),
-            names: &self.certificates,
+            node_names: &self.certificates,
         };
         let result = act(&mut self.catalogue, &mut self.ctx, &view);
         let changes = self.catalogue.take_changes();
@@ -75,7 +75,7 @@ impl Node {
     fn record_exclusive_workload_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
         if desired.spec.exclusive.is_some() && desired.spec.generation == 1 {
-            self.leases.record_workload_creation(&mut self.ctx, name, desired.hlc.wall);
+            self.leases.record_workload_creation(&mut self.ctx, name, desired.record_hlc.wall);
         }
     }
 

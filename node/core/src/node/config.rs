@@ -1,6 +1,6 @@
 //! The configuration and persisted state from which a node is created.
 
-use crate::leases::StateLoss;
+use crate::leases::VoterStateLoss;
 use crate::link_plan::LinkPlan;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -75,7 +75,10 @@ pub enum StartError {
     #[error("this node's certificate cannot be used: {0}")]
     Certificate(#[from] CertificateError),
     /// The certificate was issued for a different key.
-    #[error("the certificate is for node {0}, which does not match the key in this directory")]
+    #[error(
+        "the certificate is for node {0}, but the key in this state directory belongs to another node: \
+         restore the matching node.key, or join the mesh again"
+    )]
     OtherNode(NodeId),
     /// The node's link plan (its orbit, passes or location) is invalid.
     #[error("this node's orbit or location cannot be used: {0}")]
@@ -93,7 +96,7 @@ pub enum StartError {
 #[cbor(map)]
 pub(crate) struct PersistedNodeState {
     #[n(0)]
-    pub generation: u64,
+    pub node_generation: u64,
     #[n(1)]
     pub hlc: Hlc,
     #[n(2)]
@@ -104,7 +107,7 @@ pub(crate) struct PersistedNodeState {
     pub legacy_rollback_guard: Option<ByteVec>,
     /// The details of the loss of this node's voter state, if such a loss was detected.
     #[n(4)]
-    pub state_loss: Option<StateLoss>,
+    pub state_loss: Option<VoterStateLoss>,
     /// The numbers of the node's most recent incarnations.
     #[n(5)]
     pub recent_incarnation_numbers: Option<Vec<u64>>,

@@ -34,19 +34,19 @@ impl Node {
     pub(crate) fn on_own_node_record(&mut self, record: &Record) {
         let Ok(body) = NodeRecordBody::from_record(record) else { return };
         let (other, incarnation) = (&body.info, body.incarnation);
-        if incarnation == self.identity.own_incarnation {
+        if incarnation == self.identity_tracker.own_incarnation {
             return;
         }
         if record.hlc().wall <= self.ctx.latest_plausible_timestamp() {
             self.ctx.hlc.observe(record.hlc());
         }
-        if self.identity.record_incarnation(incarnation, other.generation) {
+        if self.identity_tracker.record_incarnation(incarnation, other.generation) {
             self.on_state_lost();
         }
         if other.generation < self.own_node_info.generation {
             return;
         }
-        match self.identity.classify_conflicting_incarnation(incarnation, record.hlc()) {
+        match self.identity_tracker.classify_conflicting_incarnation(incarnation, record.hlc()) {
             OtherIncarnationStatus::PresumedStopped => {}
             OtherIncarnationStatus::RunningAndStartedLater => {
                 let text = "another process is running with this node's key; it started later and will exit by \
@@ -62,12 +62,12 @@ impl Node {
         self.membership.outgrow(self.ctx.now.mono, other.generation);
         // Membership emits an event for the new generation, which causes it to be published.
         self.process_membership_outputs();
-        self.identity.mark_other_incarnation_superseded(self.ctx.hlc.last());
+        self.identity_tracker.mark_other_incarnation_superseded(self.ctx.hlc.last());
     }
 
     /// Returns the start time of an older process that runs with this node's key, if there is one. This
     /// process must then exit.
     pub fn twin(&self) -> Option<Wall> {
-        self.identity.duplicate_process_started_at()
+        self.identity_tracker.duplicate_process_started_at()
     }
 }

@@ -27,7 +27,7 @@ impl Node {
         act: impl FnOnce(&mut Jobs, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
         let (jobs, worker, ctx, refs) = self.borrow_job_subsystems();
-        let refs = NodeStateForJobs { worker: Some(worker), ..refs };
+        let refs = NodeStateForJobs { job_worker: Some(worker), ..refs };
         act(jobs, ctx, &refs.view())
     }
 
@@ -49,15 +49,15 @@ impl Node {
             own_node_info: &self.own_node_info,
             authority: &self.authority,
             nodes: &self.nodes,
-            agent: &self.agent,
+            replica_agent: &self.replica_agent,
             membership: &self.membership,
             catalogue: &self.catalogue,
             certificates: &self.certificates,
             links: &self.links,
             zones: &self.zones,
-            worker: None,
+            job_worker: None,
         };
-        (&mut self.jobs, &mut self.worker, &mut self.ctx, refs)
+        (&mut self.jobs, &mut self.job_worker, &mut self.ctx, refs)
     }
 
     pub(crate) fn on_job_message(&mut self, from: NodeId, message: JobMessage) {
@@ -89,7 +89,7 @@ impl Node {
     fn resend_job_tickets(&mut self, from: NodeId) {
         for ticket in self.jobs.tickets_to_resend_to(from) {
             // Rate-limit peers that repeat the request.
-            if !self.sync.charge_peer_rate_limit(&self.ctx, from, ticket.len()) {
+            if !self.record_sync.charge_peer_rate_limit(&self.ctx, from, ticket.len()) {
                 return;
             }
             self.ctx.send(from, JobMessage::Held(ticket));
@@ -124,14 +124,14 @@ struct NodeStateForJobs<'a> {
     own_node_info: &'a NodeInfo,
     authority: &'a Authority,
     nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
-    agent: &'a Agent,
+    replica_agent: &'a Agent,
     membership: &'a Membership,
     catalogue: &'a Catalogue,
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     links: &'a Links,
     zones: &'a Zones,
     /// The job worker, or `None` if these references are passed to the worker itself.
-    worker: Option<&'a Worker>,
+    job_worker: Option<&'a Worker>,
 }
 
 impl NodeStateForJobs<'_> {
@@ -145,7 +145,7 @@ impl NodeStateForJobs<'_> {
             nodes: self.nodes,
             gateways: self.zones.ranked_gateways(),
             is_gateway: self.zones.is_gateway(),
-            mesh: self,
+            mesh_queries: self,
         }
     }
 }
@@ -170,11 +170,11 @@ impl MeshQueries for NodeStateForJobs<'_> {
     }
 
     fn local_free_capacity(&self, jobs: &Resources) -> Resources {
-        self.agent.free_capacity(&self.own_node_info.capacity, *jobs, self.is_disk_writable)
+        self.replica_agent.free_capacity(&self.own_node_info.capacity, *jobs, self.is_disk_writable)
     }
 
     fn local_output_hashes(&self) -> BTreeSet<Hash> {
-        self.worker.into_iter().flat_map(Worker::output_hashes).collect()
+        self.job_worker.into_iter().flat_map(Worker::output_hashes).collect()
     }
 
     fn display_name(&self, node: NodeId) -> String {

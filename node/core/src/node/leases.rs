@@ -1,7 +1,7 @@
 //! Connects leases to the rest of the node.
 
 use crate::catalogue::Catalogue;
-use crate::context::{AfterCommit, Context};
+use crate::context::{AfterCommitAction, Context};
 use crate::cordon::Service;
 use crate::exclusive::Exclusive;
 use crate::leases::view::{LeaseQueries, LeasesView};
@@ -64,7 +64,7 @@ impl Node {
                     });
                 }
             }
-            if self.exclusive(&key.0).is_none() || !self.agent.holds_slot(&key) {
+            if self.exclusive(&key.0).is_none() || !self.replica_agent.holds_slot(&key) {
                 self.leases.drop_lease(&key);
             } else if is_due {
                 self.with_leases(|leases, ctx, view| leases.request_lease(ctx, view, &key));
@@ -82,15 +82,16 @@ impl Node {
                 .map(|voters| (voters, VoterRole::GrantLeases(desired.spec.replicas)));
             exclusive.or_else(|| {
                 let stores = desired.store_voters.as_ref()?;
-                Some((stores.voters.clone(), VoterRole::HoldStores(stores.since)))
+                Some((stores.voters.clone(), VoterRole::HoldSharedStores(stores.since)))
             })
         });
         let specified = specified.map(|(first, duty)| {
-            let seen = voter_records(self.records.store(), name, matches!(duty, VoterRole::HoldStores(_)));
-            (self.voters.resolve_current_voters(&self.ctx, name, &seen, first), duty)
+            let seen =
+                voter_records(self.records.store(), name, matches!(duty, VoterRole::HoldSharedStores(_)));
+            (self.voter_manager.resolve_current_voters(&self.ctx, name, &seen, first), duty)
         });
-        if specified.as_ref().map(|(voters, _)| voters) != self.leases.voters(name) {
-            self.voters.mark_for_review(name);
+        if specified.as_ref().map(|(voters, _)| voters) != self.leases.effective_voters_of(name) {
+            self.voter_manager.mark_for_review(name);
             // The voters determine where the workload's replicas can run, and which zones need its component.
             self.reconcile_queue.enqueue(name.clone());
         }
@@ -104,8 +105,10 @@ impl Node {
     /// differently since.
     pub(crate) fn override_stale_votes(&mut self, name: &str) {
         let Ok(name) = name.parse::<WorkloadName>() else { return };
-        if self.agent.try_start_claim_correction(&self.ctx, &name) {
-            self.with_leases(|leases, ctx, _| leases.publish_votes(ctx, &name, Vec::<AfterCommit>::new()));
+        if self.replica_agent.try_start_claim_correction(&self.ctx, &name) {
+            self.with_leases(|leases, ctx, _| {
+                leases.publish_votes(ctx, &name, Vec::<AfterCommitAction>::new())
+            });
         }
     }
 
@@ -144,7 +147,7 @@ impl Node {
     /// driver must stop an instance at that time, regardless of the node's state.
     pub fn lent_until(&self) -> BTreeMap<InstanceId, Mono> {
         let of_slot = |(key, until): (&(WorkloadName, u32), Mono)| {
-            let slot = self.agent.slots().get(key)?;
+            let slot = self.replica_agent.slots().get(key)?;
             Some(slot.instance_ids().map(move |instance| (instance, until)))
         };
         self.leases.lease_expiries().filter_map(of_slot).flatten().collect()

@@ -82,7 +82,7 @@ impl Node {
             }
             return;
         }
-        if self.links.is_scheduled(peer) {
+        if self.links.is_on_scheduled_links(peer) {
             self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             return self.send_node_record(peer);
         }
@@ -123,7 +123,7 @@ impl Node {
 
     /// Handles a new link within the zone. One of the two sides may start a reconciliation.
     fn on_same_zone_link_up(&mut self, peer: NodeId, is_reconnect: bool) {
-        if self.sync.on_in_zone_link_up(&mut self.ctx, peer, is_reconnect) {
+        if self.record_sync.on_in_zone_link_up(&mut self.ctx, peer, is_reconnect) {
             self.sync_with(peer);
         }
     }
@@ -136,7 +136,7 @@ impl Node {
             // A long table of passes can make the record too large for a datagram.
             None => super::voters::durability_message_output(
                 peer,
-                &DurabilityMessage::Record(own.bytes().to_vec().into()),
+                &DurabilityMessage::SignedRecord(own.bytes().to_vec().into()),
             ),
         });
     }
@@ -150,12 +150,12 @@ impl Node {
             self.ctx.emit_event(event.about(peer));
         }
         self.messages.on_link_down(&self.ctx, peer);
-        for id in self.sync.on_link_down(peer) {
+        for id in self.record_sync.on_link_down(peer) {
             self.on_record_exchange_finished(id, false);
         }
         if self.is_on_scheduled_links() {
             self.on_ground_node_link_down(peer);
-        } else if self.links.is_scheduled(peer) {
+        } else if self.links.is_on_scheduled_links(peer) {
             self.links.remove_peer(peer);
         }
     }
@@ -257,7 +257,7 @@ impl Node {
         // The most common case. The link authenticates the sender, and membership rejects evicted nodes.
         if let Message::Membership(bytes) = message {
             if !self.is_on_scheduled_links()
-                && !self.links.is_scheduled(from)
+                && !self.links.is_on_scheduled_links(from)
                 && !self.links.is_in_other_zone(from)
             {
                 // A malformed datagram harms only its sender.
@@ -307,7 +307,7 @@ impl Node {
     /// Returns how records received directly from `peer` are classified: as from a node on scheduled links,
     /// from another zone, or from this zone.
     pub(super) fn record_source(&self, peer: NodeId) -> RecordSource {
-        if self.links.is_scheduled(peer) {
+        if self.links.is_on_scheduled_links(peer) {
             RecordSource::ScheduledLink
         } else if self.links.is_in_other_zone(peer) {
             RecordSource::RemoteZone

@@ -35,7 +35,7 @@ impl Node {
             certificates: &self.certificates,
             membership: &self.membership,
             catalogue: &self.catalogue,
-            agent: &self.agent,
+            replica_agent: &self.replica_agent,
             links: &self.links,
             zones: &self.zones,
         };
@@ -77,7 +77,7 @@ struct NodeStateForMessaging<'a> {
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     membership: &'a Membership,
     catalogue: &'a Catalogue,
-    agent: &'a Agent,
+    replica_agent: &'a Agent,
     links: &'a Links,
     zones: &'a Zones,
 }
@@ -109,7 +109,7 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
     }
 
     fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
-        self.agent
+        self.replica_agent
             .slots_of_workload(workload)
             .filter_map(|(slot, held)| Some((slot, held.running_instance_id()?)))
             .collect()
@@ -145,7 +145,7 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
     fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId> {
         let takes_work = |node: &NodeId| {
             let is_open = self.catalogue.cordon_state(*node) == Service::Open;
-            is_open && self.has_effective_claims(*node) && !self.links.is_scheduled(*node)
+            is_open && self.has_effective_claims(*node) && !self.links.is_on_scheduled_links(*node)
         };
         let mut nodes: Vec<NodeId> = self.links.linked_local_peers().filter(takes_work).collect();
         if nodes.is_empty() {
@@ -153,7 +153,7 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
             nodes.extend(
                 self.links
                     .linked_remote_peers()
-                    .filter(|node| is_open(node) && !self.links.is_scheduled(*node)),
+                    .filter(|node| is_open(node) && !self.links.is_on_scheduled_links(*node)),
             );
         }
         nodes.sort_by_key(|node| (self.links.rtt(*node).unwrap_or(Duration::MAX), *node));
@@ -169,7 +169,7 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
     }
 
     fn is_on_scheduled_links(&self, node: NodeId) -> bool {
-        self.links.is_scheduled(node)
+        self.links.is_on_scheduled_links(node)
     }
 
     fn round_trip_time(&self, node: NodeId) -> Duration {

@@ -24,7 +24,7 @@ impl Node {
             links: &self.links,
             zones: &self.zones,
             members: self,
-            holders: self,
+            holder_lookup: self,
             local_slots: self,
         }
     }
@@ -43,7 +43,7 @@ impl Node {
     /// Queues all workloads for re-evaluation.
     pub(crate) fn enqueue_all_workloads(&mut self) {
         self.reconcile_queue.enqueue_many(self.catalogue.workloads().keys().cloned());
-        self.reconcile_queue.enqueue_many(self.agent.slots().keys().map(|(name, _)| name.clone()));
+        self.reconcile_queue.enqueue_many(self.replica_agent.slots().keys().map(|(name, _)| name.clone()));
     }
 
     /// Queues the workloads claimed by a member, because the validity of its claims may have changed.
@@ -77,8 +77,8 @@ impl Node {
             self.ctx.rng = rng;
             let best = best.filter(|best| {
                 // A satellite has no links to other zones.
-                let is_cut_off =
-                    self.links.is_scheduled(best.node) && self.are_all_voters_in_other_zones(&batch.0);
+                let is_cut_off = self.links.is_on_scheduled_links(best.node)
+                    && self.are_all_voters_in_other_zones(&batch.0);
                 !is_cut_off
                     && self.can_reach_voters(&batch.0)
                     && self.can_fetch_component(best.node, &batch.0)
@@ -96,7 +96,8 @@ impl Node {
     /// Returns whether `node` can fetch a workload's component. A node on scheduled links has only a short
     /// contact in which to fetch it, so the member that it connects to prefetches the component first.
     fn can_fetch_component(&mut self, node: NodeId, name: &WorkloadName) -> bool {
-        !self.links.is_scheduled(node) || self.prefetch_components_for_peers(name).first() == Some(&true)
+        !self.links.is_on_scheduled_links(node)
+            || self.prefetch_components_for_peers(name).first() == Some(&true)
     }
 
     /// Handles a candidate's response to an offer.
@@ -114,7 +115,7 @@ impl Node {
     pub(super) fn on_member_joined(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
         if let Some(times) = self.links.record_join_and_count_recent(now, node, MEMBER_FLAP_WINDOW) {
-            self.placer.on_member_joined(now, node, times, !self.agent.slots().is_empty());
+            self.placer.on_member_joined(now, node, times, !self.replica_agent.slots().is_empty());
         }
     }
 
@@ -172,7 +173,8 @@ impl SlotHolderLookup for Node {
     ) -> Box<dyn Iterator<Item = (NodeId, SlotRange)> + 'a> {
         let is_kept = |phase| phase != Phase::Draining;
         // Slots that this node has just claimed or released may not be published yet.
-        let own = self.agent.build_claim(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
+        let own =
+            self.replica_agent.build_claim(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
         Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
     }
 
@@ -195,7 +197,7 @@ impl SlotHolderLookup for Node {
 }
 
 impl LocalSlotLookup for Node {
-    fn load(&self) -> Load {
+    fn current_load(&self) -> Load {
         self.current_load()
     }
 
@@ -204,16 +206,16 @@ impl LocalSlotLookup for Node {
     }
 
     fn draining_slot_count(&self, name: &WorkloadName) -> u32 {
-        self.agent.draining_slot_count(name)
+        self.replica_agent.draining_slot_count(name)
     }
 
     fn is_refusing_workload_after_failures(&self, name: &WorkloadName) -> bool {
-        self.agent.is_backing_off(self.ctx.now.mono, name)
+        self.replica_agent.is_backing_off(self.ctx.now.mono, name)
     }
 
     fn slots(&self) -> Box<dyn Iterator<Item = LocalSlot<'_>> + '_> {
-        Box::new(self.agent.slots().iter().map(|(key, held)| LocalSlot {
-            key,
+        Box::new(self.replica_agent.slots().iter().map(|(key, held)| LocalSlot {
+            slot_key: key,
             epoch: held.epoch,
             placement_score: held.placement_score,
             phase: held.phase,

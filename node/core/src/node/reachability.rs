@@ -61,8 +61,9 @@ impl Node {
         self.zones.mark_seen_indirectly(now, peer);
         self.links.prioritize_dial(peer);
         if self.membership.is_seen_indirectly(peer) {
-            self.sync.reconcile_no_later_than(now + RECONCILE_INTERVAL_WITH_UNLINKED_MEMBER_MAX);
-            self.idle_until = self.idle_until.min(self.sync.next_reconciliation_at());
+            self.record_sync.reconcile_no_later_than(now + RECONCILE_INTERVAL_WITH_UNLINKED_MEMBER_MAX);
+            self.subsystems_idle_until =
+                self.subsystems_idle_until.min(self.record_sync.next_reconciliation_at());
         }
         self.run_pending_work(self.zones.is_gateway());
     }

@@ -3,7 +3,7 @@
 use super::Node;
 use crate::allotment::Allotment;
 use crate::claim::Claim;
-use crate::context::{AfterCommit, RecordDraft};
+use crate::context::{AfterCommitAction, RecordDraft};
 use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::message::Message;
@@ -95,9 +95,9 @@ impl Node {
             }
             if kind == RecordKind::CLAIM
                 && let Ok(name) = key.parse::<WorkloadName>()
-                && self.agent.build_claim(&name).encode() != record.body()
+                && self.replica_agent.build_claim(&name).encode() != record.body()
             {
-                return self.agent.correct_claim(&self.ctx, &name);
+                return self.replica_agent.correct_claim(&self.ctx, &name);
             }
             let held = self.records.store().get(record.id());
             let is_same = held.is_some_and(|held| held.body() == record.body());
@@ -186,7 +186,7 @@ impl Node {
             RecordKind::CERTIFICATE if *key == self.ctx.me.to_string() => {
                 self.adopt_renewed_certificate(record.body())
             }
-            _ => self.resolve_conflicts(record.id()),
+            _ => self.resolve_author_conflicts(record.id()),
         }
     }
 
@@ -221,7 +221,7 @@ impl Node {
                     self.with_zones(|zones, ctx, _| zones.drop_assignment_record(ctx, &name, node));
                 }
             }
-            _ => self.resolve_conflicts(id),
+            _ => self.resolve_author_conflicts(id),
         }
     }
 
@@ -235,7 +235,7 @@ impl Node {
 
     /// Re-evaluates which record is in effect, for kinds where several authors may publish under the same
     /// key.
-    fn resolve_conflicts(&mut self, id: &RecordId) {
+    fn resolve_author_conflicts(&mut self, id: &RecordId) {
         match id.kind {
             RecordKind::WORKLOAD => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
@@ -273,7 +273,7 @@ impl Node {
         kind: RecordKind,
         key: &str,
         body: Vec<u8>,
-        after: Vec<AfterCommit>,
+        after: Vec<AfterCommitAction>,
     ) {
         if let Some(record) = self.sign_record(kind, key, body) {
             self.stage_record(record, after);
@@ -286,7 +286,7 @@ impl Node {
         &mut self,
         name: &WorkloadName,
         claim: &Claim,
-        after: Vec<AfterCommit>,
+        after: Vec<AfterCommitAction>,
         overrides_stale: bool,
     ) {
         if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), claim.encode()) {
@@ -323,14 +323,14 @@ impl Node {
         }
     }
 
-    pub(super) fn stage_record(&mut self, record: Record, after: Vec<AfterCommit>) {
+    pub(super) fn stage_record(&mut self, record: Record, after: Vec<AfterCommitAction>) {
         self.stage_record_or_correction(record, after, false);
     }
 
     fn stage_record_or_correction(
         &mut self,
         record: Record,
-        mut after: Vec<AfterCommit>,
+        mut after: Vec<AfterCommitAction>,
         overrides_stale: bool,
     ) {
         let early =
@@ -415,7 +415,7 @@ impl Node {
     }
 
     pub(super) fn on_gossip(&mut self, bytes: &[u8]) {
-        self.sync.cancel_relay(bytes);
+        self.record_sync.cancel_gossip_relay(bytes);
         self.ingest_records(vec![bytes.to_vec()], RecordSource::Gossip);
     }
 
@@ -442,7 +442,7 @@ impl Node {
             self.own_node_info.lives_ms = Some(self.node_record_ttl_ms());
         }
         self.own_node_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
-        let body = self.own_node_info.encode_with(self.identity.own_incarnation);
+        let body = self.own_node_info.encode_with(self.identity_tracker.own_incarnation);
         let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
         let body = self.append_can_admit_field(&body);
         self.publish_record(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Time to live of the node record of a node that is not on scheduled links.
 pub(crate) const NODE_RECORD_TTL: Duration = Duration::from_secs(45 * 60);
 /// Refresh interval of a node record: a third of its TTL.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_TTL.as_secs() / 3);
+const NODE_RECORD_REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_TTL.as_secs() / 3);
 /// Refresh interval of this node's record while any member runs an older version that ignores record TTLs.
 /// Such a member is recognised by the missing TTL field in its own record.
 const LEGACY_REFRESH_INTERVAL: Duration = Duration::from_secs(NODE_RECORD_LIFE.as_secs() / 3);
@@ -23,7 +23,7 @@ impl Node {
         next_refresh_after(
             self.ctx.now.mono,
             self.ctx.me,
-            if has_legacy_nodes { LEGACY_REFRESH_INTERVAL } else { REFRESH_INTERVAL },
+            if has_legacy_nodes { LEGACY_REFRESH_INTERVAL } else { NODE_RECORD_REFRESH_INTERVAL },
         )
     }
 }
@@ -48,10 +48,13 @@ mod tests {
         let id = |n: u16| NodeId(Hash::of(&n.to_be_bytes()).0);
         let mut slices = [0_u32; 30];
         for n in 0..300 {
-            let first = next_refresh_after(Mono(0), id(n), REFRESH_INTERVAL);
-            assert!(first > Mono(0) && first <= Mono(0) + REFRESH_INTERVAL);
-            assert_eq!(next_refresh_after(first, id(n), REFRESH_INTERVAL), first + REFRESH_INTERVAL);
-            slices[(first.0 as usize - 1) * 30 / REFRESH_INTERVAL.as_nanos() as usize] += 1;
+            let first = next_refresh_after(Mono(0), id(n), NODE_RECORD_REFRESH_INTERVAL);
+            assert!(first > Mono(0) && first <= Mono(0) + NODE_RECORD_REFRESH_INTERVAL);
+            assert_eq!(
+                next_refresh_after(first, id(n), NODE_RECORD_REFRESH_INTERVAL),
+                first + NODE_RECORD_REFRESH_INTERVAL
+            );
+            slices[(first.0 as usize - 1) * 30 / NODE_RECORD_REFRESH_INTERVAL.as_nanos() as usize] += 1;
         }
         assert!(slices.iter().all(|count| (1..=25).contains(count)), "{slices:?}");
     }

@@ -15,7 +15,7 @@ use crate::node::voters::{
 use crate::register::{STORE_BYTES, StoreRequest};
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
 use crate::registers::{Registers, StoreOutput};
-use crate::replica::plan::CopyResult;
+use crate::replica::plan::StoreCopyOutcome;
 use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
 use orbweave_model::{NodeId, Resources, WorkloadName};
@@ -30,18 +30,18 @@ impl Node {
         let refs = NodeStateForSharedStores {
             voter_selection_inputs: sources!(self),
             links: &self.links,
-            voter_manager: &self.voters,
+            voter_manager: &self.voter_manager,
         };
         let result = act(&mut self.registers, &mut self.ctx, &RegistersView { store_lookup: &refs });
         for (name, copied) in self.registers.take_copy_results() {
             match copied {
-                CopyResult::NearlyComplete => self.leases.on_stores_copied(&mut self.ctx, &name, None),
-                CopyResult::ReadyToVote(change) => {
+                StoreCopyOutcome::NearlyComplete => self.leases.on_stores_copied(&mut self.ctx, &name, None),
+                StoreCopyOutcome::ReadyToVote(change) => {
                     self.leases.on_stores_copied(&mut self.ctx, &name, Some(change))
                 }
-                CopyResult::CaughtUp => self.voters.on_caught_up(&mut self.ctx, &name),
+                StoreCopyOutcome::CaughtUp => self.voter_manager.on_caught_up(&mut self.ctx, &name),
             }
-            self.voters.mark_for_review(&name);
+            self.voter_manager.mark_for_review(&name);
         }
         for (user, name) in self.registers.take_peers_with_outdated_voter_set() {
             self.send_roster_to_client(user, &name);
@@ -57,7 +57,7 @@ impl Node {
         request: StoreRequest,
         holders: Option<Vec<NodeId>>,
     ) {
-        let has_voters = self.leases.voters(&request.workload).is_some();
+        let has_voters = self.leases.effective_voters_of(&request.workload).is_some();
         if has_voters && self.remote_voters.record_store_use(self.ctx.now.mono, &request.workload) {
             self.maintain_links_to_remote_voters();
         }
@@ -73,7 +73,7 @@ impl Node {
             self.flush_writes();
         }
         if let Some(due) = self.registers.next_due() {
-            self.idle_until = self.idle_until.min(due);
+            self.subsystems_idle_until = self.subsystems_idle_until.min(due);
         }
     }
 
@@ -89,7 +89,7 @@ impl Node {
 
     /// Returns the resources that jobs and stores use on this node.
     pub(super) fn resources_used_by_jobs_and_stores(&self) -> Resources {
-        let jobs = self.worker.resources_in_use();
+        let jobs = self.job_worker.resources_in_use();
         // In whole MiB, so that the reported load does not change with every write.
         let stores = self.registers.memory_bytes() >> 20 << 20;
         Resources { memory_bytes: jobs.memory_bytes.saturating_add(stores), ..jobs }
@@ -97,7 +97,7 @@ impl Node {
 
     /// Returns the voters of a workload's shared stores.
     pub fn store_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
-        self.leases.voters(workload).filter(|_| self.leases.exclusive_voters(workload).is_none())
+        self.leases.effective_voters_of(workload).filter(|_| self.leases.exclusive_voters(workload).is_none())
     }
 
     /// Returns the nodes that should hold a workload's shared stores: the initial voters, or the current ones
@@ -145,7 +145,7 @@ struct NodeStateForSharedStores<'a> {
 
 impl StoreLookup for NodeStateForSharedStores<'_> {
     fn voters(&self, workload: &WorkloadName) -> Option<VoterSet> {
-        let voters = self.voter_selection_inputs.leases.voters(workload)?;
+        let voters = self.voter_selection_inputs.leases.effective_voters_of(workload)?;
         Some(VoterSet { id: voters.change(), nodes: voters.lenders().to_vec() })
     }
 
@@ -188,22 +188,22 @@ impl StoreLookup for NodeStateForSharedStores<'_> {
         let uses = &self.voter_selection_inputs.catalogue.workloads().get(workload)?.uses;
         if let Some(container) = object::container_of(name) {
             let bytes_max = uses.mesh_container_bytes(container)?;
-            return Some(StoreLimits { bytes_max, ttl: None });
+            return Some(StoreLimits { total_bytes_max: bytes_max, value_ttl: None });
         }
         if name == migration::LEDGERS {
-            return Some(StoreLimits { bytes_max: STORE_BYTES, ttl: None });
+            return Some(StoreLimits { total_bytes_max: STORE_BYTES, value_ttl: None });
         }
         // Requests that started before a provider swap still use the store that they opened.
         let store = uses.mesh_store(name).or(uses.replaced.stores.get(name)).or(uses.stores.get(name))?;
         let lifetime = store.lifetime_ms.map(Duration::from_millis);
-        Some(StoreLimits { bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), ttl: lifetime })
+        Some(StoreLimits { total_bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), value_ttl: lifetime })
     }
 
     fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool {
         // The voters may have changed since the last review.
         let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.voter_selection_inputs.me);
         self.voter_manager.is_replaced_as_voter(workload)
-            && self.voter_selection_inputs.leases.voters(workload).is_some_and(is_other)
+            && self.voter_selection_inputs.leases.effective_voters_of(workload).is_some_and(is_other)
     }
 
     fn store_creation_time(&self, workload: &WorkloadName) -> StoreCreation {

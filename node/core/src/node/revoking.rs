@@ -66,7 +66,7 @@ impl Node {
 
     /// Returns the record that is in effect for each workload, cordon, quota and secret.
     #[doc(hidden)]
-    pub fn winning_records(&self) -> Vec<&Record> {
+    pub fn effective_records(&self) -> Vec<&Record> {
         let mut best: BTreeMap<(RecordKind, &str), (u64, &Record)> = BTreeMap::new();
         for record in self.records.store().iter() {
             let (id, body) = (record.id(), record.body());

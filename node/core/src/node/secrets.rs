@@ -20,6 +20,6 @@ impl Node {
     /// Returns the signed ticket of a job for which this node is a worker. The ticket entitles the node to
     /// the job's secrets.
     pub fn worker_ticket(&self, job: &WorkloadName) -> Option<&[u8]> {
-        self.worker.job_ticket(job)
+        self.job_worker.job_ticket(job)
     }
 }

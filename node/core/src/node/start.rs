@@ -19,7 +19,7 @@ use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
-use crate::sync::Sync;
+use crate::sync::RecordSync;
 use crate::worker::Worker;
 use crate::zones::Zones;
 use orbweave_model::wire;
@@ -80,7 +80,7 @@ impl Node {
             |wall| Certificate::verify_for_renewal(&config.certificate, &authority, wall, &*config.check);
         let certificate = match verify(clock.corrected_time(now.wall)) {
             Err(CertificateError::NotYetValid { not_before, .. }) => {
-                clock.raise_floor(not_before);
+                clock.raise_time_floor(not_before);
                 verify(clock.corrected_time(now.wall))?
             }
             verified => verified?,
@@ -92,7 +92,7 @@ impl Node {
         }
 
         let mut rng = ChaCha8Rng::from_seed(config.seed);
-        let generation = own.generation.saturating_add(1);
+        let generation = own.node_generation.saturating_add(1);
         let mut membership_seed = [0; 32];
         rng.fill_bytes(&mut membership_seed);
         // Use a new value in each incarnation, so that peers' state about an earlier one does not apply.
@@ -143,14 +143,14 @@ impl Node {
             wire_version: config.speaks,
             gossip_enabled: config.gossip,
             authority,
-            identity,
+            identity_tracker: identity,
             records: Records::new(store),
             nodes: BTreeMap::new(),
             certificates: BTreeMap::from([(me, Arc::new(certificate))]),
             partition_detector: PartitionDetector::new(now.mono),
             leases: Leases::new(now.mono, own.state_loss.clone()),
             registers,
-            voters: Default::default(),
+            voter_manager: Default::default(),
             remote_voters: Default::default(),
             nodes_without_roster_support: Default::default(),
             membership,
@@ -160,15 +160,15 @@ impl Node {
             address_change_limiter: AddressChangeLimiter::default(),
             is_leaving: false,
             catalogue: Catalogue::new(guard),
-            agent: Agent::new(now.mono, own.started_instance_count),
-            sync: Sync::new(now.mono),
+            replica_agent: Agent::new(now.mono, own.started_instance_count),
+            record_sync: RecordSync::new(now.mono),
             jobs: Jobs::default(),
-            worker: Worker::default(),
+            job_worker: Worker::default(),
             messages: Messages::default(),
             placer: Placer::new(now.mono),
             reconcile_queue: ReconcileQueue::new(now.mono),
             next_tick_at: now.mono,
-            idle_until: now.mono,
+            subsystems_idle_until: now.mono,
         };
         node.load_records(records);
         node.restore_votes();

@@ -1,6 +1,6 @@
 //! Validates records submitted by users. A record is fully verified before it is acknowledged.
 
-use crate::context::AfterCommit;
+use crate::context::AfterCommitAction;
 use crate::io::CommandId;
 use crate::leases::VoterChangeError;
 use crate::node::Node;
@@ -39,7 +39,10 @@ pub(crate) enum SubmitError {
     StopRequestReleaseMismatch { name: WorkloadName },
     #[error("{name} is {reason}")]
     Revoked { name: WorkloadName, reason: String },
-    #[error("{name} is exclusive and must remain so, even after deletion: choose another name")]
+    #[error(
+        "{name} is exclusive and must remain so, even after deletion: keep `class: exclusive` in its \
+         manifest, or choose another name"
+    )]
     MustStayExclusive { name: WorkloadName },
     #[error(
         "{name} cannot become exclusive, because its non-exclusive replicas may still be running, even \
@@ -52,20 +55,20 @@ pub(crate) enum SubmitError {
     )]
     NotCaughtUp { name: WorkloadName },
     #[error(
-        "{name} has stores in the mesh, which this version of the command does not support: use an \
-         `orbweave` of this node's version"
+        "{name} has stores in the mesh, but the submitted specification omits them, as an older `orbweave` \
+         command does: use the same version of `orbweave` as this node"
     )]
     SpecOmitsExistingStores { name: WorkloadName },
     #[error(transparent)]
-    Record(#[from] RecordError),
+    InvalidRecord(#[from] RecordError),
     #[error(transparent)]
     Unauthorised(#[from] AuthorisationError),
     #[error(transparent)]
     InvalidName(#[from] IdError),
     #[error(transparent)]
-    Spec(#[from] SpecError),
+    InvalidSpec(#[from] SpecError),
     #[error(transparent)]
-    Release(#[from] ReleaseError),
+    InvalidRelease(#[from] ReleaseError),
     #[error(transparent)]
     InvalidVoterChange(#[from] VoterChangeError),
 }
@@ -84,7 +87,7 @@ impl Node {
             return self.with_jobs(|jobs, ctx, view| jobs.submit(ctx, view, id, bytes));
         }
         match self.validate_submission(bytes) {
-            Ok(record) => self.stage_record(record, vec![AfterCommit::ReplyToCommand(id)]),
+            Ok(record) => self.stage_record(record, vec![AfterCommitAction::ReplyToCommand(id)]),
             Err(why) => self.ctx.reply(id, Err(why.to_string())),
         }
     }

@@ -5,7 +5,7 @@ use crate::io::SyncId;
 use crate::links::Links;
 use crate::node::Node;
 use crate::sync::view::{PeerLinks, SyncView};
-use crate::sync::{FrameOutcome, Sync};
+use crate::sync::{FrameOutcome, RecordSync};
 use crate::zone::GATEWAYS;
 use crate::zones::Zones;
 use orbweave_model::NodeId;
@@ -16,7 +16,7 @@ use orbweave_state::sync::Step;
 impl Node {
     pub(crate) fn with_sync<T>(
         &mut self,
-        act: impl FnOnce(&mut Sync, &mut Context, &SyncView<'_>) -> T,
+        act: impl FnOnce(&mut RecordSync, &mut Context, &SyncView<'_>) -> T,
     ) -> T {
         let refs = NodeStateForSync {
             links: &self.links,
@@ -31,7 +31,7 @@ impl Node {
             is_on_scheduled_links: self.is_on_scheduled_links(),
             peers: &refs,
         };
-        act(&mut self.sync, &mut self.ctx, &view)
+        act(&mut self.record_sync, &mut self.ctx, &view)
     }
 
     /// Starts a reconciliation with `peer`.
@@ -79,7 +79,7 @@ impl Node {
         {
             self.ctx.signature_verifier = checks;
         }
-        self.sync.finish_step(&mut self.ctx, id, &step);
+        self.record_sync.finish_step(&mut self.ctx, id, &step);
         if step.finished {
             self.on_reconciled(id.peer);
             self.on_record_exchange_finished(id, true);
@@ -94,7 +94,7 @@ impl Node {
         if self.placer.is_ready_to_place() {
             let rank =
                 self.zones.ranked_gateways().iter().position(|node| *node == self.ctx.me).unwrap_or(GATEWAYS);
-            self.sync.relay_remote_record(&mut self.ctx, record, rank);
+            self.record_sync.relay_remote_record(&mut self.ctx, record, rank);
         }
     }
 }
@@ -112,7 +112,7 @@ impl PeerLinks for NodeStateForSync<'_> {
     }
 
     fn is_on_scheduled_links(&self, peer: NodeId) -> bool {
-        self.links.is_scheduled(peer)
+        self.links.is_on_scheduled_links(peer)
     }
 
     fn is_in_other_zone(&self, peer: NodeId) -> bool {

@@ -31,7 +31,7 @@ impl Node {
 
     /// Advances voter replacement for every workload whose voter group has changed.
     pub(super) fn advance_changed_voter_groups(&mut self) {
-        let touched = self.voters.take_groups_to_review();
+        let touched = self.voter_manager.take_groups_to_review();
         if touched.is_empty() || !self.supports_rosters() {
             return;
         }
@@ -51,7 +51,7 @@ impl Node {
     fn send_store_digest(&mut self, name: &WorkloadName) {
         let Some(set) = self.own_voter_set(name) else { return };
         let digest = self.registers.replica_digest(name);
-        if self.voters.check_data_drift(self.ctx.now.mono, name, digest) {
+        if self.voter_manager.check_data_drift(self.ctx.now.mono, name, digest) {
             let supports_digests = |voter: &&NodeId| {
                 self.links.is_linked(**voter) && !self.nodes_without_roster_support.contains(voter)
             };
@@ -59,7 +59,7 @@ impl Node {
                 send_durability_message(
                     &mut self.ctx,
                     *voter,
-                    &DurabilityMessage::Digest(name.clone(), set.change(), digest.checksum),
+                    &DurabilityMessage::StoreDigest(name.clone(), set.change(), digest.checksum),
                 );
             }
         }
@@ -69,11 +69,11 @@ impl Node {
         let members = WorkloadVoterView::new(sources!(self), name);
         let Some(group) = members.voter_group() else {
             self.registers.set_copy_plan(&self.ctx, name, None);
-            return self.voters.clear_group(name);
+            return self.voter_manager.clear_group(name);
         };
         let local = |registers: &crate::registers::Registers| LocalVoterState {
             own_node_info: &self.own_node_info,
-            incarnation: self.identity.own_incarnation,
+            incarnation: self.identity_tracker.own_incarnation,
             copy_progress: registers.copy_progress(name),
             store_usage: group
                 .stores_created_at
@@ -81,17 +81,26 @@ impl Node {
                 .unwrap_or_default(),
             lost_object_count: registers.lost_object_count(name),
         };
-        let was_replaced = self.voters.is_replaced_as_voter(name);
+        let was_replaced = self.voter_manager.is_replaced_as_voter(name);
         // A new plan resets the progress, so it comes first. The review may make this node a learner.
-        self.registers.set_copy_plan(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
-        self.voters.review_group(&mut self.ctx, &group, local(&self.registers));
-        self.registers.set_copy_plan(&self.ctx, name, self.voters.copy_plan(self.ctx.now.mono, &group));
+        self.registers.set_copy_plan(
+            &self.ctx,
+            name,
+            self.voter_manager.copy_plan(self.ctx.now.mono, &group),
+        );
+        self.voter_manager.review_group(&mut self.ctx, &group, local(&self.registers));
+        self.registers.set_copy_plan(
+            &self.ctx,
+            name,
+            self.voter_manager.copy_plan(self.ctx.now.mono, &group),
+        );
         // Lost peers are dialled in rotation, one per minute. A quorum must not wait behind retired machines.
         let voters = group.voters.lenders();
         for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_data_deleted) {
             self.links.prioritize_dial(*voter);
         }
-        let is_unneeded = group.is_data_deleted || (self.voters.is_replaced_as_voter(name) && !was_replaced);
+        let is_unneeded =
+            group.is_data_deleted || (self.voter_manager.is_replaced_as_voter(name) && !was_replaced);
         if is_unneeded && self.registers.has_data(name) {
             self.registers.schedule_cleanup(&self.ctx);
         }
@@ -109,9 +118,10 @@ impl Node {
         for (name, voters) in
             self.leases.voter_groups().filter(|(name, _)| self.leases.exclusive_voters(name).is_none())
         {
-            let is_user = self.remote_voters.is_store_in_use(name) || self.agent.held_slot_count(name) > 0;
+            let is_user =
+                self.remote_voters.is_store_in_use(name) || self.replica_agent.held_slot_count(name) > 0;
             let used = voters.lenders().iter().copied().filter(|_| is_user);
-            for node in used.chain(self.voters.peers(name)) {
+            for node in used.chain(self.voter_manager.group_peers(name)) {
                 let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
                 if is_local || !self.may_dial(node) || wanted.contains(&node) {
                     continue;
@@ -126,7 +136,7 @@ impl Node {
                 {
                     let addresses =
                         places.flat_map(|(_, all)| all).filter_map(|address| address.parse().ok());
-                    self.links.pin_peer(&self.ctx, node, zone, addresses.collect());
+                    self.links.pin_remote_voter(&self.ctx, node, zone, addresses.collect());
                     wanted.insert(node);
                 }
             }
@@ -152,16 +162,16 @@ impl Node {
                     registers.handle_copy_message(ctx, view, (from, workload, session), message);
                 })
             }
-            DurabilityMessage::Record(bytes) => {
+            DurabilityMessage::SignedRecord(bytes) => {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
             DurabilityMessage::Ping => send_durability_message(&mut self.ctx, from, &DurabilityMessage::Pong),
             DurabilityMessage::Pong => {}
-            DurabilityMessage::Digest(name, change, sum) => {
+            DurabilityMessage::StoreDigest(name, change, sum) => {
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
                     let digests = (sum, self.registers.replica_digest(&name));
-                    self.voters.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
+                    self.voter_manager.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
                 }
             }
         }
@@ -177,8 +187,8 @@ impl Node {
             return;
         }
         let Ok(name) = key.parse::<WorkloadName>() else { return };
-        let is_changing = self.leases.voters(&name).is_some_and(|voters| voters.next.is_some());
-        let mut peers: BTreeSet<NodeId> = self.voters.peers(&name).collect();
+        let is_changing = self.leases.effective_voters_of(&name).is_some_and(|voters| voters.next.is_some());
+        let mut peers: BTreeSet<NodeId> = self.voter_manager.group_peers(&name).collect();
         if *kind == RecordKind::VOTE {
             peers.retain(|peer| is_changing && self.nodes.contains_key(peer));
         } else if let Ok(roster) = record.read(Roster::decode) {
@@ -188,7 +198,7 @@ impl Node {
             send_durability_message(
                 &mut self.ctx,
                 peer,
-                &DurabilityMessage::Record(record.bytes().to_vec().into()),
+                &DurabilityMessage::SignedRecord(record.bytes().to_vec().into()),
             );
         }
     }
@@ -203,7 +213,7 @@ impl Node {
             send_durability_message(
                 &mut self.ctx,
                 client,
-                &DurabilityMessage::Record(record.bytes().to_vec().into()),
+                &DurabilityMessage::SignedRecord(record.bytes().to_vec().into()),
             );
         }
     }
@@ -221,8 +231,8 @@ impl Node {
             return;
         };
         if author == self.ctx.me {
-            if Some(incarnation) != self.identity.own_incarnation
-                && self.identity.record_incarnation(Some(incarnation), generation)
+            if Some(incarnation) != self.identity_tracker.own_incarnation
+                && self.identity_tracker.record_incarnation(Some(incarnation), generation)
             {
                 self.on_state_lost();
             }
@@ -234,7 +244,7 @@ impl Node {
             send_durability_message(
                 &mut self.ctx,
                 author,
-                &DurabilityMessage::Record(known.bytes().to_vec().into()),
+                &DurabilityMessage::SignedRecord(known.bytes().to_vec().into()),
             );
         }
     }
@@ -259,7 +269,7 @@ impl Node {
     /// Takes over a roster (voter change record) that this node published before its current process started.
     pub(super) fn adopt_roster_from_earlier_run(&mut self, record: &Record) {
         if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
-            self.voters.merge_own_roster(&name, roster);
+            self.voter_manager.merge_own_roster(&name, roster);
         }
     }
 

@@ -180,7 +180,7 @@ impl Node {
 
     /// Returns whether a workload has voters and none of them is in this zone.
     pub(super) fn are_all_voters_in_other_zones(&self, name: &WorkloadName) -> bool {
-        let voters = self.leases.voters(name);
+        let voters = self.leases.effective_voters_of(name);
         voters.is_some_and(|e| !e.all().iter().any(|voter| self.nodes.contains_key(voter)))
     }
 

@@ -28,12 +28,12 @@ pub(crate) struct PartitionDetector {
     observing_since: Mono,
     /// Time of the last check for absent members.
     last_absence_check: Mono,
-    zone_majority_tracker: MajorityTracker,
+    zone_majority_tracker: ZoneMajorityTracker,
 }
 
 /// Tracks whether this node can reach a majority of its zone. Maintained only while a workload depends on it.
 #[derive(Debug, Default)]
-struct MajorityTracker {
+struct ZoneMajorityTracker {
     /// Start of the current period in which a majority is reachable.
     majority_reachable_since: Option<Mono>,
     /// Last time at which a majority of the zone was reachable and this node had caught up on the majority's
@@ -60,7 +60,7 @@ impl PartitionDetector {
             joined_at_by_member: BTreeMap::new(),
             observing_since: now,
             last_absence_check: Mono::default(),
-            zone_majority_tracker: MajorityTracker::default(),
+            zone_majority_tracker: ZoneMajorityTracker::default(),
         }
     }
 
@@ -130,7 +130,7 @@ impl PartitionDetector {
         limits: &[(WorkloadName, Duration)],
     ) -> BTreeSet<WorkloadName> {
         if limits.is_empty() {
-            self.zone_majority_tracker = MajorityTracker::default();
+            self.zone_majority_tracker = ZoneMajorityTracker::default();
             return BTreeSet::new();
         }
         let period_start =

@@ -77,7 +77,7 @@ impl Placer {
         spec: &WorkloadSpec,
         offered: &OfferedSlotCounts,
     ) -> Vec<Candidate<'a>> {
-        let standbys = view.holders.standby_nodes(name);
+        let standbys = view.holder_lookup.standby_nodes(name);
         let targets = view.near_target_nodes(spec);
         let coordinates: Vec<Vec<Coordinate>> =
             targets.iter().map(|near| view.reliable_coordinates(near)).collect();
@@ -165,7 +165,7 @@ impl Placer {
 impl<'a> PlacerView<'a> {
     /// Returns this node as a candidate, built from its exact local state.
     fn local_candidate(&self, name: &WorkloadName) -> Candidate<'a> {
-        let Load { free, slots, .. } = self.local_slots.load();
+        let Load { free, slots, .. } = self.local_slots.current_load();
         let hindrance = if self.is_leaving {
             Some(Verdict::Leaving)
         } else if self.catalogue.cordon_state(self.me) != Service::Open {
@@ -193,7 +193,7 @@ impl<'a> PlacerView<'a> {
         slot: u32,
         spec: &WorkloadSpec,
     ) {
-        for holding in self.holders.effective_claims(name, slot) {
+        for holding in self.holder_lookup.effective_claims(name, slot) {
             if let Some(holder) = candidates.iter_mut().find(|c| c.node == holding.holder) {
                 holder.held = holder.held.saturating_sub(1);
                 if holding.phase == Phase::Draining {
@@ -231,8 +231,9 @@ impl<'a> PlacerView<'a> {
         let mut nodes = self.eligible_nodes(spec);
         if spec.policy().looks_around() && !spec.requires.is_empty() {
             let holders = self.catalogue.claims().get(name).into_iter().flatten().map(|(holder, _)| *holder);
-            let dark = holders
-                .filter(|node| self.links.is_scheduled(*node) && self.holders.claims_are_effective(*node));
+            let dark = holders.filter(|node| {
+                self.links.is_on_scheduled_links(*node) && self.holder_lookup.claims_are_effective(*node)
+            });
             nodes.extend(dark.filter(|holder| !nodes.contains(holder)).collect::<Vec<_>>());
         }
         nodes

@@ -27,7 +27,7 @@ impl PlacerView<'_> {
                 let claims = self.catalogue.claims().get(name).into_iter().flatten();
                 let runs = claims.filter(|(_, c)| c.ranges.iter().any(|r| r.phase == Phase::Running));
                 runs.map(|(holder, _)| *holder)
-                    .filter(|holder| self.holders.claims_are_effective(*holder))
+                    .filter(|holder| self.holder_lookup.claims_are_effective(*holder))
                     .collect()
             }
         };

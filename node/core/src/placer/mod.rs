@@ -45,8 +45,8 @@ pub(crate) struct Placer {
     /// The resources and load that each candidate reported in its last response.
     candidate_reports: BTreeMap<NodeId, CandidateReport>,
     /// Number of offers made since the process started. Used to assign offer IDs.
-    offer_count: u64,
-    rebalancing: RebalanceState,
+    total_offers_made: u64,
+    rebalance_state: RebalanceState,
 }
 
 impl Placer {
@@ -56,15 +56,15 @@ impl Placer {
             paused_until: now + PLACEMENT_PAUSE_WHEN_ALONE,
             vacancies: Vacancies::default(),
             candidate_reports: BTreeMap::new(),
-            offer_count: 0,
-            rebalancing: RebalanceState::default(),
+            total_offers_made: 0,
+            rebalance_state: RebalanceState::default(),
         }
     }
 
     /// Returns the time at which the placer must next run, if it has any work scheduled.
     pub fn next_due(&self) -> Option<Mono> {
         let settles = (!self.is_ready_to_place).then_some(self.paused_until);
-        [settles, self.vacancies.next_due(), self.rebalancing.next_due()].into_iter().flatten().min()
+        [settles, self.vacancies.next_due(), self.rebalance_state.next_due()].into_iter().flatten().min()
     }
 
     /// Returns whether this node knows its zone well enough to place slots.

@@ -2,7 +2,7 @@
 
 use super::Placer;
 use super::candidates::OfferedSlotCounts;
-use super::vacancies::{SlotBatch, Vacancy};
+use super::vacancies::{SlotBatchKey, Vacancy};
 use super::view::PlacerView;
 use crate::common::Backoff;
 use crate::context::Context;
@@ -34,7 +34,7 @@ const OUTDATED_RECORDS_RETRY_DELAY: Duration = Duration::from_millis(20);
 const UNKNOWN_WORKLOAD_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Backoff between placement attempts while no node can take a slot.
 const UNPLACEABLE_SLOT_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(10) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(10) };
 /// Maximum number of offers that are waiting for a response or a claim.
 const PENDING_OFFERS_MAX: u32 = 64;
 /// Delay before further slots are offered once the limit on pending offers is reached.
@@ -44,7 +44,7 @@ const NEXT_OFFER_ROUND_DELAY: Duration = Duration::from_millis(50);
 /// rounds, so that probes and messages can be handled in between.
 #[derive(Debug)]
 pub(crate) struct OfferRound {
-    slot_batches_to_place: std::vec::IntoIter<SlotBatch>,
+    slot_batches_to_place: std::vec::IntoIter<SlotBatchKey>,
     offered_slot_counts: OfferedSlotCounts,
     pending_offer_count: u32,
     /// Workloads with a slot that no node could take. Their other slots are skipped in this round.
@@ -53,7 +53,7 @@ pub(crate) struct OfferRound {
 
 impl OfferRound {
     /// Records that no node can currently take the slots of a batch.
-    pub fn mark_unplaceable(&mut self, batch: SlotBatch) {
+    pub fn mark_unplaceable(&mut self, batch: SlotBatchKey) {
         self.unplaceable_workloads.insert(batch.0);
     }
 }
@@ -99,7 +99,7 @@ impl Placer {
         now: Mono,
         round: &mut OfferRound,
         postponed_until: impl Fn(&WorkloadName) -> Option<Mono>,
-    ) -> Option<SlotBatch> {
+    ) -> Option<SlotBatchKey> {
         while let Some(batch) = round.slot_batches_to_place.next() {
             let deferred_until = if let Some(at) = postponed_until(&batch.0) {
                 Some(at)
@@ -109,7 +109,7 @@ impl Placer {
                 round
                     .unplaceable_workloads
                     .contains(&batch.0)
-                    .then_some(now + UNPLACEABLE_SLOT_RETRY_BACKOFF.initial)
+                    .then_some(now + UNPLACEABLE_SLOT_RETRY_BACKOFF.initial_delay)
             };
             if let Some(at) = deferred_until {
                 self.vacancies.update(&batch, |vacancy| vacancy.next_attempt_at = at);
@@ -124,7 +124,7 @@ impl Placer {
 
     /// Abandons a slot batch's pending offer, if any. Called when the candidate has not responded, or has
     /// accepted but not claimed the slots. Returns whether the batch is still vacant.
-    fn abandon_offer(&mut self, now: Mono, round: &mut OfferRound, batch: &SlotBatch) -> bool {
+    fn abandon_offer(&mut self, now: Mono, round: &mut OfferRound, batch: &SlotBatchKey) -> bool {
         let ended = self.vacancies.update(batch, |vacancy| {
             let unresponsive = vacancy.pending_offer.take().map(|(_, to)| to);
             vacancy
@@ -151,7 +151,7 @@ impl Placer {
         &self,
         view: &PlacerView<'_>,
         round: &OfferRound,
-        batch: &SlotBatch,
+        batch: &SlotBatchKey,
         rng: &mut impl Rng,
     ) -> Option<BestCandidate> {
         let (name, vacancy) = (&batch.0, self.vacancies.get(batch)?);
@@ -191,12 +191,12 @@ impl Placer {
         &mut self,
         ctx: &mut Context,
         round: &mut OfferRound,
-        batch: &SlotBatch,
+        batch: &SlotBatchKey,
         best: BestCandidate,
     ) -> Option<Offer> {
         let BestCandidate { node: to, node_name: name, rtt, offer } = best;
-        self.offer_count += 1;
-        let offer = Offer { id: self.offer_count, ..offer };
+        self.total_offers_made += 1;
+        let offer = Offer { id: self.total_offers_made, ..offer };
         let (workload, slot) = (&offer.workload, offer.slot);
         *round.offered_slot_counts.entry((workload.clone(), to)).or_default() += offer.count.unwrap_or(1);
         round.pending_offer_count += 1;

@@ -82,7 +82,7 @@ impl NewMember {
         // From the third time on, each return quadruples the delay.
         let doublings = self.recent_join_count.saturating_sub(2).saturating_mul(2);
         self.joined_at
-            + Backoff { initial: NEW_MEMBER_OFFER_DELAY, max: MEMBER_FLAP_WINDOW }
+            + Backoff { initial_delay: NEW_MEMBER_OFFER_DELAY, max_delay: MEMBER_FLAP_WINDOW }
                 .delay_after_failures(doublings)
     }
 
@@ -116,7 +116,7 @@ pub(crate) struct RebalanceDecision {
 #[derive(Debug, Default)]
 enum RebalanceAction {
     #[default]
-    Nothing,
+    DoNothing,
     /// Wait for this many other nodes to hand over a slot first.
     WaitForOtherNodes(u32),
     Offer(SlotTransfer),
@@ -149,8 +149,8 @@ impl Placer {
             return;
         }
         let newcomer = NewMember { joined_at: now, recent_join_count };
-        self.rebalancing.new_members.insert(node, newcomer);
-        let next = self.rebalancing.next_review_at.get_or_insert(newcomer.offer_window_start());
+        self.rebalance_state.new_members.insert(node, newcomer);
+        let next = self.rebalance_state.next_review_at.get_or_insert(newcomer.offer_window_start());
         *next = newcomer.offer_window_start().min(*next);
     }
 
@@ -162,7 +162,7 @@ impl Placer {
             refused_offers: refused,
             next_review_at: next_review,
             ..
-        } = &mut self.rebalancing;
+        } = &mut self.rebalance_state;
         if next_review.is_none_or(|at| at > now) {
             return false;
         }
@@ -177,15 +177,16 @@ impl Placer {
     /// and the member.
     pub fn decide_rebalance(&self, view: &PlacerView<'_>) -> RebalanceDecision {
         let mut decision = RebalanceDecision::default();
-        if self.rebalancing.pending_hand_over.is_none() && !self.holds_more_slots_than_new_member(view) {
+        if self.rebalance_state.pending_hand_over.is_none() && !self.holds_more_slots_than_new_member(view) {
             return decision;
         }
         // A hand-over completes when the newcomer's claim arrives. A newcomer that does not respond, or
         // accepts but does not claim, is skipped so that it does not block the others.
         if let Some(PendingHandOver { recipient: to, slot_key: key, deadline: until, .. }) =
-            &self.rebalancing.pending_hand_over
+            &self.rebalance_state.pending_hand_over
         {
-            let is_claimed = view.holders.effective_claims(&key.0, key.1).iter().any(|h| h.holder == *to);
+            let is_claimed =
+                view.holder_lookup.effective_claims(&key.0, key.1).iter().any(|h| h.holder == *to);
             let is_late = *until <= view.now;
             decision.is_hand_over_finished = is_claimed || is_late;
             decision.members_to_skip.extend((is_late && !is_claimed).then_some(*to));
@@ -202,7 +203,7 @@ impl Placer {
         }
         let loads = self.slot_counts_of_members(view, &decision.members_to_skip);
         let Some(Turn { to, rank }) = newcomers::turn(view.me, &loads) else { return decision };
-        if rank > 0 && !self.rebalancing.has_waited_for_earlier_hand_overs {
+        if rank > 0 && !self.rebalance_state.has_waited_for_earlier_hand_overs {
             decision.action = RebalanceAction::WaitForOtherNodes(rank);
         } else if let Some(transfer) = self.best_slot_transfer(view, to) {
             decision.action = RebalanceAction::Offer(transfer);
@@ -214,7 +215,7 @@ impl Placer {
 
     /// Applies a rebalancing decision.
     pub fn apply_rebalance(&mut self, ctx: &mut Context, decision: RebalanceDecision) {
-        let (now, rebalancing) = (ctx.now.mono, &mut self.rebalancing);
+        let (now, rebalancing) = (ctx.now.mono, &mut self.rebalance_state);
         if decision.is_hand_over_finished {
             rebalancing.pending_hand_over = None;
         }
@@ -224,13 +225,13 @@ impl Placer {
         rebalancing.has_waited_for_earlier_hand_overs =
             matches!(decision.action, RebalanceAction::WaitForOtherNodes(_));
         match decision.action {
-            RebalanceAction::Nothing => {}
+            RebalanceAction::DoNothing => {}
             RebalanceAction::WaitForOtherNodes(rank) => {
                 rebalancing.next_review_at = Some(now + HAND_OVER_DELAY_PER_RANK.saturating_mul(rank))
             }
             RebalanceAction::Offer(SlotTransfer { recipient: to, recipient_name: name, offer, .. }) => {
-                self.offer_count += 1;
-                let offer = Offer { id: self.offer_count, ..offer };
+                self.total_offers_made += 1;
+                let offer = Offer { id: self.total_offers_made, ..offer };
                 let key = (offer.workload.clone(), offer.slot);
                 let text = format!("offered {}/{} to new member {name}", key.0, key.1);
                 ctx.emit_event(Event::new(EventKind::OfferSent, text).of(&key.0).slot(key.1).about(to));
@@ -249,7 +250,7 @@ impl Placer {
 
     /// Returns whether `response` belongs to the pending hand-over offer.
     pub fn is_hand_over_response(&self, from: NodeId, response: &Answer) -> bool {
-        let offer = self.rebalancing.pending_hand_over.as_ref();
+        let offer = self.rebalance_state.pending_hand_over.as_ref();
         offer.is_some_and(|offer| {
             (offer.offer_id, offer.recipient) == (response.id, from) && !offer.is_accepted
         })
@@ -266,7 +267,7 @@ impl Placer {
         active_slot_count: u32,
     ) {
         let now = ctx.now.mono;
-        let Some(offer) = self.rebalancing.pending_hand_over.take() else { return };
+        let Some(offer) = self.rebalance_state.pending_hand_over.take() else { return };
         let (workload, slot) = (&offer.slot_key.0, offer.slot_key.1);
         let event = |kind, text| Event::new(kind, text).of(workload).slot(slot).about(from);
         if response.verdict == Verdict::Fits {
@@ -277,14 +278,14 @@ impl Placer {
             );
             ctx.emit_event(event(EventKind::HandedOver, text).because(why));
             let until = now + HAND_OVER_TIMEOUT;
-            self.rebalancing.pending_hand_over =
+            self.rebalance_state.pending_hand_over =
                 Some(PendingHandOver { deadline: until, is_accepted: true, ..offer });
             return;
         }
         let text = format!("{name} refused {workload}/{slot}");
         ctx.emit_event(event(EventKind::OfferRefused, text).because(response.verdict.to_string()));
-        self.rebalancing.offers_paused_until_by_member.insert(from, now + HAND_OVER_REFUSAL_COOLDOWN);
-        self.rebalancing.refused_offers.insert((from, offer.slot_key));
+        self.rebalance_state.offers_paused_until_by_member.insert(from, now + HAND_OVER_REFUSAL_COOLDOWN);
+        self.rebalance_state.refused_offers.insert((from, offer.slot_key));
     }
 
     /// Returns the number of slots on each live member. A peer's number is taken from its claims, and this
@@ -301,9 +302,9 @@ impl Placer {
         }
         slots.insert(view.me, view.active_slot_count());
         let is_newcomer = |node: NodeId| {
-            let newcomer = self.rebalancing.new_members.get(&node);
+            let newcomer = self.rebalance_state.new_members.get(&node);
             newcomer.is_some_and(|newcomer| newcomer.offer_window_start() <= view.now)
-                && !self.rebalancing.offers_paused_until_by_member.contains_key(&node)
+                && !self.rebalance_state.offers_paused_until_by_member.contains_key(&node)
                 && !skipped_members.contains(&node)
                 && view.catalogue.cordon_state(node) == Service::Open
         };
@@ -315,7 +316,7 @@ impl Placer {
     /// This quick check saves most nodes from comparing all members.
     fn holds_more_slots_than_new_member(&self, view: &PlacerView<'_>) -> bool {
         let Some(load_threshold) = view.active_slot_count().checked_sub(DIFFERENCE) else { return false };
-        let newcomers = self.rebalancing.new_members.iter();
+        let newcomers = self.rebalance_state.new_members.iter();
         let mut open = newcomers.filter(|(_, newcomer)| newcomer.offer_window_start() <= view.now);
         open.any(|(node, _)| view.claimed_slot_count(*node) <= load_threshold)
     }
@@ -326,9 +327,10 @@ impl Placer {
         let is_open = |key: &(WorkloadName, u32)| {
             let desired = view.catalogue.workloads().get(&key.0);
             desired.is_some_and(|desired| desired.spec.requires.matches(labels))
-                && !self.rebalancing.refused_offers.contains(&(to, key.clone()))
+                && !self.rebalance_state.refused_offers.contains(&(to, key.clone()))
         };
-        let slots = view.local_slots.slots().filter(|slot| view.is_slot_movable(slot) && is_open(slot.key));
+        let slots =
+            view.local_slots.slots().filter(|slot| view.is_slot_movable(slot) && is_open(slot.slot_key));
         let transfers = slots
             .take(HAND_OVER_CANDIDATE_SLOTS_MAX)
             .filter_map(|slot| self.evaluate_transfer(view, &slot, to));
@@ -343,7 +345,7 @@ impl Placer {
         held: &LocalSlot<'_>,
         to: NodeId,
     ) -> Option<SlotTransfer> {
-        let (name, slot) = (&held.key.0, held.key.1);
+        let (name, slot) = (&held.slot_key.0, held.slot_key.1);
         let desired = view.catalogue.workloads().get(name)?;
         let spec = &desired.spec;
         let mut nodes = if spec.policy().looks_around() { view.eligible_nodes(spec) } else { vec![to] };
@@ -406,7 +408,7 @@ impl PlacerView<'_> {
 
     /// Returns whether a local slot may be moved by rebalancing.
     fn is_slot_movable(&self, held: &LocalSlot<'_>) -> bool {
-        let (name, slot) = (&held.key.0, held.key.1);
+        let (name, slot) = (&held.slot_key.0, held.slot_key.1);
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
         let is_settled = held.phase == Phase::Running
             && !held.is_claim_unpersisted
@@ -419,7 +421,7 @@ impl PlacerView<'_> {
         is_settled
             && wins
             && !self.local_slots.is_rolling_out(name)
-            && self.holders.effective_claims(name, slot).iter().all(|h| h.holder == self.me && !h.yields)
+            && self.holder_lookup.effective_claims(name, slot).iter().all(|h| h.holder == self.me && !h.yields)
             && slot < desired.slot_count()
             && !desired.is_on_each_node()
             // A replica of exclusive work would be missing until its lease expires.

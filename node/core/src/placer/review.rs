@@ -121,13 +121,13 @@ impl PlacerView<'_> {
     /// slots. A slot is vacant if it is assigned to this zone and has no holder that will keep it.
     fn vacant_ranges(&self, name: &WorkloadName) -> Vec<(u32, SlotRange)> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return Vec::new() };
-        if self.holders.must_defer_placement_to_majority(name) {
+        if self.holder_lookup.must_defer_placement_to_majority(name) {
             return Vec::new();
         }
         let batch = desired.placement_batch_size();
-        let held = self.holders.held_ranges(name);
+        let held = self.holder_lookup.held_ranges(name);
         let held = held.flat_map(|(holder, slots)| {
-            self.holders.split_into_moving_and_staying_slots(name, holder, slots)
+            self.holder_lookup.split_into_moving_and_staying_slots(name, holder, slots)
         });
         let kept = held.filter_map(|(slots, yields)| (!yields).then_some(slots));
         let mut vacant: Vec<(u32, SlotRange)> = self

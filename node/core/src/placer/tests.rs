@@ -102,7 +102,7 @@ impl SlotHolderLookup for MockNode {
 }
 
 impl LocalSlotLookup for MockNode {
-    fn load(&self) -> Load {
+    fn current_load(&self) -> Load {
         self.load_for(NodeId([0; 32]), self.local_slots.len() as u32)
     }
 
@@ -121,7 +121,7 @@ impl LocalSlotLookup for MockNode {
     fn slots(&self) -> Box<dyn Iterator<Item = LocalSlot<'_>> + '_> {
         let (phase, since) = (Phase::Running, self.since);
         Box::new(self.local_slots.iter().map(move |key| LocalSlot {
-            key,
+            slot_key: key,
             epoch: 1,
             placement_score: 0,
             phase,
@@ -211,7 +211,7 @@ impl Fixture {
             links: &self.links,
             zones: &self.zones,
             members: &self.mock,
-            holders: &self.mock,
+            holder_lookup: &self.mock,
             local_slots: &self.mock,
         }
     }
@@ -446,8 +446,8 @@ fn a_flapping_member_waits_longer_for_slots_each_time() {
     let now = fixture.ctx.now.mono;
     let waits = [1, 2, 3, 4, 9].map(|times| {
         fixture.placer.on_member_joined(now, node(2), times, true);
-        let due = fixture.placer.rebalancing.next_due().unwrap();
-        fixture.placer.rebalancing = Default::default();
+        let due = fixture.placer.rebalance_state.next_due().unwrap();
+        fixture.placer.rebalance_state = Default::default();
         due.since(now).as_secs()
     });
     assert_eq!(waits, [15, 15, 60, 240, 3_600]);

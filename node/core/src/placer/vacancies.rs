@@ -7,7 +7,7 @@ use orbweave_scheduler::verdict::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a batch of slots by its workload and its first slot.
-pub(crate) type SlotBatch = (WorkloadName, u32);
+pub(crate) type SlotBatchKey = (WorkloadName, u32);
 
 /// The first contiguous range of vacant slots in a batch, and the state of its placement.
 #[derive(Debug)]
@@ -68,39 +68,39 @@ impl Vacancy {
 /// All vacancies, indexed by batch, due time and offer ID.
 #[derive(Debug, Default)]
 pub(super) struct Vacancies {
-    by_batch: BTreeMap<SlotBatch, Vacancy>,
-    by_due_time: BTreeSet<(Mono, SlotBatch)>,
-    by_offer_id: BTreeMap<u64, SlotBatch>,
+    vacancies_by_batch: BTreeMap<SlotBatchKey, Vacancy>,
+    by_due_time: BTreeSet<(Mono, SlotBatchKey)>,
+    by_offer_id: BTreeMap<u64, SlotBatchKey>,
 }
 
 impl Vacancies {
-    pub fn get(&self, batch: &SlotBatch) -> Option<&Vacancy> {
-        self.by_batch.get(batch)
+    pub fn get(&self, batch: &SlotBatchKey) -> Option<&Vacancy> {
+        self.vacancies_by_batch.get(batch)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
-        self.by_batch.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&SlotBatchKey, &Vacancy)> {
+        self.vacancies_by_batch.iter()
     }
 
     pub fn len(&self) -> usize {
-        self.by_batch.len()
+        self.vacancies_by_batch.len()
     }
 
     /// Returns the first slot of each of a workload's batches that has a vacancy.
     pub fn vacant_batches(&self, name: &WorkloadName) -> impl Iterator<Item = u32> {
-        let all = self.by_batch.range((name.clone(), 0)..=(name.clone(), u32::MAX));
+        let all = self.vacancies_by_batch.range((name.clone(), 0)..=(name.clone(), u32::MAX));
         all.map(|((_, batch), _)| *batch)
     }
 
-    pub fn insert(&mut self, batch: SlotBatch, vacancy: Vacancy) {
+    pub fn insert(&mut self, batch: SlotBatchKey, vacancy: Vacancy) {
         self.remove(&batch);
         self.by_due_time.insert((vacancy.next_attempt_at, batch.clone()));
         self.by_offer_id.extend(vacancy.pending_offer.map(|(id, _)| (id, batch.clone())));
-        self.by_batch.insert(batch, vacancy);
+        self.vacancies_by_batch.insert(batch, vacancy);
     }
 
-    pub fn remove(&mut self, batch: &SlotBatch) {
-        if let Some((batch, vacancy)) = self.by_batch.remove_entry(batch) {
+    pub fn remove(&mut self, batch: &SlotBatchKey) {
+        if let Some((batch, vacancy)) = self.vacancies_by_batch.remove_entry(batch) {
             if let Some((id, _)) = vacancy.pending_offer {
                 self.by_offer_id.remove(&id);
             }
@@ -113,8 +113,8 @@ impl Vacancies {
     }
 
     /// Modifies a vacancy and updates the indexes. Returns `None` if the batch has no vacancy.
-    pub fn update<R>(&mut self, batch: &SlotBatch, change: impl FnOnce(&mut Vacancy) -> R) -> Option<R> {
-        let vacancy = self.by_batch.get_mut(batch)?;
+    pub fn update<R>(&mut self, batch: &SlotBatchKey, change: impl FnOnce(&mut Vacancy) -> R) -> Option<R> {
+        let vacancy = self.vacancies_by_batch.get_mut(batch)?;
         let (at, offer) = (vacancy.next_attempt_at, vacancy.pending_offer);
         let result = change(vacancy);
         if vacancy.next_attempt_at != at {
@@ -134,21 +134,24 @@ impl Vacancies {
     }
 
     /// Returns the batches that are due at `now`, in sorted order.
-    pub fn due_batches(&self, now: Mono) -> Vec<SlotBatch> {
+    pub fn due_batches(&self, now: Mono) -> Vec<SlotBatchKey> {
         let due = self.by_due_time.iter().take_while(|(at, _)| *at <= now);
-        let mut batches: Vec<SlotBatch> = due.map(|(_, batch)| batch.clone()).collect();
+        let mut batches: Vec<SlotBatchKey> = due.map(|(_, batch)| batch.clone()).collect();
         batches.sort_unstable();
         batches
     }
 
     /// Returns the vacancies that have a pending offer.
-    pub fn with_pending_offer(&self) -> impl Iterator<Item = (&SlotBatch, &Vacancy)> {
-        self.by_offer_id.values().filter_map(|batch| self.by_batch.get_key_value(batch))
+    pub fn with_pending_offer(&self) -> impl Iterator<Item = (&SlotBatchKey, &Vacancy)> {
+        self.by_offer_id.values().filter_map(|batch| self.vacancies_by_batch.get_key_value(batch))
     }
 
     /// Returns the batch that offer `id` to node `to` refers to, if the offer is still pending.
-    pub fn batch_for_offer(&self, id: u64, to: NodeId) -> Option<&SlotBatch> {
+    pub fn batch_for_offer(&self, id: u64, to: NodeId) -> Option<&SlotBatchKey> {
         let batch = self.by_offer_id.get(&id)?;
-        self.by_batch.get(batch).filter(|vacancy| vacancy.pending_offer == Some((id, to))).map(|_| batch)
+        self.vacancies_by_batch
+            .get(batch)
+            .filter(|vacancy| vacancy.pending_offer == Some((id, to)))
+            .map(|_| batch)
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct PlacerView<'a> {
     pub links: &'a Links,
     pub zones: &'a Zones,
     pub members: &'a dyn MemberLookup,
-    pub holders: &'a dyn SlotHolderLookup,
+    pub holder_lookup: &'a dyn SlotHolderLookup,
     pub local_slots: &'a dyn LocalSlotLookup,
 }
 
@@ -76,7 +76,7 @@ pub(crate) trait SlotHolderLookup {
 /// Queries about the slots that this node holds.
 pub(crate) trait LocalSlotLookup {
     /// Returns this node's free resources and number of slots.
-    fn load(&self) -> Load;
+    fn current_load(&self) -> Load;
     /// Returns the number of a workload's slots on this node, including those whose claim is not durable yet.
     fn held_slot_count(&self, name: &WorkloadName) -> u32;
     /// Returns the number of a workload's slots that are draining on this node.
@@ -94,7 +94,7 @@ pub(crate) trait LocalSlotLookup {
 /// A slot that this node holds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LocalSlot<'a> {
-    pub key: &'a (WorkloadName, u32),
+    pub slot_key: &'a (WorkloadName, u32),
     pub epoch: u64,
     pub placement_score: i64,
     pub phase: Phase,

@@ -68,8 +68,13 @@ impl WorkloadRecordBody {
             // Nodes of the first release accept a record regardless of its options, and all nodes must store
             // the same records. Invalid options are therefore ignored rather than rejected, and grant no
             // permissions.
-            let WorkloadOptions { topics, uses, stores, drops_stores, across_zones } =
-                WorkloadOptions::decode_lenient(body);
+            let WorkloadOptions {
+                topics,
+                uses,
+                stores,
+                drops_stores,
+                spread_voters_across_zones: across_zones,
+            } = WorkloadOptions::decode_lenient(body);
             Ok(Self {
                 instance_settings_hash: spec.run_key(),
                 spec,

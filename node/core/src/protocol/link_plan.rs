@@ -129,7 +129,10 @@ impl LinkPlan {
         let station = self.site.as_ref().map(|site| site.station(name)).transpose()?;
         let passes = self.passes.clone().unwrap_or_default();
         if passes.len() > PASSES_MAX {
-            return Err(format!("{} passes exceed the maximum of {PASSES_MAX}", passes.len()));
+            return Err(format!(
+                "the node has {} passes (scheduled contacts), but the maximum is {PASSES_MAX}",
+                passes.len()
+            ));
         }
         let are_disjoint = passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins);
         if !are_disjoint || passes.iter().any(|pass| pass.begins >= pass.ends) {
@@ -167,10 +170,12 @@ impl Orbit {
         match self {
             Orbit::Elements { line1, line2 } => {
                 if line1.len() > TLE_LINE_BYTES_MAX || line2.len() > TLE_LINE_BYTES_MAX {
-                    return Err("a TLE line is too long".to_owned());
+                    return Err("a line of the orbit's two-line element set (TLE) is too long".to_owned());
                 }
                 if [line1, line2].iter().any(|line| line.contains(['\n', '\r'])) {
-                    return Err("a TLE line contains a line break".to_owned());
+                    return Err(
+                        "a line of the orbit's two-line element set (TLE) contains a line break".to_owned()
+                    );
                 }
                 let sets = Elements::parse_all(&format!("{line1}\n{line2}\n")).map_err(|e| e.to_string())?;
                 let [elements] = sets.as_slice() else {

@@ -251,7 +251,7 @@ impl Revision {
 }
 
 /// The empty policy, used for workloads that specify none.
-static NO_POLICY: Policy = Policy {
+static EMPTY_POLICY: Policy = Policy {
     prefers: Vec::new(),
     spread: Vec::new(),
     apart_from: Vec::new(),
@@ -351,7 +351,7 @@ impl WorkloadSpec {
 
     /// Returns the placement preferences and constraints.
     pub fn policy(&self) -> &Policy {
-        self.policy.as_ref().unwrap_or(&NO_POLICY)
+        self.policy.as_ref().unwrap_or(&EMPTY_POLICY)
     }
 
     /// Encodes the specification as a record body.

@@ -78,9 +78,9 @@ pub(crate) enum AuthorisationError {
     #[error(transparent)]
     InvalidBody(#[from] WireError),
     #[error(transparent)]
-    Spec(#[from] SpecError),
+    InvalidSpec(#[from] SpecError),
     #[error(transparent)]
-    Certificate(#[from] CertificateError),
+    InvalidCertificate(#[from] CertificateError),
     #[error(transparent)]
     Trust(#[from] TrustError),
 }

@@ -7,7 +7,7 @@ mod authorisation;
 
 pub(crate) use authorisation::{AuthorisationError, AuthorisationView};
 
-use crate::context::{AfterCommit, Context};
+use crate::context::{AfterCommitAction, Context};
 use crate::io::{BatchId, Write};
 use crate::protocol::body::NodeRecordBody;
 use orbweave_model::plant::{self, Plant};
@@ -47,7 +47,7 @@ pub(crate) struct Records {
 #[derive(Debug)]
 pub(crate) struct StagedRecord {
     pub record: Record,
-    pub post_commit_actions: Vec<AfterCommit>,
+    pub post_commit_actions: Vec<AfterCommitAction>,
     /// Whether peers may hold a different version, so that the record must be propagated as an update even if
     /// its body is unchanged.
     overrides_stale_peer_version: bool,
@@ -199,7 +199,13 @@ impl Records {
 
     /// Stages a record, so that it is written to disk with the next batch and takes effect once it is
     /// durable.
-    pub fn stage(&mut self, ctx: &mut Context, record: Record, after: Vec<AfterCommit>, is_correction: bool) {
+    pub fn stage(
+        &mut self,
+        ctx: &mut Context,
+        record: Record,
+        after: Vec<AfterCommitAction>,
+        is_correction: bool,
+    ) {
         persist_record(ctx, &record);
         self.versions_being_written.insert(record.id().clone(), version_key(&record));
         let over = (self.store.get(record.id()).map(Record::digest), ctx.latest_plausible_timestamp());

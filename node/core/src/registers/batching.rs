@@ -28,17 +28,17 @@ pub(super) type RoundBatchId = (bool, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct RoundBatcher {
-    reads: PaxosRoundQueue,
-    writes: PaxosRoundQueue,
+    read_queue: PaxosRoundQueue,
+    write_queue: PaxosRoundQueue,
 }
 
 impl RoundBatcher {
     fn queue_mut(&mut self, is_read: bool) -> &mut PaxosRoundQueue {
-        if is_read { &mut self.reads } else { &mut self.writes }
+        if is_read { &mut self.read_queue } else { &mut self.write_queue }
     }
 
     /// Queues a register for the next batch of reads or writes.
-    pub fn add(&mut self, now: Mono, is_read: bool, register: RegisterId) {
+    pub fn enqueue_register(&mut self, now: Mono, is_read: bool, register: RegisterId) {
         let queue = self.queue_mut(is_read);
         if queue.waiting_registers.is_empty() {
             queue.next_batch_start_deadline = now + PREVIOUS_BATCH_WAIT_MAX;
@@ -79,7 +79,7 @@ impl RoundBatcher {
 
     /// Returns the time at which waiting rounds start even if the previous batch has not finished.
     pub fn next_due(&self) -> Option<Mono> {
-        let queues = [&self.reads, &self.writes].into_iter();
+        let queues = [&self.read_queue, &self.write_queue].into_iter();
         queues
             .filter(|queue| !queue.waiting_registers.is_empty())
             .map(|queue| queue.next_batch_start_deadline)
@@ -103,14 +103,14 @@ mod tests {
         let keys = |ready: Option<(RoundBatchId, Vec<RegisterId>)>| {
             ready.map(|(_, ready)| ready.into_iter().map(|(_, (_, key))| key).collect::<Vec<_>>())
         };
-        batching.add(now, false, register("a"));
+        batching.enqueue_register(now, false, register("a"));
         let (batch, ready) = batching.take_ready_batch(now).unwrap();
         assert_eq!(ready, [register("a")]);
         batching.on_round_started(batch);
-        batching.add(now, false, register("b"));
-        batching.add(now, false, register("c"));
+        batching.enqueue_register(now, false, register("b"));
+        batching.enqueue_register(now, false, register("c"));
         assert_eq!(batching.take_ready_batch(now), None);
-        batching.add(now, true, register("d"));
+        batching.enqueue_register(now, true, register("d"));
         assert_eq!(
             keys(batching.take_ready_batch(now)),
             Some(vec!["d".to_owned()]),
@@ -119,7 +119,7 @@ mod tests {
         batching.on_round_finished(batch);
         assert_eq!(keys(batching.take_ready_batch(now)), Some(vec!["b".to_owned(), "c".to_owned()]));
         batching.on_round_started((false, 2));
-        batching.add(now, false, register("e"));
+        batching.enqueue_register(now, false, register("e"));
         batching.on_round_finished(batch);
         assert_eq!((batching.take_ready_batch(now), batching.next_due()), (None, Some(later)));
         assert_eq!(keys(batching.take_ready_batch(later)), Some(vec!["e".to_owned()]));

@@ -23,14 +23,14 @@ pub(super) fn outcome_unknown_error() -> StoreError {
 
 /// Operations to execute on one register (one key of a shared store), together with their requester.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Task {
-    pub requester: Requester,
+pub(super) struct RegisterTask {
+    pub requester: TaskRequester,
     pub operations: TaskOperations,
 }
 
 /// The requester that is waiting for a task's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Requester {
+pub(super) enum TaskRequester {
     /// A local operation, and the index of the task within it.
     LocalOperation(CommandId, usize),
     /// A peer that forwarded the task, and the peer's round ID.
@@ -54,7 +54,7 @@ struct PendingOperation {
 
 #[derive(Debug, Default)]
 pub(super) struct PendingOperations {
-    pending: BTreeMap<CommandId, PendingOperation>,
+    operations_by_id: BTreeMap<CommandId, PendingOperation>,
     deadlines: BTreeSet<(Mono, CommandId)>,
     unsent_responses: Vec<(CommandId, Result<StoreOutcome>)>,
     pub forwarded_tasks: ForwardedTasks,
@@ -87,8 +87,8 @@ impl PendingOperations {
         command: CommandId,
         (operation, holders): (StoreOperation, Option<Vec<NodeId>>),
         deadline: Mono,
-    ) -> Vec<(String, Task)> {
-        if self.pending.len() >= PENDING_OPERATIONS_MAX {
+    ) -> Vec<(String, RegisterTask)> {
+        if self.operations_by_id.len() >= PENDING_OPERATIONS_MAX {
             self.unsent_responses.push((command, Err(NotApplied(TOO_MANY_OPERATIONS_MESSAGE.to_owned()))));
             return Vec::new();
         }
@@ -118,8 +118,8 @@ impl PendingOperations {
         let task = |(index, (key, act))| {
             (
                 key,
-                Task {
-                    requester: Requester::LocalOperation(command, index),
+                RegisterTask {
+                    requester: TaskRequester::LocalOperation(command, index),
                     operations: TaskOperations::Local(act),
                 },
             )
@@ -142,40 +142,40 @@ impl PendingOperations {
 
     fn insert(&mut self, id: CommandId, command: PendingOperation) {
         self.deadlines.insert((command.deadline, id));
-        self.pending.insert(id, command);
+        self.operations_by_id.insert(id, command);
     }
 
     /// Returns whether the requester of a task is still waiting for its result.
-    pub fn is_task_result_awaited(&self, task: &Task) -> bool {
+    pub fn is_task_result_awaited(&self, task: &RegisterTask) -> bool {
         match task.requester {
-            Requester::LocalOperation(command, _) => self.is_pending(command),
-            Requester::Peer(node, round) => self.forwarded_tasks.is_pending((node, round)),
+            TaskRequester::LocalOperation(command, _) => self.is_pending(command),
+            TaskRequester::Peer(node, round) => self.forwarded_tasks.is_pending((node, round)),
         }
     }
 
     /// Returns whether a local operation is still pending.
     pub fn is_pending(&self, command: CommandId) -> bool {
-        self.pending.contains_key(&command)
+        self.operations_by_id.contains_key(&command)
     }
 
     /// Returns the nodes that have the object's bytes, if the task commits an upload.
-    pub fn nodes_with_uploaded_bytes(&self, task: &Task) -> Option<&[NodeId]> {
-        let Requester::LocalOperation(command, _) = task.requester else { return None };
-        self.pending.get(&command)?.nodes_with_uploaded_bytes.as_deref()
+    pub fn nodes_with_uploaded_bytes(&self, task: &RegisterTask) -> Option<&[NodeId]> {
+        let TaskRequester::LocalOperation(command, _) = task.requester else { return None };
+        self.operations_by_id.get(&command)?.nodes_with_uploaded_bytes.as_deref()
     }
 
     /// Records that a task's write is being sent to the voters.
-    pub fn mark_write_sent(&mut self, task: &Task) {
-        if let Requester::LocalOperation(command, _) = task.requester
+    pub fn mark_write_sent(&mut self, task: &RegisterTask) {
+        if let TaskRequester::LocalOperation(command, _) = task.requester
             && task.operations != TaskOperations::Local(Act::Get)
-            && let Some(command) = self.pending.get_mut(&command)
+            && let Some(command) = self.operations_by_id.get_mut(&command)
         {
             command.has_sent_write = true;
         }
     }
 
     pub fn respond(&mut self, command: CommandId, result: Result<StoreOutcome>) {
-        if let Some(PendingOperation { deadline, .. }) = self.pending.remove(&command) {
+        if let Some(PendingOperation { deadline, .. }) = self.operations_by_id.remove(&command) {
             self.deadlines.remove(&(deadline, command));
             self.unsent_responses.push((command, result));
         }
@@ -183,23 +183,23 @@ impl PendingOperations {
 
     /// Completes a task with the result of each of its operations. `results` is empty if the task was not
     /// executed.
-    pub fn finish_task(&mut self, task: &Task, mut results: Vec<Result<Piece>>) {
+    pub fn finish_task(&mut self, task: &RegisterTask, mut results: Vec<Result<Piece>>) {
         match task.requester {
-            Requester::LocalOperation(command, index) => {
+            TaskRequester::LocalOperation(command, index) => {
                 let result = results.pop().unwrap_or_else(|| Err(outcome_unknown_error()));
                 self.record_task_result(command, index, result);
             }
-            Requester::Peer(node, round) if self.forwarded_tasks.finish((node, round)) => {
+            TaskRequester::Peer(node, round) if self.forwarded_tasks.finish((node, round)) => {
                 self.forwarded_results.push(((node, round), results));
             }
-            Requester::Peer(..) => {}
+            TaskRequester::Peer(..) => {}
         }
     }
 
     /// Records the result of one task of an operation. The operation completes with its last task or its
     /// first error.
     fn record_task_result(&mut self, id: CommandId, index: usize, result: Result<Piece>) {
-        let Some(command) = self.pending.get_mut(&id) else { return };
+        let Some(command) = self.operations_by_id.get_mut(&id) else { return };
         match result {
             Ok(task_result) => {
                 command.response_bytes +=
@@ -225,12 +225,12 @@ impl PendingOperations {
     }
 
     /// Fails the operations whose deadline has passed.
-    pub fn expire(&mut self, now: Mono) {
-        self.forwarded_tasks.expire(now);
+    pub fn fail_overdue_operations(&mut self, now: Mono) {
+        self.forwarded_tasks.remove_expired(now);
         while let Some((deadline, id)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            let may_be_written = self.pending.get(&id).is_some_and(|command| command.has_sent_write);
+            let may_be_written = self.operations_by_id.get(&id).is_some_and(|command| command.has_sent_write);
             let error = if may_be_written {
                 outcome_unknown_error()
             } else {

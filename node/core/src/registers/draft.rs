@@ -58,7 +58,7 @@ impl<'a> RegisterDraft<'a> {
 
     fn set_value(&mut self, value: Option<ByteVec>) {
         self.is_modified = true;
-        self.content.expires = self.limits.ttl.filter(|_| value.is_some()).map(|time| self.now + time);
+        self.content.expires = self.limits.value_ttl.filter(|_| value.is_some()).map(|time| self.now + time);
         self.content.value = value;
     }
 
@@ -80,8 +80,8 @@ impl<'a> RegisterDraft<'a> {
             .as_ref()
             .map_or(0, |value| value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES);
         let grown = (value.len() + self.key.len() + ENTRY_OVERHEAD_BYTES).saturating_sub(before) as u64;
-        if grown > 0 && self.store_size_bytes.saturating_add(grown) > self.limits.bytes_max {
-            let most = self.limits.bytes_max;
+        if grown > 0 && self.store_size_bytes.saturating_add(grown) > self.limits.total_bytes_max {
+            let most = self.limits.total_bytes_max;
             return Err(Refused(format!("the store is full: the manifest limits it to {most} bytes")));
         }
         Ok(())
@@ -189,7 +189,7 @@ mod tests {
     /// none.
     #[test]
     fn a_failed_forwarded_write_leaves_no_mark_and_no_partial_changes() {
-        let (terms, wall) = (StoreLimits { bytes_max: 1_000, ttl: None }, Wall(1));
+        let (terms, wall) = (StoreLimits { total_bytes_max: 1_000, value_ttl: None }, Wall(1));
         let mut draft = RegisterDraft::new(&Content::default(), "a", (terms, 0), wall);
         let set = |value: &[u8]| Act::Set(Some(value.to_vec().into()));
         let forwarded =

@@ -6,7 +6,7 @@
 //! register. After a timeout, the sender uses a higher ballot, and first checks for that mark to learn
 //! whether the task was executed.
 
-use super::commands::{Requester, Task, outcome_unknown_error};
+use super::commands::{RegisterTask, TaskRequester, outcome_unknown_error};
 use super::draft::{Act, Piece, TaskOperations};
 use super::proposing::TASKS_PER_ROUND_MAX;
 use super::round::RoundStage;
@@ -47,7 +47,7 @@ pub(super) struct ForwardedTasks {
 impl ForwardedTasks {
     /// Registers a forwarded task. Returns `false` if it is a duplicate or a limit is reached.
     fn try_add(&mut self, now: Mono, id: (NodeId, u64), bytes: usize) -> bool {
-        self.expire(now);
+        self.remove_expired(now);
         let has_capacity =
             self.task_sizes.len() < FORWARDED_TASKS_MAX && self.pending_bytes + bytes <= FORWARDED_BYTES_MAX;
         if !has_capacity || self.task_sizes.contains_key(&id) {
@@ -70,7 +70,7 @@ impl ForwardedTasks {
         bytes.is_some()
     }
 
-    pub fn expire(&mut self, now: Mono) {
+    pub fn remove_expired(&mut self, now: Mono) {
         while let Some((_, id)) = self.task_expiry_queue.pop_front_if(|(end, _)| *end <= now) {
             self.finish(id);
             self.task_sizes.remove(&id);
@@ -89,7 +89,7 @@ pub(super) struct WriteCoordinatorSelector {
 impl WriteCoordinatorSelector {
     /// Marks a workload's stores as busy, so that their writes are forwarded to a coordinator. Called after a
     /// conflict between proposers.
-    pub fn mark_busy(&mut self, now: Mono, workload: &WorkloadName) {
+    pub fn mark_stores_contended(&mut self, now: Mono, workload: &WorkloadName) {
         self.busy_until_by_workload.insert(workload.clone(), now + BUSY_STORE_DURATION);
     }
 
@@ -105,7 +105,7 @@ impl WriteCoordinatorSelector {
                     .get(workload)
                     .is_none_or(|until| *until < now + BUSY_STORE_DURATION / 2)
                 {
-                    self.mark_busy(now, workload);
+                    self.mark_stores_contended(now, workload);
                 }
             });
         }
@@ -158,8 +158,8 @@ impl Registers {
         else {
             return false;
         };
-        self.write_seq += 1;
-        let (mark, until) = ((self.writer_id, self.write_seq), ctx.now.mono + FORWARD_TIMEOUT);
+        self.write_sequence_number += 1;
+        let (mark, until) = ((self.writer_id, self.write_sequence_number), ctx.now.mono + FORWARD_TIMEOUT);
         let forwarded =
             ForwardedTask { mark, until: ballot_time_at(ctx.wall_time() + FORWARD_TIMEOUT), acts };
         if !round.is_read_only() {
@@ -173,9 +173,12 @@ impl Registers {
             round.record_attempt(mark, 0, forwarded.acts.iter().map(|act| vec![result(act)]).collect());
         }
         self.proposer_state.raise_ballot_floor(&register.0, forwarded.until);
-        let Some((number, voters)) =
-            self.proposer_state.enter_stage(ctx, register, RoundStage::Forwarded(coordinator), until)
-        else {
+        let Some((number, voters)) = self.proposer_state.enter_stage(
+            ctx,
+            register,
+            RoundStage::AwaitingCoordinator(coordinator),
+            until,
+        ) else {
             return false;
         };
         self.outbox.send(
@@ -252,9 +255,9 @@ impl Registers {
             return self.outbox.send(Some(from), round, RegisterBody::Refused(Ballot::default()));
         }
         let register = (workload, (store, key));
-        self.round_batcher.add(ctx.now.mono, false, register.clone());
-        let task = Task {
-            requester: Requester::Peer(from, round),
+        self.round_batcher.enqueue_register(ctx.now.mono, false, register.clone());
+        let task = RegisterTask {
+            requester: TaskRequester::Peer(from, round),
             operations: TaskOperations::Forwarded(forwarded),
         };
         self.proposer_state.enqueue_task(register, task);

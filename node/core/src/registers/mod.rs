@@ -40,7 +40,7 @@ use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
 use crate::replica::outbox::RegisterOutbox;
-use crate::replica::plan::CopyResult;
+use crate::replica::plan::StoreCopyOutcome;
 use crate::replica::{self, Replica, ReplicaDigest};
 use batching::RoundBatcher;
 use commands::PendingOperations;
@@ -77,11 +77,11 @@ pub enum StoreOutput {
 #[derive(Debug)]
 pub(crate) struct Registers {
     /// Time at which this node's process started.
-    started_at: Wall,
+    process_started_at: Wall,
     /// Random ID that identifies this process as a writer. Each write stores this ID and the value of
-    /// `write_seq` in the register, as a write mark.
+    /// `write_sequence_number` in the register, as a write mark.
     writer_id: u64,
-    write_seq: u64,
+    write_sequence_number: u64,
     pending_operations: PendingOperations,
     round_batcher: RoundBatcher,
     write_coordinator_selector: WriteCoordinatorSelector,
@@ -90,16 +90,16 @@ pub(crate) struct Registers {
     /// This node's replica of each workload's stores.
     replicas: BTreeMap<WorkloadName, Replica>,
     incoming_copies_by_workload: BTreeMap<WorkloadName, IncomingStoreCopy>,
-    unreported_copy_results: Vec<(WorkloadName, CopyResult)>,
+    unreported_copy_results: Vec<(WorkloadName, StoreCopyOutcome)>,
     served_copy_sessions: CopySessions,
     /// For each workload, the objects that were lost: no voter had their bytes when this node last copied the
     /// workload's stores.
-    lost_uploads: BTreeMap<WorkloadName, Vec<(replica::Key, UploadId)>>,
+    lost_uploads: BTreeMap<WorkloadName, Vec<(replica::RegisterKey, UploadId)>>,
     /// Nodes whose requests were addressed to an outdated voter set, each with the workload concerned.
     peers_with_outdated_voter_set: BTreeSet<(NodeId, WorkloadName)>,
     next_tombstone_cleanup_at: Mono,
     /// For each workload, the key after which the next cleanup scan continues.
-    cleanup_cursors: BTreeMap<WorkloadName, replica::Key>,
+    cleanup_cursors: BTreeMap<WorkloadName, replica::RegisterKey>,
     /// Time before which no tombstones are removed.
     keep_tombstones_until: Mono,
     outbox: RegisterOutbox,
@@ -110,9 +110,9 @@ impl Registers {
     /// Creates the state for a node that is starting.
     pub fn new(ctx: &mut Context) -> Self {
         Self {
-            started_at: ctx.wall_time(),
+            process_started_at: ctx.wall_time(),
             writer_id: ctx.rng.next_u64(),
-            write_seq: 0,
+            write_sequence_number: 0,
             pending_operations: PendingOperations::default(),
             round_batcher: RoundBatcher::default(),
             write_coordinator_selector: WriteCoordinatorSelector::default(),
@@ -150,7 +150,7 @@ impl Registers {
         } else {
             for (key, task) in self.pending_operations.start(id, (operation, holders), deadline) {
                 let register = (workload.clone(), (store.clone(), key));
-                self.round_batcher.add(
+                self.round_batcher.enqueue_register(
                     ctx.now.mono,
                     task.operations == TaskOperations::Local(Act::Get),
                     register.clone(),
@@ -230,7 +230,7 @@ impl Registers {
 
     /// Performs the retries, timeouts and cleanup that are due.
     pub fn advance(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
-        self.pending_operations.expire(ctx.now.mono);
+        self.pending_operations.fail_overdue_operations(ctx.now.mono);
         self.advance_rounds(ctx, view);
         self.advance_listings(ctx);
         self.advance_copies(ctx);
@@ -280,7 +280,7 @@ impl Registers {
 
     /// Removes and returns the results that this node's copying of stores from other voters has produced
     /// since the last call.
-    pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, CopyResult)> {
+    pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, StoreCopyOutcome)> {
         std::mem::take(&mut self.unreported_copy_results)
     }
 
@@ -296,7 +296,11 @@ impl Registers {
         let suffix = store_id("", StoreCreation::CreatedAt(created_at));
         let stores = self.replicas.get(workload).into_iter().flat_map(Replica::usage_by_store);
         let usage = |(store, keys, bytes): (&str, u64, u64)| {
-            Some(RosterStoreUsage { store: store.strip_suffix(&suffix)?.to_owned(), key_count: keys, bytes })
+            Some(RosterStoreUsage {
+                store: store.strip_suffix(&suffix)?.to_owned(),
+                key_count: keys,
+                size_bytes: bytes,
+            })
         };
         stores.filter_map(usage).collect()
     }
@@ -341,7 +345,7 @@ fn is_current_store(store: &str, since: StoreCreation) -> bool {
 }
 
 /// Identifies a register by its workload, store and key.
-type RegisterId = (WorkloadName, replica::Key);
+type RegisterId = (WorkloadName, replica::RegisterKey);
 
 fn register_address((workload, (store, key)): &RegisterId, change: Change) -> Place {
     Place { workload: workload.clone(), change, store: store.clone(), key: key.clone() }

@@ -2,7 +2,7 @@
 //! idle, the cached promise from its last write.
 
 use super::RegisterId;
-use super::commands::Task;
+use super::commands::RegisterTask;
 use super::round::{PaxosRound, RoundStage};
 use super::view::VoterSet;
 use crate::context::Context;
@@ -29,7 +29,7 @@ pub(super) struct CachedPromise {
 
 #[derive(Debug, Default)]
 pub(super) struct RegisterProposer {
-    pub waiting_tasks: VecDeque<Task>,
+    pub waiting_tasks: VecDeque<RegisterTask>,
     /// The round in progress. Boxed because most registers have none.
     pub round: Option<Box<PaxosRound>>,
     pub cached_promise: Option<CachedPromise>,
@@ -64,7 +64,7 @@ pub(super) struct ProposerState {
 }
 
 impl ProposerState {
-    pub fn enqueue_task(&mut self, register: RegisterId, task: Task) {
+    pub fn enqueue_task(&mut self, register: RegisterId, task: RegisterTask) {
         self.proposer_by_register.entry(register).or_default().waiting_tasks.push_back(task);
     }
 

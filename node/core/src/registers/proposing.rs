@@ -3,7 +3,7 @@
 mod retrying;
 
 use super::batching::RoundBatchId;
-use super::commands::Task;
+use super::commands::RegisterTask;
 use super::draft::{Piece, RegisterDraft, Result};
 use super::proposals::CachedPromise;
 use super::round::{AcceptPhase, AttemptOutcome, PaxosRound, RoundStage};
@@ -21,7 +21,8 @@ use std::time::Duration;
 
 /// Backoff after a conflict with another proposer. The actual delay is a random fraction of the backoff. For
 /// slow writes, the backoff starts at twice the average duration of a write instead.
-const CONFLICT_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(4), max: Duration::from_secs(1) };
+const CONFLICT_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_millis(4), max_delay: Duration::from_secs(1) };
 /// Timeout for the first responses to a read, which initially goes to only a quorum of voters. The remaining
 /// voters are queried after this time, or as soon as the first ones disagree.
 const INITIAL_READ_TIMEOUT: Duration = Duration::from_millis(50);
@@ -71,7 +72,7 @@ impl Registers {
         let commands = &self.pending_operations;
         proposal.waiting_tasks.retain(|task| commands.is_task_result_awaited(task));
         let count = proposal.waiting_tasks.len().min(TASKS_PER_ROUND_MAX);
-        let tasks: Vec<Task> = proposal.waiting_tasks.drain(..count).collect();
+        let tasks: Vec<RegisterTask> = proposal.waiting_tasks.drain(..count).collect();
         if tasks.is_empty() {
             if proposal.cached_promise.is_none() {
                 self.proposer_state.proposer_by_register.remove(register);
@@ -95,7 +96,7 @@ impl Registers {
         view: &RegistersView<'_>,
         register: &RegisterId,
         voters: VoterSet,
-        (tasks, batch): (Vec<Task>, Option<RoundBatchId>),
+        (tasks, batch): (Vec<RegisterTask>, Option<RoundBatchId>),
     ) {
         let (now, change) = (ctx.now.mono, voters.id);
         let proposal = self.proposer_state.proposer_by_register.entry(register.clone()).or_default();
@@ -144,7 +145,7 @@ impl Registers {
     pub(super) fn end_round(&mut self, register: &RegisterId) {
         let Some(proposal) = self.proposer_state.proposer_by_register.get_mut(register) else { return };
         let Some(round) = proposal.round.take() else { return };
-        round.batch.into_iter().for_each(|batch| self.round_batcher.on_round_finished(batch));
+        round.round_batch_id.into_iter().for_each(|batch| self.round_batcher.on_round_finished(batch));
         self.proposer_state.register_by_round_id.remove(&round.id);
         let is_idle = proposal.waiting_tasks.is_empty();
         if is_idle && proposal.cached_promise.is_none() {
@@ -179,7 +180,7 @@ impl Registers {
         results: Option<Vec<Vec<Result<Piece>>>>,
     ) {
         let terms = view.store_lookup.store_limits(&register.0, &register.1.0);
-        let terms = terms.unwrap_or(StoreLimits { bytes_max: 0, ttl: None });
+        let terms = terms.unwrap_or(StoreLimits { total_bytes_max: 0, value_ttl: None });
         let Some(round) =
             self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
         else {
@@ -198,7 +199,7 @@ impl Registers {
                     }
                 }
                 let mut draft = RegisterDraft::new(&base, &register.1.1, (terms, bytes), ctx.wall_time());
-                let lacks_bytes = |task: &Task| {
+                let lacks_bytes = |task: &RegisterTask| {
                     let is_quorum = |holders: &[NodeId]| {
                         Quorum(&round.voters.nodes).has_majority(|n| holders.contains(n))
                     };
@@ -206,14 +207,14 @@ impl Registers {
                         .nodes_with_uploaded_bytes(task)
                         .is_some_and(|holders| !is_quorum(holders))
                 };
-                let apply = |task: &Task| match lacks_bytes(task) {
+                let apply = |task: &RegisterTask| match lacks_bytes(task) {
                     true => vec![Err(NotApplied(VOTERS_CHANGED_MESSAGE.to_owned()))],
                     false => draft.apply_task(&task.operations, ballot),
                 };
                 let results: Vec<_> = round.tasks.iter().map(apply).collect();
                 if draft.is_modified {
-                    self.write_seq += 1;
-                    let mark = (self.writer_id, self.write_seq);
+                    self.write_sequence_number += 1;
+                    let mark = (self.writer_id, self.write_sequence_number);
                     let content = draft.into_content_with_write_ids(mark);
                     round.record_attempt(mark, content.writes, results.clone());
                     round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
@@ -249,8 +250,8 @@ impl Registers {
             next_ballot: next,
             content,
             store_size_bytes: bytes,
-            accepted_by: BTreeSet::new(),
-            results,
+            accepting_voters: BTreeSet::new(),
+            results_by_task: results,
         };
         let (stage, due) = (RoundStage::Accepting(Box::new(accepting)), ctx.now.mono + REQUEST_RESEND_DELAY);
         let Some((round_id, voters)) = self.proposer_state.enter_stage(ctx, register, stage, due) else {
@@ -291,15 +292,15 @@ impl Registers {
                 self.start_accept_phase(ctx, view, &register, (ballot, content, bytes), results);
             }
             (RegisterBody::Accepted, RoundStage::Accepting(accepting)) => {
-                accepting.accepted_by.insert(from);
+                accepting.accepting_voters.insert(from);
                 if round.is_write_accepted() {
                     self.finish_write(ctx, view, &register);
                 }
             }
-            (RegisterBody::Answered(results), RoundStage::Forwarded(_)) => {
+            (RegisterBody::Answered(results), RoundStage::AwaitingCoordinator(_)) => {
                 self.on_forward_response(ctx, view, &register, results);
             }
-            (RegisterBody::Refused(_), RoundStage::Forwarded(coordinator)) => {
+            (RegisterBody::Refused(_), RoundStage::AwaitingCoordinator(coordinator)) => {
                 let coordinator = *coordinator;
                 self.on_forward_failed(ctx, &register, coordinator);
             }
@@ -384,8 +385,14 @@ impl Registers {
         else {
             return;
         };
-        let AcceptPhase { ballot, next_ballot: next, content, store_size_bytes: bytes, results, .. } =
-            *accepting;
+        let AcceptPhase {
+            ballot,
+            next_ballot: next,
+            content,
+            store_size_bytes: bytes,
+            results_by_task: results,
+            ..
+        } = *accepting;
         let is_small = content.value.as_ref().is_none_or(|value| value.len() <= CACHED_VALUE_BYTES_MAX);
         proposal.cached_promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
             ballot,

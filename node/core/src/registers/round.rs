@@ -8,7 +8,7 @@
 //! that it had no effect.
 
 use super::batching::RoundBatchId;
-use super::commands::{Task, outcome_unknown_error};
+use super::commands::{RegisterTask, outcome_unknown_error};
 use super::draft::{Act, Piece, Result, TaskOperations};
 use super::view::VoterSet;
 use crate::common::Quorum;
@@ -22,7 +22,7 @@ pub(super) enum RoundStage {
     /// Waiting for the backoff delay to elapse before the next attempt.
     BackingOff,
     /// Waiting for the coordinator to which the tasks were forwarded.
-    Forwarded(NodeId),
+    AwaitingCoordinator(NodeId),
     Reading(BTreeMap<NodeId, (Ballot, Content)>),
     Preparing(Ballot, BTreeMap<NodeId, (Ballot, Content, u64)>),
     Accepting(Box<AcceptPhase>),
@@ -37,9 +37,9 @@ pub(super) struct AcceptPhase {
     pub content: Content,
     /// Size of the store in bytes.
     pub store_size_bytes: u64,
-    pub accepted_by: BTreeSet<NodeId>,
+    pub accepting_voters: BTreeSet<NodeId>,
     /// The result of each operation of each task.
-    pub results: Vec<Vec<Result<Piece>>>,
+    pub results_by_task: Vec<Vec<Result<Piece>>>,
 }
 
 /// A write attempt that may have taken effect.
@@ -47,8 +47,8 @@ pub(super) struct AcceptPhase {
 struct WriteAttempt {
     write_id: (u64, u64),
     /// The register's write count including this attempt.
-    write_count: u64,
-    results: Vec<Vec<Result<Piece>>>,
+    register_write_count: u64,
+    results_by_task: Vec<Vec<Result<Piece>>>,
 }
 
 #[derive(Debug)]
@@ -58,11 +58,11 @@ pub(super) struct PaxosRound {
     pub voters: VoterSet,
     pub stage: RoundStage,
     /// The tasks to execute. Empty if the round removes a tombstone.
-    pub tasks: Vec<Task>,
+    pub tasks: Vec<RegisterTask>,
     /// The batch in which the round was started.
-    pub batch: Option<RoundBatchId>,
+    pub round_batch_id: Option<RoundBatchId>,
     write_attempts: Vec<WriteAttempt>,
-    refusals: BTreeMap<NodeId, Ballot>,
+    refusals_by_voter: BTreeMap<NodeId, Ballot>,
     /// Whether all voters were queried, rather than only a quorum.
     pub has_queried_all_voters: bool,
     /// Start of the prepare phase of the write in progress.
@@ -85,7 +85,7 @@ impl PaxosRound {
     pub fn new(
         number: u64,
         voters: VoterSet,
-        (tasks, batch): (Vec<Task>, Option<RoundBatchId>),
+        (tasks, batch): (Vec<RegisterTask>, Option<RoundBatchId>),
         now: Mono,
     ) -> Self {
         let (attempts, refused) = (Vec::new(), BTreeMap::new());
@@ -94,9 +94,9 @@ impl PaxosRound {
             voters,
             stage: RoundStage::BackingOff,
             tasks,
-            batch,
+            round_batch_id: batch,
             write_attempts: attempts,
-            refusals: refused,
+            refusals_by_voter: refused,
             has_queried_all_voters: false,
             prepare_started_at: None,
             stage_deadline: now,
@@ -126,19 +126,19 @@ impl PaxosRound {
 
     /// Moves the round to `stage`, which times out at `due`.
     pub fn enter_stage(&mut self, stage: RoundStage, due: Mono) {
-        self.refusals.clear();
+        self.refusals_by_voter.clear();
         (self.stage, self.stage_deadline) = (stage, due);
     }
 
     /// Returns the voters that have not responded in the current stage.
     pub fn pending_voters(&self) -> Vec<NodeId> {
         let has_responded = |node: &NodeId| {
-            self.refusals.contains_key(node)
+            self.refusals_by_voter.contains_key(node)
                 || match &self.stage {
-                    RoundStage::BackingOff | RoundStage::Forwarded(_) => true,
+                    RoundStage::BackingOff | RoundStage::AwaitingCoordinator(_) => true,
                     RoundStage::Reading(held) => held.contains_key(node),
                     RoundStage::Preparing(_, promised) => promised.contains_key(node),
-                    RoundStage::Accepting(accepting) => accepting.accepted_by.contains(node),
+                    RoundStage::Accepting(accepting) => accepting.accepting_voters.contains(node),
                 }
         };
         self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
@@ -197,11 +197,11 @@ impl PaxosRound {
     pub fn earlier_attempt_outcome(&self, content: &Content) -> AttemptOutcome {
         let done = self.write_attempts.iter().find(|attempt| content.marks.contains(&attempt.write_id));
         if let Some(attempt) = done {
-            return AttemptOutcome::Applied(attempt.results.clone());
+            return AttemptOutcome::Applied(attempt.results_by_task.clone());
         }
         // So many other nodes have written since that the attempt's mark may have been evicted.
         let may_be_evicted = |attempt: &WriteAttempt| {
-            let since = content.writes.saturating_sub(attempt.write_count);
+            let since = content.writes.saturating_sub(attempt.register_write_count);
             content.marks.len() == WRITERS_MAX && since >= WRITERS_MAX as u64
         };
         if self.write_attempts.iter().any(may_be_evicted) {
@@ -217,13 +217,17 @@ impl PaxosRound {
 
     /// Records a write attempt, which may take effect from this point on.
     pub fn record_attempt(&mut self, mark: (u64, u64), write_count: u64, results: Vec<Vec<Result<Piece>>>) {
-        self.write_attempts.push(WriteAttempt { write_id: mark, write_count, results });
+        self.write_attempts.push(WriteAttempt {
+            write_id: mark,
+            register_write_count: write_count,
+            results_by_task: results,
+        });
     }
 
     /// Returns whether enough voters have accepted the write: a quorum, or all of them for a cleanup.
     pub fn is_write_accepted(&self) -> bool {
         let RoundStage::Accepting(accepting) = &self.stage else { return false };
-        let holds = |node: &NodeId| accepting.accepted_by.contains(node);
+        let holds = |node: &NodeId| accepting.accepting_voters.contains(node);
         if self.is_tombstone_removal() {
             self.voters.nodes.iter().all(holds)
         } else {
@@ -233,20 +237,20 @@ impl PaxosRound {
 
     /// Records a voter's refusal. Returns whether too many voters have refused for the stage to succeed.
     pub fn record_refusal(&mut self, node: NodeId, ballot: Ballot) -> bool {
-        self.refusals.insert(node, ballot);
-        let remaining = self.voters.nodes.len().saturating_sub(self.refusals.len());
+        self.refusals_by_voter.insert(node, ballot);
+        let remaining = self.voters.nodes.len().saturating_sub(self.refusals_by_voter.len());
         self.is_tombstone_removal() || remaining < Quorum(&self.voters.nodes).majority_size()
     }
 
     /// Returns whether any voter has refused.
     pub fn has_refusals(&self) -> bool {
-        !self.refusals.is_empty()
+        !self.refusals_by_voter.is_empty()
     }
 
     /// Returns the ballot that the next attempt must exceed, based on the ballots in the voters' refusals. A
     /// ballot that only a minority reports is ignored if its time is above `max_credible_us`.
     pub fn ballot_to_exceed(&self, max_credible_us: u64) -> Ballot {
-        let refused = |node: &NodeId| self.refusals.get(node).copied().unwrap_or_default();
+        let refused = |node: &NodeId| self.refusals_by_voter.get(node).copied().unwrap_or_default();
         let mut refused: Vec<Ballot> = self.voters.nodes.iter().map(refused).collect();
         refused.sort_unstable();
         let quorum_ballot =

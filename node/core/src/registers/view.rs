@@ -22,9 +22,9 @@ pub(crate) struct VoterSet {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct StoreLimits {
     /// Maximum total size of keys and values, in bytes.
-    pub bytes_max: u64,
+    pub total_bytes_max: u64,
     /// Time after which a value expires.
-    pub ttl: Option<Duration>,
+    pub value_ttl: Option<Duration>,
 }
 
 /// Queries about the voters and settings of workloads' stores.

@@ -8,7 +8,7 @@ use crate::entry::{Entry, StoreEntry};
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX};
 use crate::register::{Ballot, Content, KEY_BYTES_MAX, Place, RegisterBody, RegisterEntry};
-use crate::replica::{Key, Replica, is_valid_content};
+use crate::replica::{RegisterKey, Replica, is_valid_content};
 use orbweave_model::{NodeId, WorkloadName, wire};
 
 /// Number of bytes by which a store may exceed its size limit, to allow for concurrent writes.
@@ -54,12 +54,12 @@ impl Registers {
         }
         let (wall, batch, key) = (ctx.wall_time(), ctx.next_batch_id(), (store, key));
         let is_disk_writable = ctx.disk.is_writable();
-        let started = self.started_at;
+        let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         let terms = view.store_lookup.store_limits(&workload, &key.0);
         let is_index = object::container_of(&key.0).is_some();
         let overshoot = if is_index { CONTAINER_OVERSHOOT_BYTES_MAX } else { STORE_OVERSHOOT_BYTES_MAX };
-        let bytes_max = terms.map_or(0, |terms| terms.bytes_max).saturating_add(overshoot);
+        let bytes_max = terms.map_or(0, |terms| terms.total_bytes_max).saturating_add(overshoot);
         let is_within_limits = key.1.len() <= KEY_BYTES_MAX
             && replica.store_size_bytes(&key.0) <= bytes_max
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));
@@ -110,7 +110,7 @@ impl Registers {
             StoreEntry::Register(register) => register.workload.clone(),
             StoreEntry::Promised(workload, _) => workload.clone(),
         };
-        let started = self.started_at;
+        let started = self.process_started_at;
         let replica = self.replicas.entry(workload).or_insert_with(|| Replica::new(started));
         match entry {
             StoreEntry::Register(register) => replica.restore(register),
@@ -131,7 +131,7 @@ impl Registers {
             let removed = replica.remove_stores(is_gone);
             if !removed.is_empty() {
                 // Copies in progress may have listed these keys.
-                self.served_copy_sessions.close_all(workload);
+                self.served_copy_sessions.close_workload_sessions(workload);
                 self.lost_uploads.remove(workload);
             }
             for key in removed {
@@ -153,13 +153,13 @@ fn promise_limit_disk_key(workload: &WorkloadName) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}").into_bytes()
 }
 
-pub(super) fn register_disk_key(workload: &WorkloadName, (store, key): &Key) -> Vec<u8> {
+pub(super) fn register_disk_key(workload: &WorkloadName, (store, key): &RegisterKey) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
 }
 
 pub(super) fn register_disk_write(
     workload: &WorkloadName,
-    key: &Key,
+    key: &RegisterKey,
     ballot: Ballot,
     content: Content,
 ) -> Write {
@@ -172,7 +172,7 @@ pub(super) fn register_disk_write(
 
 pub(super) fn build_register_entry(
     workload: &WorkloadName,
-    key: &Key,
+    key: &RegisterKey,
     ballot: Ballot,
     content: &Content,
 ) -> RegisterEntry {

@@ -2,8 +2,8 @@
 //! the receiver.
 
 use super::{
-    Key, LOST_STATE_BALLOT_MARGIN_US, Register, RegisterRef, Replica, ballot_time_at, estimate_wire_bytes,
-    register_size,
+    LOST_STATE_BALLOT_MARGIN_US, Register, RegisterKey, RegisterRef, Replica, ballot_time_at,
+    estimate_wire_bytes, register_size,
 };
 use crate::io::BatchId;
 use crate::object;
@@ -13,11 +13,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 impl Replica {
     /// Returns the ballot of a register, or the lowest ballot if it was never written.
-    pub fn ballot(&self, key: &Key) -> Ballot {
+    pub fn accepted_ballot(&self, key: &RegisterKey) -> Ballot {
         self.registers.get(key).map_or(Ballot::default(), |register| register.accepted_ballot)
     }
 
-    pub fn get_register_if_written(&self, key: &Key) -> Option<RegisterRef<'_>> {
+    pub fn get_register_if_written(&self, key: &RegisterKey) -> Option<RegisterRef<'_>> {
         let Register { accepted_ballot: ballot, content, disk_write_batch: written_in, .. } =
             self.registers.get(key)?;
         let (bytes, wire_bytes) = (register_size(key, content), estimate_wire_bytes(key, content));
@@ -31,12 +31,17 @@ impl Replica {
         (*ballot != Ballot::default()).then_some(held)
     }
 
-    pub fn keys_after<'a>(&'a self, after: Option<&Key>) -> impl Iterator<Item = &'a Key> + use<'a> {
-        self.registers.range::<Key, _>((after.map_or(Unbounded, Excluded), Unbounded)).map(|(key, _)| key)
+    pub fn keys_after<'a>(
+        &'a self,
+        after: Option<&RegisterKey>,
+    ) -> impl Iterator<Item = &'a RegisterKey> + use<'a> {
+        self.registers
+            .range::<RegisterKey, _>((after.map_or(Unbounded, Excluded), Unbounded))
+            .map(|(key, _)| key)
     }
 
     /// Returns the keys of all container indexes.
-    pub fn container_index_keys(&self) -> impl Iterator<Item = &Key> {
+    pub fn container_index_keys(&self) -> impl Iterator<Item = &RegisterKey> {
         let keys = self.registers.range((object::index_of(""), String::new())..).map(|(key, _)| key);
         keys.take_while(|(store, _)| object::container_of(store).is_some())
     }
@@ -52,15 +57,21 @@ impl Replica {
     }
 
     /// Stores a register that was copied from another voter.
-    pub fn store_copied_register(&mut self, key: Key, ballot: Ballot, content: Content, batch: BatchId) {
+    pub fn store_copied_register(
+        &mut self,
+        key: RegisterKey,
+        ballot: Ballot,
+        content: Content,
+        batch: BatchId,
+    ) {
         let promised =
             self.registers.get(&key).map_or(ballot, |register| register.promised_ballot.max(ballot));
-        self.put(key, ballot, promised, content, batch);
+        self.put_register(key, ballot, promised, content, batch);
     }
 
     /// Records that a source of the current copy listed the register `key` under `ballot`. `source` is that
     /// source's bit in the bitmasks.
-    pub fn mark_listed_by_source(&mut self, key: &Key, source: u16, ballot: Ballot) {
+    pub fn mark_listed_by_source(&mut self, key: &RegisterKey, source: u16, ballot: Ballot) {
         if let Some(register) = self.registers.get_mut(key).filter(|_| ballot != Ballot::default()) {
             register.listed_by_sources_mask |= source;
             register.ballot_confirmed_by_sources_mask |=
@@ -69,7 +80,7 @@ impl Replica {
     }
 
     /// Returns whether any source of the current copy has listed a key.
-    pub fn is_listed_by_any_source(&self, key: &Key) -> bool {
+    pub fn is_listed_by_any_source(&self, key: &RegisterKey) -> bool {
         self.registers.get(key).is_some_and(|register| register.listed_by_sources_mask != 0)
     }
 
@@ -82,10 +93,10 @@ impl Replica {
 
     /// Removes the registers that no source in the bitmask `sources` listed, and returns their keys. Such
     /// registers were deleted, and the sources have already removed their tombstones.
-    pub fn remove_registers_unlisted_by_sources(&mut self, sources: u16) -> Vec<Key> {
+    pub fn remove_registers_unlisted_by_sources(&mut self, sources: u16) -> Vec<RegisterKey> {
         let unlisted =
             self.registers.extract_if(.., |_, register| register.listed_by_sources_mask & sources == 0);
-        let removed: Vec<(Key, Register)> = unlisted.collect();
+        let removed: Vec<(RegisterKey, Register)> = unlisted.collect();
         removed.iter().for_each(|(key, register)| self.subtract_from_stats(key, register));
         removed.into_iter().map(|(key, _)| key).collect()
     }
@@ -96,7 +107,7 @@ impl Replica {
         &self,
         sources: u16,
         quorum: usize,
-    ) -> Vec<(Key, (Ballot, Content))> {
+    ) -> Vec<(RegisterKey, (Ballot, Content))> {
         let is_unconfirmed = |register: &Register| {
             ((register.ballot_confirmed_by_sources_mask & sources).count_ones() as usize) < quorum
         };

@@ -50,7 +50,7 @@ const PAGE_KEYS_MAX: usize = 1_000;
 const PAGE_BYTES_MAX: usize = 256 * 1024;
 
 /// Identifies a register within a workload: the store and the key.
-pub(crate) type Key = (String, String);
+pub(crate) type RegisterKey = (String, String);
 
 /// Converts a wall-clock time to a ballot time in microseconds.
 pub(crate) fn ballot_time_at(wall: Wall) -> u64 {
@@ -106,7 +106,7 @@ pub(crate) struct ReplicaDigest {
 /// A voter's copy of all registers in one workload's stores.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    registers: BTreeMap<Key, Register>,
+    registers: BTreeMap<RegisterKey, Register>,
     /// Lowest acceptable ballot. Lower ballots are rejected for all registers.
     ballot_floor: Ballot,
     /// An additional lower limit on ballots, derived from the clock at startup. It is ignored if that clock
@@ -143,7 +143,7 @@ impl Replica {
     pub fn restore(&mut self, entry: RegisterEntry) {
         let RegisterEntry { store, key, ballot, content, .. } = entry;
         self.raise_ballot_floor(Ballot(ballot.0.saturating_add(NEXT_BALLOT_AHEAD_MAX_US + 1), 0));
-        self.put((store, key), ballot, ballot, content, BatchId(0));
+        self.put_register((store, key), ballot, ballot, content, BatchId(0));
     }
 
     /// Restores the limit on promised ballots that was persisted before the restart, so that all ballots up
@@ -157,7 +157,14 @@ impl Replica {
         self.highest_promised_ballot = self.highest_promised_ballot.max(floor);
     }
 
-    fn put(&mut self, key: Key, ballot: Ballot, promised: Ballot, content: Content, written_in: BatchId) {
+    fn put_register(
+        &mut self,
+        key: RegisterKey,
+        ballot: Ballot,
+        promised: Ballot,
+        content: Content,
+        written_in: BatchId,
+    ) {
         let new = bytes_counted_toward_limit(&key, &content);
         let size = self.store_stats.entry(key.0.clone()).or_default();
         (size.register_count, size.bytes_counted_toward_limit) =
@@ -198,7 +205,7 @@ impl Replica {
 
     fn subtract_from_stats(
         &mut self,
-        key: &Key,
+        key: &RegisterKey,
         Register { accepted_ballot: ballot, content, .. }: &Register,
     ) {
         if let Some(size) = self.store_stats.get_mut(&key.0) {
@@ -214,7 +221,7 @@ impl Replica {
         }
     }
 
-    fn promised_ballot(&self, key: &Key, wall: Wall) -> Ballot {
+    fn promised_ballot(&self, key: &RegisterKey, wall: Wall) -> Ballot {
         let was_clock_wrong =
             self.startup_ballot_floor.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US);
         let floor = if was_clock_wrong {
@@ -225,7 +232,7 @@ impl Replica {
         self.registers.get(key).map_or(floor, |register| register.promised_ballot.max(floor))
     }
 
-    pub fn read(&self, key: &Key) -> DeferredResponse {
+    pub fn read(&self, key: &RegisterKey) -> DeferredResponse {
         match self.registers.get(key) {
             Some(register) => (
                 RegisterBody::Held(register.accepted_ballot, register.content.clone()),
@@ -235,7 +242,7 @@ impl Replica {
         }
     }
 
-    pub fn prepare(&mut self, key: Key, ballot: Ballot, wall: Wall) -> DeferredResponse {
+    pub fn prepare(&mut self, key: RegisterKey, ballot: Ballot, wall: Wall) -> DeferredResponse {
         let promised = self.promised_ballot(&key, wall);
         if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
             return (RegisterBody::Refused(promised), BatchId(0));
@@ -247,7 +254,7 @@ impl Replica {
             let (content, batch) = (register.content.clone(), register.disk_write_batch);
             return (RegisterBody::Promised(register.accepted_ballot, content, bytes), batch);
         }
-        self.put(key, Ballot::default(), ballot, Content::default(), BatchId(0));
+        self.put_register(key, Ballot::default(), ballot, Content::default(), BatchId(0));
         (RegisterBody::Promised(Ballot::default(), Content::default(), bytes), BatchId(0))
     }
 
@@ -279,7 +286,7 @@ impl Replica {
     /// was promised earlier.
     pub fn accept(
         &mut self,
-        key: &Key,
+        key: &RegisterKey,
         (ballot, next): (Ballot, Option<Ballot>),
         content: &Content,
         (wall, batch): (Wall, BatchId),
@@ -294,13 +301,13 @@ impl Replica {
         let next =
             next.filter(|next| !is_duplicate && next.0 <= ballot.0.saturating_add(NEXT_BALLOT_AHEAD_MAX_US));
         let promised = promised.max(ballot).max(next.unwrap_or_default());
-        self.put(key.clone(), ballot, promised, content.clone(), batch);
+        self.put_register(key.clone(), ballot, promised, content.clone(), batch);
         Ok(())
     }
 
     /// Removes a deleted register, once all voters have its tombstone under `ballot`. Returns whether the
     /// register was removed.
-    pub fn remove_tombstone(&mut self, key: &Key, ballot: Ballot) -> bool {
+    pub fn remove_tombstone(&mut self, key: &RegisterKey, ballot: Ballot) -> bool {
         let is_tombstone = |register: &Register| {
             register.accepted_ballot == ballot
                 && register.promised_ballot == ballot
@@ -318,7 +325,7 @@ impl Replica {
     }
 
     /// Returns a page of a store's keys that follow `after`.
-    pub fn list_keys(&self, (store, after): &Key) -> RegisterBody {
+    pub fn list_keys(&self, (store, after): &RegisterKey) -> RegisterBody {
         let bounds = (Excluded((store.clone(), after.clone())), Unbounded);
         // The empty string means "from the start" but is also a valid key, so include it.
         let first = after.is_empty().then(|| self.registers.get_key_value(&(store.clone(), String::new())));
@@ -341,12 +348,15 @@ impl Replica {
     /// Returns a page of the registers that follow `after`, for another voter to copy.
     pub fn registers_page_for_copy(
         &self,
-        after: Option<&Key>,
-        entry: impl Fn(&Key, Ballot, &Content) -> RegisterEntry,
+        after: Option<&RegisterKey>,
+        entry: impl Fn(&RegisterKey, Ballot, &Content) -> RegisterEntry,
     ) -> DeferredResponse {
         let mut rest = self
             .registers
-            .range::<Key, (Bound<&Key>, Bound<&Key>)>((after.map_or(Unbounded, Excluded), Unbounded))
+            .range::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>((
+                after.map_or(Unbounded, Excluded),
+                Unbounded,
+            ))
             .peekable();
         let (mut page, mut bytes, mut batch) = (Vec::new(), 0, BatchId(0));
         while bytes < PAGE_BYTES_MAX as u64
@@ -372,7 +382,7 @@ impl Replica {
             register.accepted_ballot == Ballot::default() && register.promised_ballot.0 < before
         };
         let mut floor = Ballot::default();
-        let old: Vec<(Key, Register)> =
+        let old: Vec<(RegisterKey, Register)> =
             self.registers.extract_if(.., |_, register| is_old(register)).collect();
         for (key, register) in old {
             floor = floor.max(register.promised_ballot);
@@ -385,15 +395,16 @@ impl Replica {
     /// whether it has a value.
     pub fn deleted_or_expired_registers(
         &self,
-        after: Option<&Key>,
+        after: Option<&RegisterKey>,
         wall: Wall,
-    ) -> impl Iterator<Item = (&Key, Ballot, bool)> {
+    ) -> impl Iterator<Item = (&RegisterKey, Ballot, bool)> {
         let is_dead = move |register: &Register| {
             let Content { value, expires, .. } = &register.content;
             value.is_none() || expires.is_some_and(|expires| expires <= wall)
         };
         let bounds = (after.map_or(Unbounded, Excluded), Unbounded);
-        let registers = self.registers.range::<Key, (Bound<&Key>, Bound<&Key>)>(bounds);
+        let registers =
+            self.registers.range::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>(bounds);
         let deleted = registers.filter(move |(_, register)| is_dead(register));
         deleted.map(|(key, register)| {
             (key, register.accepted_ballot.max(register.promised_ballot), register.content.value.is_some())
@@ -401,7 +412,7 @@ impl Replica {
     }
 
     /// Removes the stores for which `is_gone` returns `true`, and returns the keys of the removed registers.
-    pub fn remove_stores(&mut self, is_gone: impl Fn(&str) -> bool) -> Vec<Key> {
+    pub fn remove_stores(&mut self, is_gone: impl Fn(&str) -> bool) -> Vec<RegisterKey> {
         if !self.store_stats.keys().any(|store| is_gone(store)) {
             return Vec::new();
         }
@@ -457,7 +468,7 @@ fn digest_contribution(ballot: Ballot, content: &Content) -> u64 {
 }
 
 /// Returns the number of bytes that a register counts towards its store's size limit.
-fn bytes_counted_toward_limit(key: &Key, content: &Content) -> u64 {
+fn bytes_counted_toward_limit(key: &RegisterKey, content: &Content) -> u64 {
     match &content.value {
         Some(value) if object::container_of(&key.0).is_some() => object::counted(&key.1, value),
         _ => register_size(key, content),
@@ -465,18 +476,18 @@ fn bytes_counted_toward_limit(key: &Key, content: &Content) -> u64 {
 }
 
 /// Estimates the memory that a register uses on a voter.
-fn estimate_memory_bytes(key: &Key, content: &Content) -> u64 {
+fn estimate_memory_bytes(key: &RegisterKey, content: &Content) -> u64 {
     register_size(key, content) + ENTRY_MEMORY_OVERHEAD_BYTES
 }
 
-fn estimate_wire_bytes(key: &Key, content: &Content) -> u64 {
+fn estimate_wire_bytes(key: &RegisterKey, content: &Content) -> u64 {
     register_size(key, content)
         + (ENCODED_WRITE_ID_BYTES * content.marks.len()) as u64
         + WORKLOAD_AND_STORE_NAME_BYTES
 }
 
 /// Returns the size of a register in a key-value store, in bytes.
-pub(crate) fn register_size((_, key): &Key, content: &Content) -> u64 {
+pub(crate) fn register_size((_, key): &RegisterKey, content: &Content) -> u64 {
     (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_OVERHEAD_BYTES) as u64
 }
 

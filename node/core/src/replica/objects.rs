@@ -6,7 +6,7 @@ use crate::common::{Backoff, Quorum};
 use crate::context::Context;
 use crate::durability::{FetchOutcome, ObjectFetch};
 use crate::object::{self, ObjectEntry, Version};
-use crate::replica::{Key, Replica};
+use crate::replica::{RegisterKey, Replica};
 use orbweave_model::{Mono, UploadId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const CONCURRENT_OBJECT_FETCHES_MAX: usize = 16;
 const OBJECT_FETCH_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_millis(200), max: Duration::from_secs(5) };
+    Backoff { initial_delay: Duration::from_millis(200), max_delay: Duration::from_secs(5) };
 /// Number of consecutive attempts in which all voters must report an object absent before it is considered
 /// lost.
 const NOT_FOUND_ATTEMPTS_BEFORE_OBJECT_LOST: u32 = 6;
@@ -34,11 +34,11 @@ type ReplicaAndUnmergedRegisters<'a> = (&'a Replica, &'a UnmergedRegisters);
 pub(crate) struct ObjectCopy {
     /// Uploads that need no further fetch, because they are on this node's disk or lost.
     fetched_or_lost_uploads: BTreeSet<UploadId>,
-    lost_uploads: Vec<(Key, UploadId)>,
+    lost_uploads: Vec<(RegisterKey, UploadId)>,
     copied_bytes: u64,
     /// Objects to fetch, ordered by the time of the next attempt.
-    fetch_queue: BTreeMap<(Mono, Key), FetchAttempts>,
-    fetches_in_flight: BTreeMap<u64, (Key, Version, FetchAttempts)>,
+    fetch_queue: BTreeMap<(Mono, RegisterKey), FetchAttempts>,
+    fetches_in_flight: BTreeMap<u64, (RegisterKey, Version, FetchAttempts)>,
     /// Start time of the pass in progress.
     pass_started_at: Option<Mono>,
     completed_pass_count: u32,
@@ -82,7 +82,7 @@ impl ObjectCopy {
         self.copied_bytes
     }
 
-    pub fn into_lost_uploads(self) -> Vec<(Key, UploadId)> {
+    pub fn into_lost_uploads(self) -> Vec<(RegisterKey, UploadId)> {
         self.lost_uploads
     }
 
@@ -140,7 +140,7 @@ impl ObjectCopy {
 
     fn start_pass(&mut self, now: Mono, local @ (replica, stash): ReplicaAndUnmergedRegisters<'_>) {
         let stashed = stash.keys().filter(|(store, _)| object::container_of(store).is_some());
-        let is_missing = |key: &&Key| {
+        let is_missing = |key: &&RegisterKey| {
             newest_version(local, key).is_some_and(|version| {
                 let is_in_flight =
                     self.fetches_in_flight.values().any(|(_, other, _)| other.upload == version.upload);
@@ -183,17 +183,17 @@ impl ObjectCopy {
 }
 
 /// Returns the number of lost objects that have not since been replaced or deleted.
-pub(crate) fn count_remaining_lost_objects(lost: &[(Key, UploadId)], replica: &Replica) -> u64 {
+pub(crate) fn count_remaining_lost_objects(lost: &[(RegisterKey, UploadId)], replica: &Replica) -> u64 {
     let stash = BTreeMap::new();
-    let is_listed = |(key, upload): &&(Key, UploadId)| {
+    let is_listed = |(key, upload): &&(RegisterKey, UploadId)| {
         newest_version((replica, &stash), key).is_some_and(|version| version.upload == *upload)
     };
     lost.iter().filter(is_listed).count() as u64
 }
 
 /// Returns the newest locally known version of an object.
-fn newest_version((replica, stash): ReplicaAndUnmergedRegisters<'_>, key: &Key) -> Option<Version> {
-    let stashed = stash.get(key).filter(|(ballot, ..)| *ballot > replica.ballot(key));
+fn newest_version((replica, stash): ReplicaAndUnmergedRegisters<'_>, key: &RegisterKey) -> Option<Version> {
+    let stashed = stash.get(key).filter(|(ballot, ..)| *ballot > replica.accepted_ballot(key));
     let content = stashed
         .map(|(_, content, _)| content)
         .or_else(|| Some(replica.get_register_if_written(key)?.content))?;

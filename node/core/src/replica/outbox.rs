@@ -19,7 +19,7 @@ const SHORT_RESPONSE_BYTES: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct RegisterOutbox {
     queued_messages_by_peer: BTreeMap<NodeId, VecDeque<RegisterMessage>>,
-    loopback: VecDeque<RegisterMessage>,
+    loopback_messages: VecDeque<RegisterMessage>,
     /// Responses that wait for the disk, by the batch of writes that must be durable before they are sent.
     responses_awaiting_disk_batch: BTreeMap<BatchId, Vec<(Option<NodeId>, RegisterMessage)>>,
     last_durable_batch: BatchId,
@@ -71,7 +71,7 @@ impl RegisterOutbox {
         let message = RegisterMessage { round, body };
         match to {
             Some(node) => self.queued_messages_by_peer.entry(node).or_default().push_back(message),
-            None => self.loopback.push_back(message),
+            None => self.loopback_messages.push_back(message),
         }
     }
 
@@ -122,7 +122,7 @@ impl RegisterOutbox {
     }
 
     pub fn poll_loopback(&mut self) -> Option<RegisterMessage> {
-        self.loopback.pop_front()
+        self.loopback_messages.pop_front()
     }
 
     pub fn poll_messages(&mut self) -> Option<(NodeId, Vec<RegisterMessage>)> {

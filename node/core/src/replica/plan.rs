@@ -1,6 +1,6 @@
 //! The parameters and the result of a copy of a workload's stores.
 
-use super::Key;
+use super::RegisterKey;
 use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
 use crate::register::{Ballot, Content};
@@ -43,7 +43,7 @@ pub(crate) enum CopyGoal {
 
 /// The outcome of copying a workload's stores to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CopyResult {
+pub(crate) enum StoreCopyOutcome {
     /// Only recent writes are left to copy.
     NearlyComplete,
     /// This node may vote in the given voter set.
@@ -53,4 +53,4 @@ pub(crate) enum CopyResult {
 
 /// Copied registers that are newer than those in the local replica and not yet merged into it, each with the
 /// bitmask of the sources that listed its ballot.
-pub(crate) type UnmergedRegisters = BTreeMap<Key, (Ballot, Content, u16)>;
+pub(crate) type UnmergedRegisters = BTreeMap<RegisterKey, (Ballot, Content, u16)>;

@@ -7,7 +7,7 @@ use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListing
 use crate::object;
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
 use crate::replica::outbox::RegisterOutbox;
-use crate::replica::{Key, register_size};
+use crate::replica::{RegisterKey, register_size};
 use orbweave_model::{Backoff, Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Minimum and maximum request timeout. The timeout adapts to the observed response time.
 const REQUEST_TIMEOUT_RANGE: Backoff =
-    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(8) };
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(8) };
 /// Maximum total size in bytes of the registers requested in one fetch. A fetch always requests at least one
 /// register.
 const FETCH_BYTES_MAX: u64 = 256 * 1024;
@@ -36,10 +36,10 @@ pub(crate) struct CopySource {
     session_nonce: u64,
     next_page_number: u64,
     /// The last key that the source listed. A source that runs an older release continues after this key.
-    last_listed_key: Option<Key>,
+    last_listed_key: Option<RegisterKey>,
     /// The keys of the last page that have not been copied yet, with their ballots and sizes.
-    keys_to_fetch: BTreeMap<Key, (Ballot, u64)>,
-    requested_keys: Vec<Key>,
+    keys_to_fetch: BTreeMap<RegisterKey, (Ballot, u64)>,
+    requested_keys: Vec<RegisterKey>,
     /// The voter status that the source reported with the final page of its key listing.
     /// `voter_status_when_fully_copied` is the most recent such status for which all listed keys have been
     /// copied.
@@ -70,7 +70,7 @@ impl CopySource {
             voter_status_when_fully_copied: None,
             request_sent_at: None,
             last_response_at: Mono(0),
-            request_timeout: REQUEST_TIMEOUT_RANGE.initial,
+            request_timeout: REQUEST_TIMEOUT_RANGE.initial_delay,
             next_request_at: ctx.now.mono,
         }
     }
@@ -93,7 +93,7 @@ impl CopySource {
     }
 
     /// Returns the keys that were requested from this source and have not timed out.
-    pub fn keys_in_flight(&self, now: Mono) -> &[Key] {
+    pub fn keys_in_flight(&self, now: Mono) -> &[RegisterKey] {
         if self.request_sent_at.is_some() && now < self.next_request_at { &self.requested_keys } else { &[] }
     }
 
@@ -127,7 +127,7 @@ impl CopySource {
         if let Some(sent) = self.request_sent_at.take() {
             self.request_timeout = (4 * now.since(sent))
                 .max(self.request_timeout / 2)
-                .clamp(REQUEST_TIMEOUT_RANGE.initial, REQUEST_TIMEOUT_RANGE.max);
+                .clamp(REQUEST_TIMEOUT_RANGE.initial_delay, REQUEST_TIMEOUT_RANGE.max_delay);
         }
         (self.next_request_at, self.last_response_at) = (now, now);
     }
@@ -157,7 +157,7 @@ impl CopySource {
     }
 
     /// Removes the keys for which `is_copied` returns `true` from the needed keys.
-    pub fn remove_copied_keys(&mut self, mut is_copied: impl FnMut(&Key, Ballot) -> bool) {
+    pub fn remove_copied_keys(&mut self, mut is_copied: impl FnMut(&RegisterKey, Ballot) -> bool) {
         let mut copied = 0_u64;
         self.keys_to_fetch.retain(|key, (ballot, bytes)| {
             let is_copied = is_copied(key, *ballot);
@@ -179,7 +179,7 @@ impl CopySource {
         &mut self,
         now: Mono,
         (node, workload, plan): (NodeId, &WorkloadName, &CopyPlan),
-        requested: &mut BTreeSet<Key>,
+        requested: &mut BTreeSet<RegisterKey>,
         outbox: &mut RegisterOutbox,
     ) {
         if self.request_sent_at.is_some() && now < self.next_request_at {

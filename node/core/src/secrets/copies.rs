@@ -1,7 +1,7 @@
 //! Replication of secrets: the mesh keeps three copies of every secret, whether or not a workload uses it.
 //!
 //! Each holder of a secret queries other nodes for their copies, and collects the responses in a
-//! [`CopyCensus`]. If there are too few copies, the holder encrypts the value for the best candidates and
+//! [`SecretCopyCensus`]. If there are too few copies, the holder encrypts the value for the best candidates and
 //! sends it to them. If enough other holders rank before it, it deletes its own copy unless it needs the
 //! value. All nodes use the same ranking, so the first three holders never delete their copies.
 
@@ -56,7 +56,7 @@ pub struct EncryptedSecretCopy {
     pub recipient: NodeId,
     /// The secret's name.
     #[n(1)]
-    pub name: String,
+    pub secret_name: String,
     /// The value, encrypted for the new holder.
     #[n(2)]
     pub encrypted_value: ByteVec,
@@ -93,7 +93,7 @@ pub struct SecretInventory {
 
 /// A survey of which nodes store which secret values, built from the inventories of the nodes that responded.
 #[derive(Debug, Clone, Default)]
-pub struct CopyCensus(Vec<NodeSecretHoldings>);
+pub struct SecretCopyCensus(Vec<NodeSecretHoldings>);
 
 #[derive(Debug, Clone)]
 struct NodeSecretHoldings {
@@ -129,12 +129,12 @@ impl NodeSecretHoldings {
 
     /// Returns the key by which holders of a secret value are ranked. Nodes that need the value anyway rank
     /// first, so that it is stored on as few other nodes as possible.
-    fn sort_key(&self, value: &Hash) -> (bool, bool, Hash) {
+    fn holder_sort_key(&self, value: &Hash) -> (bool, bool, Hash) {
         (self.is_permanently_drained, !self.inventory.required_value_hashes.contains(value), self.holder_rank)
     }
 }
 
-impl CopyCensus {
+impl SecretCopyCensus {
     /// Returns the inventories of the nodes that have the secret value with the hash `value` on disk,
     /// including drained nodes.
     pub fn holders(&self, value: Hash) -> impl Iterator<Item = &SecretInventory> {
@@ -196,7 +196,8 @@ impl CopyCensus {
         let confirmed = self.0.iter().filter(|entry| {
             entry.has_copy_counting_toward_target(&value) && !entry.inventory.is_assumed_for_legacy_node
         });
-        confirmed.filter(|entry| entry.sort_key(&value) < own.sort_key(&value)).count() >= TARGET_COPY_COUNT
+        confirmed.filter(|entry| entry.holder_sort_key(&value) < own.holder_sort_key(&value)).count()
+            >= TARGET_COPY_COUNT
     }
 
     /// Returns how a secret value would be under-replicated if `node` were stopped. Returns `None` if the
@@ -262,7 +263,7 @@ impl Secrets<'_> {
 
     /// Returns the inventory of this node's secret values, given the node's `name` and the hashes of the
     /// values on its disk.
-    pub fn inventory(self, name: String, saved: BTreeSet<Hash>) -> SecretInventory {
+    pub fn own_inventory(self, name: String, saved: BTreeSet<Hash>) -> SecretInventory {
         let needed = self.stored_secrets().filter(|stored| stored.retention == Keep::Yes);
         SecretInventory {
             node: self.ctx.me,
@@ -294,7 +295,7 @@ impl Secrets<'_> {
 
     /// Builds a survey of the copies of secrets from `inventories` and this node's records. Only the first
     /// inventory of each node is used.
-    pub fn build_census(self, inventories: Vec<SecretInventory>, zones: &[ZoneReport]) -> CopyCensus {
+    pub fn build_census(self, inventories: Vec<SecretInventory>, zones: &[ZoneReport]) -> SecretCopyCensus {
         let mut seen = BTreeSet::new();
         let entry = |mut inventory: SecretInventory| {
             let node = inventory.node;
@@ -313,7 +314,7 @@ impl Secrets<'_> {
                 holder_rank: self.holder_rank(node),
             })
         };
-        CopyCensus(inventories.into_iter().filter_map(entry).collect())
+        SecretCopyCensus(inventories.into_iter().filter_map(entry).collect())
     }
 }
 
@@ -325,7 +326,7 @@ mod tests {
 
     /// Builds a census from nodes in order of rank, each given as a zone and flags: `h` for holder, `n` for
     /// needed, `l` for leaving, `a` for assumed.
-    fn census(nodes: &[(&str, &str)]) -> CopyCensus {
+    fn census(nodes: &[(&str, &str)]) -> SecretCopyCensus {
         let entry = |(number, (zone, flags)): (u8, &(&str, &str))| {
             let set = |flag| flags.contains(flag).then_some(VALUE).into_iter().collect();
             let inventory = SecretInventory {
@@ -344,7 +345,7 @@ mod tests {
                 holder_rank: Hash([number; 32]),
             }
         };
-        CopyCensus((0..).zip(nodes).map(entry).collect())
+        SecretCopyCensus((0..).zip(nodes).map(entry).collect())
     }
 
     fn node(number: u8) -> NodeId {

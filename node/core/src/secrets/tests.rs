@@ -57,7 +57,7 @@ impl Fixture {
             record_store: &store,
             authority: &papers.authority,
             is_multi_zone: false,
-            names: &ShortIdNames,
+            node_names: &ShortIdNames,
         };
         catalogue.resolve_effective_spec(&mut ctx, &view, &"shop".parse().unwrap());
         Self {
@@ -205,8 +205,11 @@ fn copies_and_withheld_values_keep_their_encoding() {
     use copies::{CensusScope, EncryptedSecretCopy, SecretControlMessage, SecretInventory};
     use orbweave_golden::pinned;
     let (node, revoked) = (NodeId([4; 32]), PublicKey([5; 32]));
-    let copy =
-        Some(EncryptedSecretCopy { recipient: node, name: "token".into(), encrypted_value: vec![1].into() });
+    let copy = Some(EncryptedSecretCopy {
+        recipient: node,
+        secret_name: "token".into(),
+        encrypted_value: vec![1].into(),
+    });
     let control = pinned!(
         "secret-control",
         &wire::encode(&SecretControlMessage { census_scope: Some(CensusScope::Zone), copy_to_store: copy })
@@ -237,7 +240,7 @@ fn no_copy_is_sealed_to_a_node_that_only_a_peer_reports() {
     fixture.nodes.insert(key(2).node_id(), Arc::new(fixture.info(2, "edge")));
     let inventory = |number| copies::SecretInventory {
         node: key(number).node_id(),
-        ..fixture.secrets().inventory(String::new(), BTreeSet::new())
+        ..fixture.secrets().own_inventory(String::new(), BTreeSet::new())
     };
     let census = fixture.secrets().build_census(vec![inventory(2), inventory(2), inventory(3)], &[]);
     assert_eq!(census.copy_recipients(HASH, "north"), [key(2).node_id()]);

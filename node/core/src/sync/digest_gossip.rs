@@ -4,7 +4,7 @@
 //! so each record is sent to each node once. A node announces a record for a fixed number of rounds.
 //! Reconciliation reaches the nodes that were missed.
 
-use super::Sync;
+use super::RecordSync;
 use super::view::SyncView;
 use crate::context::Context;
 use crate::io::Output;
@@ -125,7 +125,7 @@ impl AnnouncementQueue {
     }
 }
 
-impl Sync {
+impl RecordSync {
     /// Queues a new record that did not arrive by libp2p gossip for announcement within the zone.
     pub(crate) fn announce_in_zone(&mut self, ctx: &mut Context, view: &SyncView<'_>, record: &Record) {
         if view.is_gossip_enabled || view.wire_version != WireVersion::Current {
@@ -174,7 +174,7 @@ impl Sync {
 
     /// Cancels the pending relay of a record that arrived by libp2p gossip, because another node has already
     /// published it.
-    pub(crate) fn cancel_relay(&mut self, bytes: &[u8]) {
+    pub(crate) fn cancel_gossip_relay(&mut self, bytes: &[u8]) {
         if !self.digest_gossip.relay_due_at_by_record.is_empty() {
             let digest = Hash::of(bytes);
             self.digest_gossip.relay_due_at_by_record.retain(|key, _| key.digest != digest);

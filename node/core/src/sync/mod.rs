@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The state of record propagation to and from peers.
-pub(crate) struct Sync {
+pub(crate) struct RecordSync {
     /// Reconciliations in progress, each with its deadline.
     sessions: BTreeMap<SyncId, (Session, Mono)>,
     started_session_count: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Sync {
     digest_gossip: DigestGossip,
 }
 
-impl Sync {
+impl RecordSync {
     pub fn new(now: Mono) -> Self {
         Self {
             sessions: BTreeMap::new(),

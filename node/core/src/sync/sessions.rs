@@ -1,6 +1,6 @@
 //! Reconciliation sessions: scheduling, peer selection, rate limiting and frame handling.
 
-use super::Sync;
+use super::RecordSync;
 use super::view::SyncView;
 use crate::context::Context;
 use crate::io::{Output, SyncId};
@@ -72,7 +72,7 @@ pub(crate) enum FrameOutcome {
     Handled(Step),
 }
 
-impl Sync {
+impl RecordSync {
     /// Starts a reconciliation with `peer`, unless this node has already started one with it or is at its
     /// session limit.
     pub(crate) fn start_reconciliation(&mut self, ctx: &mut Context, view: &SyncView<'_>, peer: NodeId) {

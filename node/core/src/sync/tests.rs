@@ -1,7 +1,7 @@
 //! Unit tests for reconciliation and gossip.
 
 use super::view::{PeerLinks, SyncView};
-use super::{FrameOutcome, Sync};
+use super::{FrameOutcome, RecordSync};
 use crate::context::Context;
 use crate::io::{Output, SyncId};
 use crate::message::Message;
@@ -13,7 +13,7 @@ use orbweave_state::sync::WireVersion;
 use std::time::Duration;
 
 struct TestNode {
-    sync: Sync,
+    sync: RecordSync,
     ctx: Context,
     store: Store,
     published: usize,
@@ -58,7 +58,7 @@ impl Fixture {
         let papers = TestMesh::new();
         let member = |number: u8| {
             let ctx = papers.context(number);
-            let (sync, store) = (Sync::new(ctx.now.mono), Store::new(number.into()));
+            let (sync, store) = (RecordSync::new(ctx.now.mono), Store::new(number.into()));
             TestNode { sync, ctx, store, published: 0 }
         };
         Self { members: (1..=count).map(member).collect(), mesh: papers }
@@ -75,7 +75,11 @@ impl Fixture {
         Record::open(&bytes, self.mesh.mesh, &*self.members[0].ctx.signature_verifier).unwrap()
     }
 
-    fn with_sync<T>(&mut self, i: usize, act: impl FnOnce(&mut Sync, &mut Context, &SyncView<'_>) -> T) -> T {
+    fn with_sync<T>(
+        &mut self,
+        i: usize,
+        act: impl FnOnce(&mut RecordSync, &mut Context, &SyncView<'_>) -> T,
+    ) -> T {
         let others = self.members.iter().map(|member| member.ctx.me).filter(|node| *node != self.id(i));
         let links = Links(others.collect());
         let TestNode { sync, ctx, store, .. } = &mut self.members[i];
@@ -94,7 +98,7 @@ impl Fixture {
         for i in 0..self.members.len() {
             let now = &mut self.members[i].ctx.now;
             now.mono = now.mono + Duration::from_millis(ms);
-            self.with_sync(i, Sync::send_due_gossip);
+            self.with_sync(i, RecordSync::send_due_gossip);
         }
         while (0..self.members.len()).any(|i| self.step(i)) {}
     }
@@ -188,7 +192,7 @@ fn gateway_relays_remote_record_unless_a_higher_ranked_gateway_did() {
         member.store.merge(record.clone());
         member.sync.relay_remote_record(&mut member.ctx, &record, i.min(1));
     }
-    fixture.members[2].sync.cancel_relay(record.bytes());
+    fixture.members[2].sync.cancel_gossip_relay(record.bytes());
     fixture.advance(0);
     assert_eq!(fixture.members.iter().map(|member| member.published).collect::<Vec<_>>(), [1, 0, 0]);
     fixture.advance(200);

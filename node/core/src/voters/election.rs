@@ -22,13 +22,13 @@ const ELECTION_ROUNDS_AHEAD_MAX: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(super) struct ElectionProposer {
     /// The current round and its deadline.
-    round: Option<(ElectionBallot, Mono)>,
+    current_round: Option<(ElectionBallot, Mono)>,
 }
 
 impl ElectionProposer {
     /// Advances the election of the next voters by one step, and returns this node's updated acceptor state
     /// for its roster. If `target` is given, also proposes those nodes as the next voters.
-    pub fn step(
+    pub fn advance_election(
         &mut self,
         ctx: &mut Context,
         group: &VoterGroup<'_>,
@@ -46,7 +46,7 @@ impl ElectionProposer {
         let Some(position) =
             position.filter(|_| may_vote && own.as_ref().is_none_or(|e| e.replaced_voter_set == after))
         else {
-            self.round = None;
+            self.current_round = None;
             return own;
         };
         let mut own =
@@ -67,11 +67,11 @@ impl ElectionProposer {
             .iter()
             .map(|election| election.promised_ballot)
             .fold(own.promised_ballot, ElectionBallot::max);
-        match (target, self.round.filter(|(_, until)| ctx.now.mono < *until)) {
-            (None, _) => self.round = None,
+        match (target, self.current_round.filter(|(_, until)| ctx.now.mono < *until)) {
+            (None, _) => self.current_round = None,
             (Some(_), None) => {
                 own.promised_ballot = ElectionBallot(own.promised_ballot.0.saturating_add(1), position);
-                self.round = Some((
+                self.current_round = Some((
                     own.promised_ballot,
                     ctx.now.mono + ctx.jitter(ELECTION_ROUND_TIMEOUT.0, ELECTION_ROUND_TIMEOUT.1),
                 ));
@@ -102,7 +102,7 @@ fn accept_proposal(
 ) {
     if round >= own.promised_ballot && own.accepted_proposal.as_ref().is_none_or(|vote| vote.ballot < round) {
         let signature =
-            ctx.sign_statement(&encode_acceptance_statement(group.name, group.voters, round, &voters));
+            ctx.sign_statement(&encode_acceptance_statement(group.workload, group.voters, round, &voters));
         (own.promised_ballot, own.accepted_proposal) =
             (round, Some(AcceptedProposal { ballot: round, voters, signature }));
     }

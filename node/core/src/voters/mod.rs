@@ -158,7 +158,7 @@ impl VoterManager {
     }
 
     /// Returns the nodes that this node communicates with in a workload's voter group.
-    pub fn peers(&self, name: &WorkloadName) -> impl Iterator<Item = NodeId> {
+    pub fn group_peers(&self, name: &WorkloadName) -> impl Iterator<Item = NodeId> {
         self.groups.get(name).into_iter().flat_map(|state| state.peers.iter().copied())
     }
 
@@ -180,8 +180,8 @@ impl VoterManager {
 
     /// Returns the plan for the data that this node needs to copy, if any.
     pub fn copy_plan(&self, now: Mono, group: &VoterGroup<'_>) -> Option<CopyPlan> {
-        let is_behind = self.groups.get(group.name).is_some_and(|state| state.next_catch_up_at <= now);
-        group.copy_plan(self.voter_set_with_discarded_data(group.name), is_behind)
+        let is_behind = self.groups.get(group.workload).is_some_and(|state| state.next_catch_up_at <= now);
+        group.copy_plan(self.voter_set_with_discarded_data(group.workload), is_behind)
     }
 
     pub fn on_caught_up(&mut self, ctx: &mut Context, name: &WorkloadName) {
@@ -252,11 +252,11 @@ impl VoterManager {
         let mut peers = BTreeSet::new();
         if is_involved {
             peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
-            peers.extend(group.invited_nodes());
+            peers.extend(group.proposed_voters());
         }
         let missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
         let invitation = self.propose_voters(ctx, group);
-        let state = self.groups.entry(group.name.clone()).or_default();
+        let state = self.groups.entry(group.workload.clone()).or_default();
         (state.peers, state.must_hold_data, state.is_replaced_as_voter) = (peers, is_involved, is_replaced);
         let is_missed = |voter: &NodeId| {
             group.is_alive(*voter)
@@ -297,7 +297,8 @@ impl VoterManager {
             group.is_ready_to_switch_voters_to(&order.voters, &state.nodes_with_stalled_copy)
         };
         let target = invitation.as_ref().filter(is_ready).map(|order| &*order.voters);
-        roster.election = state.election_proposer.step(ctx, group, roster.election.take(), target);
+        roster.election =
+            state.election_proposer.advance_election(ctx, group, roster.election.take(), target);
         (roster.proposed_voters, roster.unreachable_voters) = (invitation, missing);
         roster.lost_object_count = if is_voter { local.lost_object_count } else { 0 };
         // The data of exclusive work is small, and moves with the switch.
@@ -308,7 +309,7 @@ impl VoterManager {
         let mut usage =
             if is_voter && group.own_status.is_active_voter { local.store_usage } else { Vec::new() };
         usage.truncate(STORE_USAGE_ENTRIES_MAX);
-        state.publish_roster(ctx, group.name, roster, (copy, usage));
+        state.publish_roster(ctx, group.workload, roster, (copy, usage));
     }
 
     /// Records when each voter of a group became unreachable, and returns the unreachable voters.
@@ -342,7 +343,7 @@ impl VoterManager {
         let may_propose =
             group.own_status.is_active_voter && !group.own_status.has_lost_state && group.has_quorum_joined();
         let wanted = if may_propose { self.plan_next_voters(now, group).ok().flatten() } else { None };
-        let state = self.groups.entry(group.name.clone()).or_default();
+        let state = self.groups.entry(group.workload.clone()).or_default();
         let Some(voters) = wanted else {
             state.voter_change_needed_since = None;
             state.copy_progress_by_node.clear();
@@ -386,7 +387,7 @@ impl VoterManager {
             self.failed_invitee_penalty_until.contains_key(&node)
         });
         let is_full =
-            self.groups.get(group.name).is_some_and(|state| state.history.len() >= VOTER_HISTORY_MAX);
+            self.groups.get(group.workload).is_some_and(|state| state.history.len() >= VOTER_HISTORY_MAX);
         if is_full && matches!(wanted, Ok(Some(_))) {
             Err(VoterChangeObstacle::VoterHistoryFull)
         } else {
@@ -450,7 +451,8 @@ impl VoterGroupState {
 
 fn usage_changed_significantly(old: &[RosterStoreUsage], new: &[RosterStoreUsage]) -> bool {
     let differs = |(old, new): (&RosterStoreUsage, &RosterStoreUsage)| {
-        old.store != new.store || old.bytes.abs_diff(new.bytes) > old.bytes / SMALL_USAGE_CHANGE_DIVISOR
+        old.store != new.store
+            || old.size_bytes.abs_diff(new.size_bytes) > old.size_bytes / SMALL_USAGE_CHANGE_DIVISOR
     };
     old.len() != new.len() || old.iter().zip(new).any(differs)
 }

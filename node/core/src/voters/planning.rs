@@ -69,7 +69,7 @@ pub(super) fn choose_next_voters(
 /// Checks that a quorum of the voters can hold an election.
 fn check_quorum(group: &VoterGroup<'_>) -> Result<(), VoterChangeObstacle> {
     let voters = Quorum(group.voters.lenders());
-    if !voters.has_majority(|voter| group.is_alive(*voter) && group.has_joined(*voter)) {
+    if !voters.has_majority(|voter| group.is_alive(*voter) && group.has_joined_with_data(*voter)) {
         Err(VoterChangeObstacle::NoQuorum)
     } else if !voters.has_majority(|voter| group.can_vote_in_election(*voter)) {
         Err(VoterChangeObstacle::VotersTooOld)
@@ -134,13 +134,13 @@ fn plan_repair(
         return wait_reason.map_or(Ok(None), Err);
     }
     let home = current.iter().find_map(zone_of);
-    let mut candidates = nodes.candidates();
+    let mut candidates = nodes.voter_candidates();
     candidates.retain(|node| !current.contains(node) && (is_stores || zone_of(node) == home));
     let bytes =
         group.rosters.values().map(|roster| required_memory_bytes(&roster.store_usage)).max().unwrap_or(0);
-    let invited = group.invited_nodes().collect();
+    let invited = group.proposed_voters().collect();
     let choice = VoterSelector {
-        workload: group.name,
+        workload: group.workload,
         nodes,
         spreads_across_zones: spreads(),
         home_zone: home,
@@ -172,7 +172,7 @@ fn plan_repair(
 /// because objects are not held in memory.
 fn required_memory_bytes(usage: &[crate::durability::roster::RosterStoreUsage]) -> u64 {
     let stores = usage.iter().filter(|usage| crate::object::container_of(&usage.store).is_none());
-    stores.fold(0, |bytes, usage| bytes.saturating_add(usage.bytes))
+    stores.fold(0, |bytes, usage| bytes.saturating_add(usage.size_bytes))
 }
 
 /// The criteria for ranking voter candidates.

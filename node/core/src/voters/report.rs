@@ -5,8 +5,8 @@ use super::view::{Reachability, VoterGroup};
 use crate::common::Quorum;
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    GroupHealth, GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, StoreUsage, TARGET_COPY_COUNT,
-    VoterChangeObstacle, VoterChangeReport, VoterReport, VoterState,
+    NodeStopRisk, NodeStopRiskKind, StoreUsage, TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeReport,
+    VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterReport, VoterState,
 };
 use orbweave_model::{Mono, Namespace, NodeId};
 
@@ -23,11 +23,11 @@ impl VoterGroup<'_> {
         let stays = stays
             && self.previous_voters().contains(&node)
             && self.rosters.get(&node).is_none_or(|r| r.has_data_of_joined_voter_set);
-        let is_lost = node == self.me && self.own_status.has_lost_state;
+        let is_lost = node == self.own_node_id && self.own_status.has_lost_state;
         let state = match member.reachability {
             Reachability::Revoked => VoterState::Revoked,
             Reachability::Unreachable => VoterState::Unreachable,
-            Reachability::Alive if is_voter && !is_lost && (self.has_joined(node) || stays) => {
+            Reachability::Alive if is_voter && !is_lost && (self.has_joined_with_data(node) || stays) => {
                 VoterState::Ready
             }
             Reachability::Alive => VoterState::Copying(copy.map_or(0, |copy| copy.percent.min(100))),
@@ -46,7 +46,7 @@ impl VoterGroup<'_> {
     pub fn published_usage(&self) -> Vec<RosterStoreUsage> {
         let rosters = self.voters.all().into_iter().filter_map(|node| Some((node, self.rosters.get(&node)?)));
         let bytes = |usage: &[RosterStoreUsage]| {
-            usage.iter().fold(0_u64, |sum, usage| sum.saturating_add(usage.bytes))
+            usage.iter().fold(0_u64, |sum, usage| sum.saturating_add(usage.size_bytes))
         };
         let best = rosters.max_by_key(|(node, roster)| {
             (self.is_alive(*node), roster.joined_voter_set, bytes(&roster.store_usage))
@@ -59,7 +59,7 @@ impl VoterGroup<'_> {
     fn can_voter_change_finish(&self) -> bool {
         let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
         let has_source = Quorum(&self.voters.voters).has_majority(is_alive)
-            || voters.iter().any(|voter| is_alive(voter) && self.has_joined(*voter));
+            || voters.iter().any(|voter| is_alive(voter) && self.has_joined_with_data(*voter));
         !self.has_quorum_joined() && Quorum(voters).has_majority(is_alive) && has_source
     }
 }
@@ -103,26 +103,30 @@ impl VoterManager {
         group: &VoterGroup<'_>,
         (namespace, is_deleted): (Namespace, bool),
         stores: Vec<StoreUsage>,
-    ) -> GroupReport {
+    ) -> VoterGroupReport {
         let nodes = group.voters.lenders();
         let voters: Vec<VoterReport> = nodes.iter().map(|node| group.voter_report(*node, true)).collect();
         let copies = voters.iter().filter(|voter| voter.state == VoterState::Ready).count();
         let health = match copies {
             _ if copies < Quorum(nodes).majority_size() && !group.can_voter_change_finish() => {
-                GroupHealth::Unavailable
+                VoterGroupHealth::Unavailable
             }
-            _ if copies < nodes.len() => GroupHealth::Degraded,
-            ..TARGET_COPY_COUNT => GroupHealth::Unreplicated,
-            _ => GroupHealth::Healthy,
+            _ if copies < nodes.len() => VoterGroupHealth::Degraded,
+            ..TARGET_COPY_COUNT => VoterGroupHealth::Unreplicated,
+            _ => VoterGroupHealth::Healthy,
         };
         let change = self.voter_change_report(now, group);
         let obstacle = change.as_ref().err().copied();
         let lost =
             nodes.iter().filter_map(|node| group.rosters.get(node)).map(|roster| roster.lost_object_count);
-        GroupReport {
-            workload: group.name.clone(),
+        VoterGroupReport {
+            workload: group.workload.clone(),
             namespace,
-            kind: if group.stores_created_at.is_some() { GroupKind::Stores } else { GroupKind::Exclusive },
+            kind: if group.stores_created_at.is_some() {
+                VoterGroupKind::Stores
+            } else {
+                VoterGroupKind::ExclusiveWork
+            },
             is_deleted,
             voter_set_id: group.voters.change(),
             voters,
@@ -130,7 +134,7 @@ impl VoterManager {
             target_copies: nodes.len().max(TARGET_COPY_COUNT),
             health,
             voter_change: change.ok().flatten(),
-            obstacle: if health == GroupHealth::Unavailable {
+            obstacle: if health == VoterGroupHealth::Unavailable {
                 Some(VoterChangeObstacle::NoQuorum)
             } else {
                 obstacle
@@ -143,11 +147,11 @@ impl VoterManager {
     /// Returns the risk to a group of stopping `node` now.
     pub fn risk_of_stopping(&self, now: Mono, group: &VoterGroup<'_>, node: NodeId) -> Option<NodeStopRisk> {
         let voters = group.voters.lenders();
-        let risk = |kind, obstacle| Some(NodeStopRisk { workload: group.name.clone(), kind, obstacle });
+        let risk = |kind, obstacle| Some(NodeStopRisk { workload: group.workload.clone(), kind, obstacle });
         let change = self.voter_change_report(now, group);
         if !voters.contains(&node) {
             // While cut off from the voters, this node cannot know whether they have elected `node`.
-            let (own, other) = (group.nodes.node_status(group.me), group.nodes.node_status(node));
+            let (own, other) = (group.nodes.node_status(group.own_node_id), group.nodes.node_status(node));
             let is_state_known = other.reachability == Reachability::Revoked
                 || (group.is_alive(node) && other.zone == own.zone);
             if change == Err(VoterChangeObstacle::NoQuorum)
@@ -161,7 +165,7 @@ impl VoterManager {
             return risk(NodeStopRiskKind::CopyBeingMoved, change.err()).filter(|_| is_needed);
         }
         let others = || voters.iter().copied().filter(|voter| *voter != node && group.is_alive(*voter));
-        let ready = others().filter(|voter| group.has_joined(*voter)).count();
+        let ready = others().filter(|voter| group.has_joined_with_data(*voter)).count();
         // Waiting helps while another voter is copying.
         let obstacle = change
             .as_ref()

@@ -19,20 +19,22 @@ impl VoterGroup<'_> {
     /// Returns whether this node holds the complete data of the voter set that it last joined.
     fn has_complete_local_data(&self, discarded: Option<Change>) -> bool {
         let term = self.own_status.joined_voter_set;
-        self.voters.has((term, self.me)) && discarded != Some(term) && !self.own_status.has_lost_state
+        self.voters.has((term, self.own_node_id))
+            && discarded != Some(term)
+            && !self.own_status.has_lost_state
     }
 
     /// Returns whether a majority of the voters, not counting this node, is available to supply the writes
     /// that this node missed.
     fn can_catch_up(&self) -> bool {
         Quorum(self.voters.lenders())
-            .has_majority(|voter| *voter != self.me && self.can_vote_in_election(*voter))
+            .has_majority(|voter| *voter != self.own_node_id && self.can_vote_in_election(*voter))
     }
 
     /// Returns the plan for the data that this node needs to copy, if any. `discarded` is the voter set whose
     /// data this node has discarded, and `is_behind` indicates that this node may have missed writes.
     pub(super) fn copy_plan(&self, discarded: Option<Change>, is_behind: bool) -> Option<CopyPlan> {
-        let (me, tenure, current) = (self.me, self.own_status, self.voters.change());
+        let (me, tenure, current) = (self.own_node_id, self.own_status, self.voters.change());
         // Just after a start, this node does not yet know whether its disk is complete.
         let since = self
             .stores_created_at
@@ -52,7 +54,7 @@ impl VoterGroup<'_> {
             Some(next) if is_joining => ((next.after, &*self.voters.voters), CopyGoal::JoinVoterSet(current)),
             _ if voters.contains(&me)
                 && tenure.is_active_voter
-                && self.invited_nodes().any(|node| node == me) =>
+                && self.proposed_voters().any(|node| node == me) =>
             {
                 ((current, voters), CopyGoal::PrepareForVoterChange)
             }
@@ -115,7 +117,8 @@ impl VoterGroup<'_> {
         if !self.own_status.has_intact_state || !(self.voters.names(&to) || self.is_learner(to)) {
             return None;
         }
-        let (term, standing) = (self.own_status.joined_voter_set, self.voter_status_as_copy_source(self.me));
+        let (term, standing) =
+            (self.own_status.joined_voter_set, self.voter_status_as_copy_source(self.own_node_id));
         let follows_base =
             self.voters.next.as_ref().is_some_and(|next| next.after == base && next.change == term);
         if term == base || follows_base {
@@ -130,7 +133,8 @@ impl VoterGroup<'_> {
     /// Returns whether `to`, a node that runs an older release, may copy all of this node's data. It may if
     /// it belongs to the next voter set, or is a voter that has lost its state.
     pub fn may_send_full_copy_to(&self, to: NodeId, discarded: Option<Change>) -> bool {
-        let seals = self.votes.get(&self.me).and_then(|votes| votes.seals.as_deref()).unwrap_or_default();
+        let seals =
+            self.votes.get(&self.own_node_id).and_then(|votes| votes.seals.as_deref()).unwrap_or_default();
         let follows = seals.iter().any(|seal| seal.voters.contains(&to));
         let votes_too = self.own_status.is_active_voter && self.voters.lenders().contains(&to);
         (follows || votes_too)

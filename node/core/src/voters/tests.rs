@@ -62,7 +62,7 @@ impl Fleet {
 
     fn group<'a>(&'a self, voters: &'a Exclusive) -> VoterGroup<'a> {
         VoterGroup {
-            name: &self.name,
+            workload: &self.name,
             voters,
             stores_created_at: Some(Wall(1)),
             is_data_deleted: false,
@@ -71,7 +71,7 @@ impl Fleet {
             rosters: BTreeMap::new(),
             votes: BTreeMap::new(),
             operator_voter_request: None,
-            me: voters.lenders()[0],
+            own_node_id: voters.lenders()[0],
             own_status: VoterStatus {
                 is_active_voter: true,
                 has_intact_state: true,
@@ -98,7 +98,7 @@ impl Fleet {
     }
 
     fn first_zones(&self, zone: &str, across_zones: bool) -> Vec<&str> {
-        let first = choose_initial_voters(&self.name, self, (zone, across_zones), &self.candidates());
+        let first = choose_initial_voters(&self.name, self, (zone, across_zones), &self.voter_candidates());
         let mut zones: Vec<&str> = first.into_iter().map(|node| self.zones[self.number(node)]).collect();
         zones.sort_unstable();
         zones
@@ -123,7 +123,7 @@ impl VoterNodeLookup for Fleet {
         }
     }
 
-    fn candidates(&self) -> Vec<NodeId> {
+    fn voter_candidates(&self) -> Vec<NodeId> {
         let is_open =
             |n: &usize| ![&self.dead, &self.drained, &self.legacy].iter().any(|set| set.contains(n));
         self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
@@ -189,7 +189,8 @@ fn no_site_gets_two_of_three_voters() {
     let sites = ["a", "a", "a", "b", "b", "c"];
     fleet.labels = sites.map(|site| [format!("site={site}").parse().unwrap()].into_iter().collect()).to_vec();
     for name in ["shop", "cart", "stock"] {
-        let first = choose_initial_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.candidates());
+        let first =
+            choose_initial_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.voter_candidates());
         assert_eq!(first.iter().map(|node| sites[fleet.number(*node)]).collect::<BTreeSet<_>>().len(), 3);
     }
 }
@@ -239,7 +240,7 @@ fn run_election(
         ctx.now.mono = ctx.now.mono + Duration::from_millis(rng.random_range(0..600));
         let group = VoterGroup { rosters: views[i].clone(), ..fleet.group(&voters) };
         let target = targets[i].map(|target| fleet.ids(&target));
-        let next = campaigns[i].step(ctx, &group, states[i].clone(), target.as_deref());
+        let next = campaigns[i].advance_election(ctx, &group, states[i].clone(), target.as_deref());
         published.extend(next.clone().filter(|_| next != states[i]).map(|next| (ctx.me, next)));
         states[i] = next;
     }

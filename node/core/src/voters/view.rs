@@ -20,7 +20,7 @@ pub(crate) struct PublishedVoterRecords {
 
 /// The voters of one workload, and their known state.
 pub(crate) struct VoterGroup<'a> {
-    pub name: &'a WorkloadName,
+    pub workload: &'a WorkloadName,
     pub voters: &'a Exclusive,
     /// Creation time of the workload's stores. `None` for exclusive work.
     pub stores_created_at: Option<Wall>,
@@ -34,7 +34,7 @@ pub(crate) struct VoterGroup<'a> {
     pub votes: BTreeMap<NodeId, Votes>,
     /// The most recent voter change requested by an operator.
     pub operator_voter_request: Option<VoterChangeRequest>,
-    pub me: NodeId,
+    pub own_node_id: NodeId,
     pub own_status: VoterStatus,
     pub nodes: &'a dyn VoterNodeLookup,
 }
@@ -51,7 +51,7 @@ pub(crate) struct LocalVoterState<'a> {
 pub(crate) trait VoterNodeLookup {
     fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_>;
     /// Returns the nodes that can become voters: members of this zone, and gateways of other zones.
-    fn candidates(&self) -> Vec<NodeId>;
+    fn voter_candidates(&self) -> Vec<NodeId>;
     /// Returns whether any zone has enough nodes to hold all three copies of a store.
     fn any_zone_fits_all_store_copies(&self) -> bool;
     fn node_name(&self, node: NodeId) -> String;
@@ -92,7 +92,7 @@ impl VoterGroup<'_> {
     }
 
     /// Returns whether `node` has joined the current voter set and has its data.
-    pub(super) fn has_joined(&self, node: NodeId) -> bool {
+    pub(super) fn has_joined_with_data(&self, node: NodeId) -> bool {
         let has_data = self.rosters.get(&node).is_none_or(|roster| {
             roster.has_data_of_joined_voter_set || roster.joined_voter_set < self.joined_voter_set(node)
         });
@@ -123,7 +123,9 @@ impl VoterGroup<'_> {
     /// Returns whether a voter can currently take part in an election.
     pub(super) fn can_vote_in_election(&self, node: NodeId) -> bool {
         let member = self.nodes.node_status(node);
-        member.reachability == Reachability::Alive && !member.runs_older_release && self.has_joined(node)
+        member.reachability == Reachability::Alive
+            && !member.runs_older_release
+            && self.has_joined_with_data(node)
     }
 
     /// Returns the nodes that `voter` proposes as the next voter set, if it has made a proposal and is alive.
@@ -134,13 +136,13 @@ impl VoterGroup<'_> {
     }
 
     /// Returns the nodes that any current voter proposes for the next voter set.
-    pub fn invited_nodes(&self) -> impl Iterator<Item = NodeId> {
+    pub fn proposed_voters(&self) -> impl Iterator<Item = NodeId> {
         self.voters.lenders().iter().filter_map(|voter| self.voter_set_proposed_by(*voter)).flatten().copied()
     }
 
     /// Returns whether `node` is a learner: it is invited to the next voter set, but is not yet a voter.
     pub fn is_learner(&self, node: NodeId) -> bool {
-        !self.voters.lenders().contains(&node) && self.invited_nodes().any(|invited| invited == node)
+        !self.voters.lenders().contains(&node) && self.proposed_voters().any(|invited| invited == node)
     }
 
     /// Returns the progress of `node` in copying from the current voters.

@@ -64,7 +64,7 @@ impl Worker {
         } else if spec.stewards.contains(&asked_by)
             && view.local_nodes_with_capacity(ctx, &spec, true).is_empty()
         {
-            view.mesh.remote_gateways_with_capacity(&spec.requires, &spec.need)
+            view.mesh_queries.remote_gateways_with_capacity(&spec.requires, &spec.need)
         } else {
             // A forwarded batch is not forwarded again, and the coordinator itself dispatches to local nodes
             // that have capacity.

@@ -62,7 +62,7 @@ pub(crate) struct KnownJob {
 pub(crate) struct Batch {
     pub requester: NodeId,
     /// Number of the batch's tasks that run concurrently; 0 while it is queued.
-    concurrency: u32,
+    concurrent_task_count: u32,
     /// The time at which the batch started, or was queued if it has not started.
     started_at: Mono,
     receipt: Option<ByteVec>,
@@ -76,7 +76,7 @@ pub(crate) struct Batch {
 impl Batch {
     /// Returns whether the batch is waiting to start.
     fn is_queued(&self) -> bool {
-        self.concurrency == 0 && self.receipt.is_none() && self.forwarding_state.is_none()
+        self.concurrent_task_count == 0 && self.receipt.is_none() && self.forwarding_state.is_none()
     }
 }
 
@@ -150,7 +150,7 @@ impl Worker {
         }
         let batch = Batch {
             requester: from,
-            concurrency: 0,
+            concurrent_task_count: 0,
             started_at: now,
             receipt: None,
             receipt_last_sent_at: now,
@@ -206,10 +206,10 @@ impl Worker {
             let tasks = spec.tasks_of(key.1);
             // A gateway also receives batches that only other nodes can run.
             let is_fit = spec.requires.matches(view.labels);
-            let width = room(&view.mesh.local_free_capacity(&self.resources_in_use()), &spec.need)
+            let width = room(&view.mesh_queries.local_free_capacity(&self.resources_in_use()), &spec.need)
                 .min(if is_fit { tasks.len() as u32 } else { 0 });
             let Some(batch) = self.batches.get_mut(&key).filter(|_| width > 0) else { continue };
-            (batch.concurrency, batch.started_at) = (width, ctx.now.mono);
+            (batch.concurrent_task_count, batch.started_at) = (width, ctx.now.mono);
             let mut providers = vec![batch.requester];
             providers.extend(&spec.stewards);
             providers.extend(spec.source.iter().flat_map(|source| &source.stewards));
@@ -267,10 +267,12 @@ impl Worker {
 
     /// Returns the resources used by running batches. They do not count towards any quota.
     pub fn resources_in_use(&self) -> Resources {
-        let running =
-            self.batches.iter().filter(|(_, batch)| batch.receipt.is_none() && batch.concurrency > 0);
+        let running = self
+            .batches
+            .iter()
+            .filter(|(_, batch)| batch.receipt.is_none() && batch.concurrent_task_count > 0);
         let usage = running.filter_map(|((job, _), batch)| {
-            Some(self.known_jobs.get(job)?.spec.need.times(batch.concurrency))
+            Some(self.known_jobs.get(job)?.spec.need.times(batch.concurrent_task_count))
         });
         usage.fold(Resources::default(), |sum, usage| sum.plus(&usage))
     }
@@ -343,7 +345,7 @@ impl Worker {
         if let Some(forwarded) = &ended.forwarding_state {
             ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), batch));
         }
-        if ended.receipt.is_none() && ended.concurrency > 0 {
+        if ended.receipt.is_none() && ended.concurrent_task_count > 0 {
             ctx.emit(Output::StopLot { job: key.0, lot: batch });
         }
         self.start_batches(ctx, view);
@@ -372,7 +374,7 @@ impl Worker {
                 outgoing.push((batch.requester, JobMessage::Ran(key.0, key.1, Ran::Busy)));
             }
         }
-        let is_running = |batch: &Batch| batch.concurrency > 0 && batch.receipt.is_none();
+        let is_running = |batch: &Batch| batch.concurrent_task_count > 0 && batch.receipt.is_none();
         let is_trusted = |job: &WorkloadName| {
             self.known_jobs.get(job).is_some_and(|known| view.verify_job_release(ctx, known).is_ok())
         };

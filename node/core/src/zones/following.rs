@@ -26,7 +26,7 @@ impl Zones {
         let previous = self.gateways.get(&node);
         let has_changed =
             previous.is_none_or(|previous| !summary.differs_in_figures_alone(&previous.summary));
-        let since = previous.map_or(now, |gateway| gateway.first_seen);
+        let since = previous.map_or(now, |gateway| gateway.first_seen_at);
         let same_incarnation = previous.filter(|gateway| gateway.summary.life == summary.life);
         let led = same_incarnation.and_then(|gateway| gateway.leader_since);
         let leads_since = (summary.office == Office::Leader).then(|| led.unwrap_or(now));
@@ -34,10 +34,10 @@ impl Zones {
             previous.is_none_or(|previous| previous.summary.certificate != summary.certificate);
         // With many zones, updates arrive constantly. Only gateways act on them immediately.
         let can_defer =
-            self.is_multi_zone && self.own_gateway.is_none() && summary.zone != view.own_node_info.zone;
+            self.is_multi_zone && self.own_gateway_state.is_none() && summary.zone != view.own_node_info.zone;
         self.is_leader_selection_due |= has_changed && !can_defer;
         self.is_leader_selection_deferred |= has_changed && can_defer;
-        self.gateways.insert(node, Gateway { summary, first_seen: since, leader_since: leads_since });
+        self.gateways.insert(node, Gateway { summary, first_seen_at: since, leader_since: leads_since });
         has_new_certificate
     }
 
@@ -45,8 +45,8 @@ impl Zones {
     pub fn drop_summary(&mut self, node: NodeId) {
         self.gateways.remove(&node);
         self.is_leader_selection_due = true;
-        if let Some(gate) = &mut self.own_gateway {
-            gate.membership.forget(node);
+        if let Some(gate) = &mut self.own_gateway_state {
+            gate.gateway_membership.forget(node);
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) struct GatewayState {
     started_at: Mono,
     generation: u64,
     /// The membership protocol among the gateways of all zones.
-    pub membership: Membership,
+    pub gateway_membership: Membership,
     pub is_leader: bool,
     /// The last summary that this node published, and the time of publication.
     last_summary: Option<(Summary, Mono)>,
@@ -96,15 +96,15 @@ impl Zones {
     /// Returns the time of the gateway's next timer, or `None` if there is none or this node is not a
     /// gateway.
     pub fn next_timeout(&self) -> Option<Mono> {
-        let gate = self.own_gateway.as_ref()?;
+        let gate = self.own_gateway_state.as_ref()?;
         let review_at = (gate.is_leader && !gate.assignment_review_queue.is_empty())
             .then_some(gate.next_assignment_review_at);
-        [gate.membership.next_timeout(), review_at].into_iter().flatten().min()
+        [gate.gateway_membership.next_timeout(), review_at].into_iter().flatten().min()
     }
 
     pub fn handle_timeout(&mut self, now: Mono) {
-        if let Some(gate) = &mut self.own_gateway {
-            gate.membership.handle_timeout(now);
+        if let Some(gate) = &mut self.own_gateway_state {
+            gate.gateway_membership.handle_timeout(now);
         }
     }
 
@@ -113,7 +113,7 @@ impl Zones {
         let wanted = self.is_multi_zone
             && view.may_be_gateway
             && (self.ranked_gateways.contains(&ctx.me) || self.is_interim_gateway(ctx, view));
-        match &self.own_gateway {
+        match &self.own_gateway_state {
             None if wanted => {
                 self.become_gateway(ctx, view);
                 true
@@ -141,7 +141,7 @@ impl Zones {
         // Stagger by node id, so that only a few of the nodes that discover a zone simultaneously become
         // gateways.
         let delay = Duration::from_millis(u64::from(ctx.me.as_bytes()[0]) * 10);
-        self.own_gateway.is_some() || (others < GATEWAYS && self.multi_zone_since + delay <= now)
+        self.own_gateway_state.is_some() || (others < GATEWAYS && self.multi_zone_since + delay <= now)
     }
 
     fn become_gateway(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
@@ -154,10 +154,10 @@ impl Zones {
         ctx.rng.fill_bytes(&mut seed);
         let timing = self.membership_timing.clone();
         let membership = Membership::new(MembershipConfig { me: ctx.me, generation, seed, timing }, now);
-        self.own_gateway = Some(GatewayState {
+        self.own_gateway_state = Some(GatewayState {
             started_at: now,
             generation,
-            membership,
+            gateway_membership: membership,
             is_leader: false,
             last_summary: None,
             has_conflicting_summary: false,
@@ -193,20 +193,20 @@ impl Zones {
     /// Leaves the gateway membership and notifies the other gateways. Returns this node's gateway generation,
     /// or `None` if it was not a gateway.
     pub fn leave_gateway_membership(&mut self, ctx: &mut Context) -> Option<u64> {
-        let mut gate = self.own_gateway.take()?;
-        gate.membership.leave(ctx.now.mono);
-        send_gateway_membership_datagrams(ctx, &mut gate.membership);
+        let mut gate = self.own_gateway_state.take()?;
+        gate.gateway_membership.leave(ctx.now.mono);
+        send_gateway_membership_datagrams(ctx, &mut gate.gateway_membership);
         Some(gate.generation)
     }
 
     /// Updates the gateway membership from a node's summary, which may show that the node has stopped being a
     /// gateway.
     pub fn update_gateway_membership(&mut self, node: NodeId, summary: &Summary) {
-        let Some(gate) = &mut self.own_gateway else { return };
+        let Some(gate) = &mut self.own_gateway_state else { return };
         if summary.office == Office::None {
-            gate.membership.forget(node);
+            gate.gateway_membership.forget(node);
         } else {
-            gate.membership.set_known_generation(node, summary.generation);
+            gate.gateway_membership.set_known_generation(node, summary.generation);
         }
     }
 
@@ -217,7 +217,7 @@ impl Zones {
     /// Returns `true` if this node will override the record by republishing its own. A node that does not
     /// represent its zone accepts the record, as all other nodes do.
     pub fn override_conflicting_record(&mut self, kind: RecordKind, key: &str) -> bool {
-        let Some(gate) = &mut self.own_gateway else { return false };
+        let Some(gate) = &mut self.own_gateway_state else { return false };
         match kind {
             RecordKind::SUMMARY if gate.last_summary.is_some() => gate.has_conflicting_summary = true,
             RecordKind::ALLOTMENT if gate.is_leader => {
@@ -232,16 +232,16 @@ impl Zones {
 
     /// Handles a new link, and announces this node to the peer if both are gateways.
     pub fn on_link_established(&mut self, now: Mono, peer: NodeId) {
-        if let (Some(gate), true) = (&mut self.own_gateway, self.gateways.contains_key(&peer)) {
-            gate.membership.announce(now, peer);
+        if let (Some(gate), true) = (&mut self.own_gateway_state, self.gateways.contains_key(&peer)) {
+            gate.gateway_membership.announce(now, peer);
         }
     }
 
     /// Records indirect evidence that a peer is alive, although this node has no usable link to the peer. The
     /// gateway membership protocol then does not declare the peer down.
     pub fn mark_seen_indirectly(&mut self, now: Mono, peer: NodeId) {
-        if let Some(gate) = &mut self.own_gateway {
-            gate.membership.record_relayed_liveness_proof(now, peer);
+        if let Some(gate) = &mut self.own_gateway_state {
+            gate.gateway_membership.record_relayed_liveness_proof(now, peer);
         }
     }
 
@@ -249,32 +249,35 @@ impl Zones {
     /// that is down.
     pub fn may_be_alive(&self, zone: &str, node: NodeId) -> bool {
         self.state_by_zone.get(zone).is_some_and(|state| *state != ZoneState::Lost)
-            && !self.own_gateway.as_ref().is_some_and(|gate| gate.gateway_down_since.contains_key(&node))
+            && !self
+                .own_gateway_state
+                .as_ref()
+                .is_some_and(|gate| gate.gateway_down_since.contains_key(&node))
     }
 
     pub fn is_peer_seen_indirectly(&self, peer: NodeId) -> bool {
-        self.own_gateway.as_ref().is_some_and(|gate| gate.membership.is_seen_indirectly(peer))
+        self.own_gateway_state.as_ref().is_some_and(|gate| gate.gateway_membership.is_seen_indirectly(peer))
     }
 
     pub fn set_rtt(&mut self, peer: NodeId, rtt: Duration) {
-        if let Some(gate) = &mut self.own_gateway {
-            gate.membership.set_rtt(peer, rtt);
+        if let Some(gate) = &mut self.own_gateway_state {
+            gate.gateway_membership.set_rtt(peer, rtt);
         }
     }
 
     /// Handles a datagram of the gateway membership protocol.
     pub fn on_gateway_datagram(&mut self, now: Mono, from: NodeId, bytes: &[u8]) {
         let is_known = self.gateways.contains_key(&from);
-        if let Some(gate) = self.own_gateway.as_mut().filter(|_| is_known) {
+        if let Some(gate) = self.own_gateway_state.as_mut().filter(|_| is_known) {
             // An invalid datagram affects only its sender, so the error is ignored.
-            let _ = gate.membership.handle_datagram(now, from, bytes);
+            let _ = gate.gateway_membership.handle_datagram(now, from, bytes);
         }
     }
 
     /// Processes the pending outputs of the gateway membership protocol.
     pub fn process_gateway_membership_outputs(&mut self, ctx: &mut Context) {
-        if let Some(gate) = &mut self.own_gateway
-            && let Some(generation) = send_gateway_membership_datagrams(ctx, &mut gate.membership)
+        if let Some(gate) = &mut self.own_gateway_state
+            && let Some(generation) = send_gateway_membership_datagrams(ctx, &mut gate.gateway_membership)
         {
             let wall = ctx.wall_time().0;
             // A clone of this node's disk was a gateway more recently. Overtaking its generation one
@@ -283,10 +286,10 @@ impl Zones {
             if generation > gate.generation.saturating_add(GENERATION_JUMP_INDICATING_RESTART)
                 && generation < wall
             {
-                gate.membership.outgrow(ctx.now.mono, wall - 1);
-                send_gateway_membership_datagrams(ctx, &mut gate.membership);
+                gate.gateway_membership.outgrow(ctx.now.mono, wall - 1);
+                send_gateway_membership_datagrams(ctx, &mut gate.gateway_membership);
             }
-            gate.generation = gate.membership.generation();
+            gate.generation = gate.gateway_membership.generation();
             self.is_leader_selection_due = true;
         }
     }
@@ -298,15 +301,15 @@ impl Zones {
     /// uses its own view, and both may run the same slots.
     fn update_gateway_liveness(&mut self, ctx: &Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
-        let Some(mut gate) = self.own_gateway.take() else { return };
+        let Some(mut gate) = self.own_gateway_state.take() else { return };
         let mut down = BTreeMap::new();
         for (&node, gateway) in &self.gateways {
-            let is_down = match gate.membership.state(node) {
+            let is_down = match gate.gateway_membership.state(node) {
                 _ if node == ctx.me || !gateway.has_gateway_role() => false,
                 MemberState::Down | MemberState::Left => true,
                 MemberState::Unknown => {
                     gate.initially_lost_gateways.contains(&node)
-                        || gateway.first_seen.max(gate.started_at) + UNSEEN_GATEWAY_TIMEOUT <= now
+                        || gateway.first_seen_at.max(gate.started_at) + UNSEEN_GATEWAY_TIMEOUT <= now
                 }
                 _ => false,
             };
@@ -356,14 +359,14 @@ impl Zones {
             let remote =
                 self.gateways.values().filter(|g| g.is_leader() && g.summary.zone != view.own_node_info.zone);
             let mut remote = remote.peekable();
-            let is_alive_remotely = || match gate.membership.state(*node) {
+            let is_alive_remotely = || match gate.gateway_membership.state(*node) {
                 MemberState::Unknown => {
                     led_long && remote.peek().is_some() && remote.all(|g| !g.summary.gone.contains(node))
                 }
-                _ => gate.membership.is_alive(*node),
+                _ => gate.gateway_membership.is_alive(*node),
             };
             // A node that has since become a gateway again has no record of its leadership yet.
-            let known_generation = gate.membership.generation_of(*node);
+            let known_generation = gate.gateway_membership.generation_of(*node);
             let apart = gateway.is_leader()
                 && known_generation.is_none_or(|known| {
                     known <= gateway.summary.generation.saturating_add(GENERATION_JUMP_INDICATING_RESTART)
@@ -378,7 +381,7 @@ impl Zones {
         gate.ignored_remote_leaders = self.gateways.iter().filter_map(is_gone).take(NAMED_MAX).collect();
         gate.other_partition_leaders =
             self.gateways.iter().filter_map(is_split_off).take(NAMED_MAX).collect();
-        self.own_gateway = Some(gate);
+        self.own_gateway_state = Some(gate);
     }
 
     /// Returns the time that other zones need to detect the failure of one of this zone's gateways.
@@ -396,7 +399,7 @@ impl Zones {
         let missing =
             self.own_zone_leader.and_then(|leader| Some((leader, *gate.leaders_missing_since.get(&leader)?)));
         missing.is_some_and(|(leader, since)| {
-            gate.membership.is_alive(leader) && now < since + self.remote_failure_detection_time()
+            gate.gateway_membership.is_alive(leader) && now < since + self.remote_failure_detection_time()
         })
     }
 
@@ -412,7 +415,7 @@ impl Zones {
         self.update_gateway_liveness(ctx, view);
         let now = ctx.now.mono;
         let first = self.ranked_gateways.first().copied();
-        let gate = self.own_gateway.as_ref()?;
+        let gate = self.own_gateway_state.as_ref()?;
         let is_introduced =
             gate.last_summary.is_some() && gate.started_at + MIN_TIME_AS_GATEWAY_BEFORE_LEADING <= now;
         if first == Some(ctx.me) {

@@ -86,7 +86,7 @@ impl Zones {
     /// Makes this node its zone's leader. Returns the workloads in which the previous leader held slots. The
     /// caller must [take over](Self::take_over_slots) those slots.
     pub(super) fn start_leading(&mut self, ctx: &Context, view: &LocalNodeView<'_>) -> Vec<WorkloadName> {
-        let Some(gate) = &mut self.own_gateway else { return Vec::new() };
+        let Some(gate) = &mut self.own_gateway_state else { return Vec::new() };
         gate.is_leader = true;
         gate.held_slots.clear();
         gate.assignment_review_queue.extend(view.catalogue.workloads().keys().cloned());
@@ -110,7 +110,7 @@ impl Zones {
     ) {
         let Some((_, previous)) = self.last_leader else { return };
         let record = self.assignment_records.get(name).and_then(|all| all.get(&previous));
-        let (Some(record), Some(gate)) = (record, &mut self.own_gateway) else { return };
+        let (Some(record), Some(gate)) = (record, &mut self.own_gateway_state) else { return };
         let is_split_off = gate.other_partition_leaders.contains(&previous);
         let desired = view.catalogue.workloads().get(name);
         let rule = desired.map(DesiredWorkload::conflict_policy).unwrap_or_default();
@@ -144,7 +144,7 @@ impl Zones {
 
     /// Returns whether the successor `next` holds all of this leader's slots, or the handover has timed out.
     pub(super) fn is_handover_complete(&self, ctx: &Context, view: &LocalNodeView<'_>, next: NodeId) -> bool {
-        let (Some(gate), Some(gateway)) = (&self.own_gateway, self.gateways.get(&next)) else {
+        let (Some(gate), Some(gateway)) = (&self.own_gateway_state, self.gateways.get(&next)) else {
             return false;
         };
         let Some(since) = gateway.leader_since.filter(|_| self.leads_own_zone(view, next)) else {
@@ -163,7 +163,7 @@ impl Zones {
     }
 
     pub(super) fn stop_leading(&mut self) {
-        if let Some(gate) = &mut self.own_gateway {
+        if let Some(gate) = &mut self.own_gateway_state {
             gate.is_leader = false;
             gate.held_slots.clear();
             gate.vacant_slots.clear();
@@ -174,7 +174,7 @@ impl Zones {
 
     /// Queues a changed workload for review, if this node is the leader.
     pub fn enqueue_assignment_review(&mut self, name: &WorkloadName) {
-        if let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) {
+        if let Some(gate) = self.own_gateway_state.as_mut().filter(|gate| gate.is_leader) {
             gate.assignment_review_queue.insert(name.clone());
         }
     }
@@ -182,7 +182,7 @@ impl Zones {
     /// Queues a review of each workload whose vacant slots were waiting for `component`. Called when the
     /// component has been fetched.
     pub fn on_component_fetched(&mut self, view: &LocalNodeView<'_>, component: Hash) {
-        let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) else { return };
+        let Some(gate) = self.own_gateway_state.as_mut().filter(|gate| gate.is_leader) else { return };
         let needs = |name: &&WorkloadName| {
             view.catalogue.workloads().get(*name).is_some_and(|desired| desired.uses_component(component))
         };
@@ -194,7 +194,7 @@ impl Zones {
     pub fn tick(&mut self, ctx: &Context) {
         let now = ctx.now.mono;
         let publish_interval = self.progress_publish_interval();
-        let Some(gate) = self.own_gateway.as_mut().filter(|gate| gate.is_leader) else { return };
+        let Some(gate) = self.own_gateway_state.as_mut().filter(|gate| gate.is_leader) else { return };
         gate.placement_backoff_until.retain(|_, until| *until > now);
         gate.assignment_published_at.retain(|_, at| *at + publish_interval > now);
         gate.assignment_review_queue.extend(gate.vacant_slots.keys().cloned());
@@ -211,14 +211,14 @@ impl Zones {
                 && now >= gate.next_assignment_review_at
                 && !gate.assignment_review_queue.is_empty()
         };
-        let Some(gate) = self.own_gateway.as_mut().filter(is_due) else { return BTreeSet::new() };
+        let Some(gate) = self.own_gateway_state.as_mut().filter(is_due) else { return BTreeSet::new() };
         gate.next_assignment_review_at = now + ASSIGNMENT_REVIEW_INTERVAL;
         std::mem::take(&mut gate.assignment_review_queue)
     }
 
     /// Returns a slot of a workload that this zone holds but has not placed on any node.
     pub fn first_unplaced_slot(&self, name: &WorkloadName) -> Option<u32> {
-        let taken = self.own_gateway.as_ref()?.held_slots.get(name)?;
+        let taken = self.own_gateway_state.as_ref()?.held_slots.get(name)?;
         taken.iter().find(|(_, taken)| taken.unplaced_since.is_some()).map(|(slots, _)| slots.start)
     }
 
@@ -232,7 +232,7 @@ impl Zones {
         name: &WorkloadName,
         (claimed, awaits_contact): (Vec<ClaimedSlots>, bool),
     ) -> SlotReview {
-        let Some(mut gate) = self.own_gateway.take() else { return SlotReview::default() };
+        let Some(mut gate) = self.own_gateway_state.take() else { return SlotReview::default() };
         let verdicts = self.evaluate_slots(ctx, view, &mut gate, name, (claimed, awaits_contact));
         let mut review = SlotReview::default();
         let mut vacant: Vec<(SlotRange, VacantSlots)> = Vec::new();
@@ -249,7 +249,7 @@ impl Zones {
             self.find_takeable_slots(ctx, view, &gate, name, &vacant, &mut review);
             gate.vacant_slots.insert(name.clone(), vacant);
         }
-        self.own_gateway = Some(gate);
+        self.own_gateway_state = Some(gate);
         review
     }
 
@@ -276,7 +276,9 @@ impl Zones {
         });
         let facts = taken
             .map(|(slots, taken)| (*slots, SlotDecisionInput::Held(*taken)))
-            .chain(vacant.map(|(slots, vacant)| (*slots, SlotDecisionInput::Vacant(vacant.vacant_since))))
+            .chain(
+                vacant.map(|(slots, vacant)| (*slots, SlotDecisionInput::VacantSince(vacant.vacant_since))),
+            )
             .chain(assignments.map(|(slots, assignment)| (slots, SlotDecisionInput::Assigned(assignment))))
             .chain(allotted)
             .chain(claimed.into_iter().map(claim_to_decision_input));
@@ -334,7 +336,7 @@ impl Zones {
 
     /// Starts a backoff for a workload because this zone has no capacity for its slots.
     pub fn back_off_for_lack_of_capacity(&mut self, ctx: &Context, name: &WorkloadName) {
-        if let Some(gate) = &mut self.own_gateway {
+        if let Some(gate) = &mut self.own_gateway_state {
             gate.placement_backoff_until.insert(name.clone(), ctx.now.mono + NO_CAPACITY_BACKOFF);
         }
     }
@@ -397,7 +399,7 @@ impl Zones {
         name: &WorkloadName,
         review: SlotReview,
     ) {
-        let Some(mut gate) = self.own_gateway.take() else { return };
+        let Some(mut gate) = self.own_gateway_state.take() else { return };
         self.publish_assignment_if_changed(ctx, view, &mut gate, name, &review.held_slots);
         if review.held_slots.is_empty() {
             // Keep no empty entry: any node can publish claims for workloads that do not exist.
@@ -406,7 +408,7 @@ impl Zones {
             let taken = review.held_slots.into_iter().map(|(slots, taken, _)| (slots, taken)).collect();
             gate.held_slots.insert(name.clone(), taken);
         }
-        self.own_gateway = Some(gate);
+        self.own_gateway_state = Some(gate);
     }
 
     fn publish_assignment_if_changed(

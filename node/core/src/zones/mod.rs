@@ -45,7 +45,7 @@ pub(crate) struct Zones {
     /// The nodes that should be this zone's gateways, leader first.
     ranked_gateways: Vec<NodeId>,
     /// This node's gateway state, if it is a gateway.
-    own_gateway: Option<GatewayState>,
+    own_gateway_state: Option<GatewayState>,
     membership_timing: Timing,
     /// The last leader of each lost zone, with the time at which the zone was lost.
     zone_lost_at_by_leader: BTreeMap<NodeId, Mono>,
@@ -76,7 +76,7 @@ pub(crate) struct Zones {
 struct Gateway {
     summary: Arc<Summary>,
     /// The time at which this node first saw the gateway.
-    first_seen: Mono,
+    first_seen_at: Mono,
     /// The time at which this node first saw the gateway as a leader. `None` if it is not a leader.
     leader_since: Option<Mono>,
 }
@@ -150,13 +150,14 @@ impl Zones {
 
     /// Returns whether this node is a gateway.
     pub fn is_gateway(&self) -> bool {
-        self.own_gateway.is_some()
+        self.own_gateway_state.is_some()
     }
 
     /// Returns whether this node is responsible for communicating with other zones: it is a gateway, or no
     /// gateway of another zone is known yet.
     pub fn handles_cross_zone_traffic(&self, own_zone: &str) -> bool {
-        self.own_gateway.is_some() || !self.gateways.values().any(|gateway| gateway.summary.zone != own_zone)
+        self.own_gateway_state.is_some()
+            || !self.gateways.values().any(|gateway| gateway.summary.zone != own_zone)
     }
 
     /// Returns the zone named in a gateway's summary.

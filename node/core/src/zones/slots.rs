@@ -37,7 +37,7 @@ pub(super) enum SlotDecisionInput {
     /// `true` if the assignment belongs to another zone and that zone is keeping the slots.
     InAssignmentRecord(u64, bool),
     /// The slots were vacant at the last review, and have been since the given time.
-    Vacant(Mono),
+    VacantSince(Mono),
 }
 
 /// Slots that a node of this zone claims.
@@ -105,7 +105,7 @@ pub(super) fn decide_slots(
                 epoch_seen = epoch_seen.max(*epoch);
                 kept_elsewhere |= *elsewhere;
             }
-            SlotDecisionInput::Vacant(since) => vacant_since = Some(*since),
+            SlotDecisionInput::VacantSince(since) => vacant_since = Some(*since),
             SlotDecisionInput::Claimed(..) => {}
         }
     }

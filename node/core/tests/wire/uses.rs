@@ -64,6 +64,6 @@ fn shared_stores_and_across_zones_keep_their_encoding() {
     uses.stores.insert("s".into(), StoreUse::from_shared(&name));
     uses.containers.insert("c".into(), ContainerUse::from_shared(&name));
     let mut options = WorkloadOptions::default();
-    (options.uses, options.across_zones) = (Some(uses), Some(true));
+    (options.uses, options.spread_voters_across_zones) = (Some(uses), Some(true));
     pin("options-shared-stores", options);
 }

@@ -33,11 +33,11 @@ mod tag {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// The header, which is always the first record.
-    Origin {
+    Header {
         /// Start time of the export, in milliseconds since the Unix epoch.
         created_ms: u64,
         /// The workload that was exported.
-        source: String,
+        workload_name: String,
     },
     /// Starts the key-value store with the given name.
     Store(String),
@@ -48,7 +48,7 @@ pub enum Record {
     /// Starts the object with the given name.
     Object(String),
     /// The next chunk of the current object.
-    Data(Vec<u8>),
+    ObjectChunk(Vec<u8>),
     /// The last record.
     End,
 }
@@ -60,11 +60,14 @@ pub enum ArchiveError {
     #[error("the file was not created by `orbweave store export`")]
     NotABackup,
     /// The file has an unsupported format version, written by a later release.
-    #[error("the file has format version {0}, but this program reads version {BACKUP_FORMAT_VERSION}")]
+    #[error(
+        "the file has format version {0}, but this program reads version {BACKUP_FORMAT_VERSION}: use the \
+         version of `orbweave` that exported it"
+    )]
     UnsupportedVersion(u32),
     /// The file ends before its last record.
     #[error("the file is truncated: the record at byte {0} is incomplete or missing")]
-    Truncated(u64),
+    TruncatedAt(u64),
     /// A record is invalid.
     #[error("the file is damaged at byte {offset}: {reason}")]
     Damaged {

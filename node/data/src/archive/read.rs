@@ -55,7 +55,7 @@ impl Reader {
                 previous_checksum: blake3::hash(&found).into(),
             }),
             Some(version) => Err(ArchiveError::UnsupportedVersion(version)),
-            None if expected.starts_with(&found) => Err(ArchiveError::Truncated(0)),
+            None if expected.starts_with(&found) => Err(ArchiveError::TruncatedAt(0)),
             None => Err(ArchiveError::NotABackup),
         }
     }
@@ -96,7 +96,7 @@ impl Reader {
 
     fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), ArchiveError> {
         self.file_reader.read_exact(buffer).map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => ArchiveError::Truncated(self.offset),
+            ErrorKind::UnexpectedEof => ArchiveError::TruncatedAt(self.offset),
             _ => error.into(),
         })
     }
@@ -107,7 +107,7 @@ fn parse_record(tag: u8, payload: Vec<u8>) -> Option<Record> {
     Some(match tag {
         tag::HEADER => {
             let (time, source) = payload.split_first_chunk()?;
-            Record::Origin { created_ms: u64::from_be_bytes(*time), source: text(source)? }
+            Record::Header { created_ms: u64::from_be_bytes(*time), workload_name: text(source)? }
         }
         tag::STORE => Record::Store(text(&payload)?),
         tag::ENTRY => {
@@ -117,7 +117,7 @@ fn parse_record(tag: u8, payload: Vec<u8>) -> Option<Record> {
         }
         tag::CONTAINER => Record::Container(text(&payload)?),
         tag::OBJECT => Record::Object(text(&payload)?),
-        tag::DATA => Record::Data(payload),
+        tag::DATA => Record::ObjectChunk(payload),
         tag::END if payload.is_empty() => Record::End,
         _ => return None,
     })

@@ -18,7 +18,7 @@ pub struct Summary {
     /// Start time of the export, in milliseconds since the Unix epoch.
     pub created_ms: u64,
     /// The workload that was exported.
-    pub source: String,
+    pub workload_name: String,
     /// The stores and containers in the file.
     pub sections: Vec<BackupSection>,
 }
@@ -62,8 +62,8 @@ impl Summary {
     pub fn from_reader(mut reader: Reader, progress: &dyn Fn(u64)) -> Result<Self, ArchiveError> {
         let offset = reader.offset();
         let mut summary = match reader.read_record()? {
-            Record::Origin { created_ms, source } if is_valid_name(&source) => {
-                Self { created_ms, source, sections: Vec::new() }
+            Record::Header { created_ms, workload_name: source } if is_valid_name(&source) => {
+                Self { created_ms, workload_name: source, sections: Vec::new() }
             }
             _ => return Err(ArchiveError::Damaged { offset, reason: "the header is invalid" }),
         };
@@ -121,7 +121,7 @@ impl Summary {
                 (entry_quota_usage_bytes(&key, &value), key, value.len() as u64)
             }
             (Record::Object(name), true) => (object_quota_usage_bytes(&name, 0), name, 0),
-            (Record::Data(bytes), true) => {
+            (Record::ObjectChunk(bytes), true) => {
                 let (name, size) = last.as_mut().ok_or(MISPLACED_RECORD_ERROR)?;
                 let before = object_quota_usage_bytes(name, *size);
                 *size += bytes.len() as u64;

@@ -4,7 +4,7 @@ use std::io::Write;
 fn encode(records: &[Record]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut writer = Writer::new(&mut bytes).unwrap();
-    let origin = Record::Origin { created_ms: 7, source: "shop".into() };
+    let origin = Record::Header { created_ms: 7, workload_name: "shop".into() };
     [&origin]
         .into_iter()
         .chain(records)
@@ -25,7 +25,7 @@ fn entry(key: &str) -> Record {
 }
 
 fn sample() -> Vec<Record> {
-    let (object, data) = (|name: &str| Record::Object(name.into()), Record::Data(vec![1, 2, 3]));
+    let (object, data) = (|name: &str| Record::Object(name.into()), Record::ObjectChunk(vec![1, 2, 3]));
     let (store, container) = (Record::Store("a".into()), Record::Container("a".into()));
     vec![store, entry(""), entry("k"), container, object("empty"), object("o"), data.clone(), data]
 }
@@ -33,7 +33,7 @@ fn sample() -> Vec<Record> {
 #[test]
 fn records_round_trip() {
     let summary = verify(&encode(&sample())).unwrap();
-    assert_eq!((summary.created_ms, &*summary.source), (7, "shop"));
+    assert_eq!((summary.created_ms, &*summary.workload_name), (7, "shop"));
     let sizes: Vec<_> = summary
         .sections
         .iter()
@@ -73,7 +73,7 @@ fn the_format_matches_its_specification() {
 fn every_truncation_and_every_changed_byte_is_detected() {
     let bytes = encode(&sample());
     for at in 0..bytes.len() {
-        assert!(matches!(verify(&bytes[..at]), Err(ArchiveError::Truncated(_))), "cut at {at}");
+        assert!(matches!(verify(&bytes[..at]), Err(ArchiveError::TruncatedAt(_))), "cut at {at}");
         let mut changed = bytes.clone();
         changed[at] ^= 0x10;
         assert!(verify(&changed).is_err(), "changed at {at}");
@@ -89,7 +89,7 @@ fn invalid_contents_with_valid_checksums_are_refused() {
     for (records, expected) in [
         (vec![entry("k")], "out of place"),
         (vec![container(), entry("k")], "out of place"),
-        (vec![container(), Record::Data(vec![1])], "out of place"),
+        (vec![container(), Record::ObjectChunk(vec![1])], "out of place"),
         (vec![store(), entry("k"), entry("k")], "ascending"),
         (vec![store(), store()], "repeated"),
         (vec![Record::Store("\x1b[2J".into())], "invalid"),

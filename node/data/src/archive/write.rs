@@ -22,7 +22,7 @@ impl<'a> Writer<'a> {
     /// Appends a record. [`Record::End`] also flushes the output.
     pub fn write(&mut self, record: &Record) -> io::Result<()> {
         match record {
-            Record::Origin { created_ms, source } => {
+            Record::Header { created_ms, workload_name: source } => {
                 self.write_frame(tag::HEADER, &[&created_ms.to_be_bytes(), source.as_bytes()])
             }
             Record::Store(name) => self.write_frame(tag::STORE, &[name.as_bytes()]),
@@ -32,7 +32,7 @@ impl<'a> Writer<'a> {
             }
             Record::Container(name) => self.write_frame(tag::CONTAINER, &[name.as_bytes()]),
             Record::Object(name) => self.write_frame(tag::OBJECT, &[name.as_bytes()]),
-            Record::Data(bytes) => bytes
+            Record::ObjectChunk(bytes) => bytes
                 .chunks(RECORD_PAYLOAD_BYTES_MAX)
                 .try_for_each(|chunk| self.write_frame(tag::DATA, &[chunk])),
             Record::End => {

@@ -42,7 +42,7 @@ pub struct MeshContainer {
 
 /// A container's current identity, voters and size limit.
 struct ContainerLocation {
-    place: Place,
+    container_id: Place,
     quorum: UploadQuorum,
     container_bytes_max: Option<u64>,
 }
@@ -59,7 +59,7 @@ impl MeshContainer {
         let locate = move |node: &Node| {
             let (report, quorum) = (node.container(&workload, &container)?, node.upload_quorum(&workload)?);
             let place = Place { workload, container, since: report.since? };
-            Some(ContainerLocation { place, quorum, container_bytes_max: report.bytes_max })
+            Some(ContainerLocation { container_id: place, quorum, container_bytes_max: report.bytes_max })
         };
         let found =
             self.driver.query_node(locate).await.ok_or_else(|| NotApplied("the node is stopping".into()))?;
@@ -75,7 +75,7 @@ impl MeshContainer {
         // start.
         let mut chunk = parts.next().await.map_err(NotApplied)?;
         let _permit = UPLOAD_PERMITS.acquire().await.map_err(|e| NotApplied(e.to_string()))?;
-        let ContainerLocation { place, quorum, container_bytes_max: bytes_max } =
+        let ContainerLocation { container_id: place, quorum, container_bytes_max: bytes_max } =
             self.current_location().await?;
         let bytes_max =
             bytes_max.ok_or_else(|| Refused("this container has been removed from the manifest".into()))?;
@@ -186,7 +186,7 @@ impl MeshContainer {
         let Some(version) = self.index.get_entry(name).await?.current else { return Ok(None) };
         let range = range.start.min(version.size)..range.end.min(version.size);
         let size_bytes = range.end.saturating_sub(range.start);
-        let ContainerLocation { place, quorum, .. } = self.current_location().await?;
+        let ContainerLocation { container_id: place, quorum, .. } = self.current_location().await?;
         let sources: Vec<NodeId> = quorum.targets().collect();
         let chunks = Download::new(&self.driver, (place, version), &sources, range).into_stream().await?;
         Ok(Some(Object { size_bytes, chunks }))

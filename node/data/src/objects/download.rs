@@ -44,7 +44,7 @@ enum DownloadSourceError {
 /// An object download in progress.
 pub struct Download {
     driver: StoreDriver,
-    place: Place,
+    container_id: Place,
     version: Version,
     remaining_range: Range<u64>,
     /// The nodes that the download has not tried yet, in order of preference.
@@ -83,7 +83,7 @@ impl Download {
         Self {
             untried_source_nodes: [me].into_iter().chain(near).chain(others).collect(),
             driver: driver.clone(),
-            place,
+            container_id: place,
             version,
             remaining_range: range,
             source: None,
@@ -160,7 +160,7 @@ impl Download {
         node: NodeId,
         chunk_range: Range<u64>,
     ) -> Result<DownloadSource, DownloadSourceError> {
-        let (place, upload) = (self.place.clone(), self.version.upload);
+        let (place, upload) = (self.container_id.clone(), self.version.upload);
         let (hashes, stream) = if node == self.driver.node_id() {
             let reading =
                 self.driver.files().read(place, upload).await.map_err(DownloadSourceError::RequestFailed)?;
@@ -168,7 +168,7 @@ impl Download {
             (reading.hashes.clone(), SourceStream::Local(reading))
         } else {
             let request =
-                Request { place, upload, ask: RequestKind::Get(chunk_range.start, chunk_range.end) };
+                Request { place, upload, ask: RequestKind::GetChunks(chunk_range.start, chunk_range.end) };
             let net = self.driver.net();
             let exchange = async {
                 let (_, mut recv) = send_request(net, node, &request).await?;

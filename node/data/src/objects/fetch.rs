@@ -28,7 +28,7 @@ impl StoreDriver {
         let place = Place { workload, container, since };
         if self.files().protect_from_sweep_if_present(&place, version.upload)
             && let Ok(Some(reader)) = self.files().read(place.clone(), version.upload).await
-            && reader.hash() == version.hash
+            && reader.content_hash() == version.hash
         {
             return FetchOutcome::Stored;
         }

@@ -56,11 +56,11 @@ async fn handle_request(
     };
     let files = driver.files();
     match kind {
-        RequestKind::Exists => {
+        RequestKind::HasUpload => {
             let missing = (!files.has(&place, upload)).then(|| Answer::failure(UPLOAD_NOT_FOUND_MESSAGE));
             send_final_response(send, &missing.unwrap_or_default()).await
         }
-        RequestKind::Put(name) => {
+        RequestKind::PutUpload(name) => {
             let stored = match container_size_limit(driver, &place).await {
                 Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
                 None => Err("this node does not store the container".to_owned()),
@@ -68,7 +68,7 @@ async fn handle_request(
             let hash = stored.map(|hash| Answer { hash: Some(hash), ..Answer::default() });
             send_final_response(send, &hash.unwrap_or_else(Answer::failure)).await
         }
-        RequestKind::Get(from, to) => {
+        RequestKind::GetChunks(from, to) => {
             let reader = match files.read(place, upload).await {
                 Ok(Some(reader)) => reader,
                 Ok(None) => {

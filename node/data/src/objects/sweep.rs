@@ -188,7 +188,7 @@ impl StoreDriver {
             return Ok(());
         };
         let index = Index::new(self, place.workload.clone(), &place.container);
-        let sweep = ContainerSweep { driver: self, place, state, index, started_at: started };
+        let sweep = ContainerSweep { driver: self, container_id: place, state, index, started_at: started };
         let (current, missing) = match sweep.state.role {
             ContainerRole::ContainerDeleted => return self.files().remove_all(place.clone()).await,
             ContainerRole::Voter => sweep.copy_missing_objects().await?,
@@ -211,7 +211,7 @@ impl StoreDriver {
 
 struct ContainerSweep<'a> {
     driver: &'a StoreDriver,
-    place: &'a Place,
+    container_id: &'a Place,
     state: ContainerState,
     index: Index,
     /// The time at which the sweep started, just before the container's state was read.
@@ -230,9 +230,9 @@ impl ContainerSweep<'_> {
             for (name, ObjectEntry { current: version, .. }) in names.into_iter().zip(entries) {
                 let Some(version) = version else { continue };
                 current.insert(version.upload);
-                if !self.driver.files().has(self.place, version.upload)
+                if !self.driver.files().has(self.container_id, version.upload)
                     && let FetchOutcome::Failed { nodes_without_object: absent_on } =
-                        self.driver.download_to_disk(self.place, (name, version), voters).await
+                        self.driver.download_to_disk(self.container_id, (name, version), voters).await
                 {
                     let may_have =
                         |node: &NodeId| *node != self.driver.node_id() && !absent_on.contains(node);
@@ -248,7 +248,7 @@ impl ContainerSweep<'_> {
 
     /// Deletes an upload from this node unless it is still needed.
     async fn remove_if_unneeded(&self, upload: UploadId) -> Result<(), String> {
-        let (files, place) = (self.driver.files(), self.place.clone());
+        let (files, place) = (self.driver.files(), self.container_id.clone());
         let Some(reader) = files.read(place.clone(), upload).await? else { return Ok(()) };
         let name = reader.name.clone();
         drop(reader);
@@ -274,8 +274,10 @@ impl ContainerSweep<'_> {
     /// Returns whether a quorum of the current voters confirms having an upload.
     async fn quorum_has_upload(&self, upload: UploadId) -> bool {
         let Some(quorum) = &self.state.quorum else { return false };
-        let checks =
-            quorum.voters.iter().map(|node| node_has_upload(self.driver.net(), *node, self.place, upload));
+        let checks = quorum
+            .voters
+            .iter()
+            .map(|node| node_has_upload(self.driver.net(), *node, self.container_id, upload));
         let responses = quorum.voters.iter().zip(future::join_all(checks).await);
         quorum.is_met_by(&responses.filter(|(_, has)| *has).map(|(node, _)| *node).collect::<Vec<_>>())
     }

@@ -68,7 +68,7 @@ impl Upload {
                     });
                     return driver.files().keep(place, (upload, name), chunks.boxed(), bytes_max).await;
                 }
-                let request = Request { place, upload, ask: RequestKind::Put(name) };
+                let request = Request { place, upload, ask: RequestKind::PutUpload(name) };
                 send_to_node(&driver, node, &request, receiver).await
             });
             UploadTarget { node, chunk_sender: chunk_queue, task }

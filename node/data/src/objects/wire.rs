@@ -43,14 +43,14 @@ pub struct Request {
 pub enum RequestKind {
     /// Stores the request body as an upload for the object with the given name.
     #[n(0)]
-    Put(#[n(0)] String),
+    PutUpload(#[n(0)] String),
     /// Fetches the chunks from the first index (inclusive) to the second (exclusive). The chunks follow the
     /// response header.
     #[n(1)]
-    Get(#[n(0)] u64, #[n(1)] u64),
+    GetChunks(#[n(0)] u64, #[n(1)] u64),
     /// Checks whether the node has the complete upload.
     #[n(2)]
-    Exists,
+    HasUpload,
 }
 
 /// The response to a [`Request`].
@@ -60,10 +60,10 @@ pub struct Answer {
     /// The error message, if the request failed.
     #[n(0)]
     pub failure: Option<String>,
-    /// For `Put`: the hash of the upload that was persisted.
+    /// For `PutUpload`: the hash of the upload that was persisted.
     #[n(1)]
     pub hash: Option<Hash>,
-    /// For `Get`: the concatenated hashes of all chunks.
+    /// For `GetChunks`: the concatenated hashes of all chunks.
     #[n(2)]
     pub hashes: Option<ByteVec>,
 }
@@ -91,7 +91,7 @@ pub async fn send_request(
 pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: UploadId) -> bool {
     let exchange = async {
         let (_, mut recv) =
-            send_request(net, node, &Request { place: place.clone(), upload, ask: RequestKind::Exists })
+            send_request(net, node, &Request { place: place.clone(), upload, ask: RequestKind::HasUpload })
                 .await?;
         frame::read_sole_head::<Answer, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
@@ -121,9 +121,9 @@ mod tests {
         let place = "a3006473686f700166696d616765730209";
         let upload = "07".repeat(16);
         for (kind, bytes) in [
-            (RequestKind::Put("a.jpg".into()), "82008165612e6a7067"),
-            (RequestKind::Get(1, 3), "8201820103"),
-            (RequestKind::Exists, "820280"),
+            (RequestKind::PutUpload("a.jpg".into()), "82008165612e6a7067"),
+            (RequestKind::GetChunks(1, 3), "8201820103"),
+            (RequestKind::HasUpload, "820280"),
         ] {
             let request = request(kind);
             let encoded = wire::encode(&request);

@@ -42,7 +42,7 @@ pub struct FaultInjector<'s> {
 /// An injected fault and its recovery time.
 pub struct InjectedFault {
     /// The node that was killed or frozen.
-    pub victim: NodeId,
+    pub faulted_node: NodeId,
     /// Time of the fault, in milliseconds since the Unix epoch.
     pub injected_at_ms: u64,
     /// Time from the fault until the replacement replica first responded, or `None` if it did not respond in
@@ -64,7 +64,7 @@ impl FaultInjector<'_> {
         ));
         let failover_ms = self.wait_for_replacement(slot, victim, at_ms).await;
         self.redirect_load_to_node_without_replica();
-        Ok(InjectedFault { victim, injected_at_ms: at_ms, failover_ms })
+        Ok(InjectedFault { faulted_node: victim, injected_at_ms: at_ms, failover_ms })
     }
 
     /// Freezes a replica's node with SIGSTOP for at least `duration` and until the replica is replaced, then
@@ -87,7 +87,7 @@ impl FaultInjector<'_> {
         sleep_until(thaw_at).await;
         self.fleet.resume_frozen_node(index)?;
         self.timeline.print_line(&format!("thaw (SIGCONT) {name}"));
-        Ok(InjectedFault { victim, injected_at_ms: at_ms, failover_ms })
+        Ok(InjectedFault { faulted_node: victim, injected_at_ms: at_ms, failover_ms })
     }
 
     /// Waits until all nodes agree on the expected number of running replicas and that number is stable.
@@ -159,7 +159,7 @@ impl FaultInjector<'_> {
                 let text = format!(
                     "the replacement of slot {slot} on {name} responded {took_ms} ms after the fault"
                 );
-                self.timeline.print_at(at_ms, "demo", &text);
+                self.timeline.print_timestamped(at_ms, "demo", &text);
                 return Some(took_ms);
             }
             sleep(POLL_INTERVAL / 5).await;

@@ -95,7 +95,7 @@ impl Load {
                     let exchange = generator.send_request().await;
                     generator.completed_requests().push(exchange);
                 });
-                timeline.set_status(load.format_summary());
+                timeline.set_spinner_message(load.format_summary());
             }
             tasks.close();
             tasks.wait().await;

@@ -52,7 +52,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
         interrupted = wait_for_interrupt() => Err(interrupted),
         result = run_script(&mut fleet, &timeline) => result,
     };
-    timeline.finish();
+    timeline.remove_spinner();
     if args.keep && result.is_ok() {
         print_access_instructions(&fleet, &timeline);
         fleet.leave_nodes_running();
@@ -119,7 +119,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
     let kill = injector.kill_busy_replica().await?;
     sleep_until(started + DELAY_BEFORE_NODE_FREEZE).await;
     let freeze = injector.freeze_replica(NODE_FREEZE_DURATION_MIN).await?;
-    let faulted = BTreeSet::from([kill.victim, freeze.victim]);
+    let faulted = BTreeSet::from([kill.faulted_node, freeze.faulted_node]);
     let after_thaw_replicas = injector.wait_for_stable_replica_count().await;
     load.request_stop();
     let remaining = u32::try_from(REQUEST_COUNT_MIN.saturating_sub(load.sent_count())).unwrap_or_default();
@@ -135,7 +135,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
     let exchanges = load.completed_requests().clone();
     let failed = find_failed_requests(&exchanges, targets);
     for (sent_ms, why) in failed.iter().take(10) {
-        timeline.print_at(*sent_ms, "demo", &format!("this request failed: {why}"));
+        timeline.print_timestamped(*sent_ms, "demo", &format!("this request failed: {why}"));
     }
     let retried = exchanges.iter().filter(|e| e.outcome.as_ref().is_ok_and(|a| a.attempt > 1)).count();
     let outcome = Outcome {
@@ -147,7 +147,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
         detect_ms: journal
             .find_earliest(|e| {
                 e.kind == EventKind::MemberDown
-                    && e.about == Some(kill.victim)
+                    && e.about == Some(kill.faulted_node)
                     && e.at_ms >= kill.injected_at_ms
             })
             .map(|e| e.at_ms - kill.injected_at_ms),

@@ -102,7 +102,7 @@ pub struct StatusBoard {
 }
 
 struct Inner {
-    phase: &'static str,
+    phase_id: &'static str,
     phase_headline: String,
     phase_detail: String,
     node_states: [NodeState; MEMBERS.len()],
@@ -127,7 +127,7 @@ impl StatusBoard {
     ) -> (Arc<Self>, mpsc::Receiver<FaultAction>) {
         let (clicks, clicked) = mpsc::channel(1);
         let inner = Mutex::new(Inner {
-            phase: "starting",
+            phase_id: "starting",
             phase_headline: "The mesh is starting".to_owned(),
             phase_detail:
                 "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
@@ -167,7 +167,7 @@ impl StatusBoard {
         let (headline, detail) = (headline.into(), detail.into());
         self.log_line(&headline);
         let mut inner = self.lock_inner();
-        (inner.phase, inner.phase_headline, inner.phase_detail) = (phase, headline, detail);
+        (inner.phase_id, inner.phase_headline, inner.phase_detail) = (phase, headline, detail);
     }
 
     /// Logs a line to the terminal and the page.
@@ -269,7 +269,7 @@ impl StatusBoard {
             inner.log_lines.iter().map(|(at, text)| json!({ "atMs": at, "text": text })).collect();
         json!({
             "version": 1,
-            "phase": inner.phase,
+            "phase": inner.phase_id,
             "headline": inner.phase_headline,
             "detail": inner.phase_detail,
             "clock": {

@@ -81,7 +81,7 @@ impl Camera {
     }
 
     /// Returns whether all photos taken so far have been delivered.
-    pub fn is_idle(&self) -> bool {
+    pub fn has_delivered_all(&self) -> bool {
         self.pending_photo_count.load(SeqCst) == 0
     }
 

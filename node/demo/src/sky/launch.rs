@@ -45,7 +45,7 @@ impl Launcher<'_> {
         self.board.set_node_state(0, NodeState::Up);
         founder_is_up(self.fleet);
         for node in 1..MEMBERS.len() {
-            self.fleet.join(node, &ticket)?;
+            self.fleet.join_with_ticket(node, &ticket)?;
         }
         for node in 1..MEMBERS.len() {
             self.fleet.wait_until_ready(node, self.timeline).await?;
@@ -115,7 +115,7 @@ impl Launcher<'_> {
         let satellites: BTreeSet<_> =
             member_indices_in_tier(SATELLITE_TIER).map(|i| self.board.node_ids[i]).collect();
         self.wait_for("the ground nodes to receive the satellites' passes", async |fleet| {
-            for node in fleet.nodes.iter().filter(|node| node.tier != SATELLITE_TIER) {
+            for node in fleet.nodes.iter().filter(|node| node.tier_label != SATELLITE_TIER) {
                 let nodes: Vec<NodeView> = node.client.get("/v1/nodes").await.ok()?;
                 let known = nodes.iter().filter(|n| n.scheduled && satellites.contains(&n.id)).count();
                 if known < satellites.len() {

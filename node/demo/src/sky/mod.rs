@@ -69,7 +69,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
         interrupted = wait_for_interrupt() => outcome.get().map(|_| ()).ok_or(interrupted),
         result = run_script(&mut fleet, &timeline, &args, &outcome) => result,
     };
-    timeline.finish();
+    timeline.remove_spinner();
     if args.keep && result.is_ok() {
         print_access_instructions(&fleet, &timeline);
         fleet.leave_nodes_running();
@@ -226,7 +226,7 @@ fn read_only_client(fleet: &Fleet) -> Option<Client> {
 /// Waits until every alert that a satellite acknowledged has reached the ground, or the timeout expires.
 async fn wait_for_remaining_alerts(board: &StatusBoard, cameras: &[Arc<Camera>]) {
     let deadline = Instant::now() + REMAINING_ALERTS_TIMEOUT;
-    let are_idle = || cameras.iter().all(|camera| camera.is_idle());
+    let are_idle = || cameras.iter().all(|camera| camera.has_delivered_all());
     while Instant::now() < deadline
         && !(are_idle()
             && board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard).waiting) == 0)

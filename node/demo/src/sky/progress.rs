@@ -33,7 +33,7 @@ pub fn spawn_progress_reporter(
             if tick % STATUS_UPDATES_PER_PRINTED_LINE == 0 {
                 timeline.print_line(&text);
             }
-            timeline.set_status(text);
+            timeline.set_spinner_message(text);
         }
     }))
 }

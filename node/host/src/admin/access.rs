@@ -3,7 +3,7 @@
 //! sites.
 
 use super::bind_error::BindError;
-use super::metrics_access::MetricsToken;
+use super::metrics_access::MetricsTokenFile;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -51,7 +51,7 @@ pub enum AccessLevel {
 pub struct AdminTokens {
     read_only_token: String,
     full_access_token: String,
-    metrics_token: Option<MetricsToken>,
+    metrics_token: Option<MetricsTokenFile>,
 }
 
 impl AdminTokens {
@@ -65,13 +65,13 @@ impl AdminTokens {
     }
 
     /// Generates a single in-memory token for both access levels.
-    pub fn ephemeral() -> io::Result<Self> {
+    pub fn generate_in_memory() -> io::Result<Self> {
         let token = data_encoding::HEXLOWER.encode(&random_bytes::<32>()?);
         Ok(Self { read_only_token: token.clone(), full_access_token: token, metrics_token: None })
     }
 
     /// Returns these tokens together with the operator's token for `/metrics`.
-    pub fn with_metrics_token(&self, metrics_token: Option<MetricsToken>) -> Self {
+    pub fn with_metrics_token(&self, metrics_token: Option<MetricsTokenFile>) -> Self {
         Self { metrics_token, ..self.clone() }
     }
 
@@ -114,7 +114,7 @@ pub async fn authenticate(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let is_scrape = match tokens.metrics_token.as_ref().map(|token| token.permits(&request)) {
+    let is_scrape = match tokens.metrics_token.as_ref().map(|token| token.authorizes_request(&request)) {
         Some(is_permitted) => is_permitted.await.unwrap_or(false),
         None => false,
     };

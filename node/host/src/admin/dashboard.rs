@@ -3,7 +3,7 @@
 
 use super::access::{self, AccessLevel, AdminTokens};
 use super::codes::OneTimeCodes;
-use super::metrics_access::MetricsToken;
+use super::metrics_access::MetricsTokenFile;
 use super::shared::AdminStateExtractor;
 use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
@@ -144,7 +144,7 @@ pub(super) struct ListenRequests(mpsc::Receiver<ListenRequest>);
 /// for the first request to open a listener.
 pub(super) async fn serve_on_loopback(
     opened: Option<(TcpListener, AdminTokens)>,
-    metrics_token: Option<MetricsToken>,
+    metrics_token: Option<MetricsTokenFile>,
     dir: StateDir,
     routes: Router,
     mut requests: ListenRequests,

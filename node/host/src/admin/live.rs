@@ -71,7 +71,7 @@ impl Default for LiveStateStream {
 /// The node's state at one point in time.
 #[derive(Debug, Default)]
 struct Snapshot {
-    at_ms: u64,
+    taken_at_ms: u64,
     /// The objects in the snapshot, such as nodes and workloads, keyed by kind and ID.
     entries: BTreeMap<(&'static str, String), SnapshotEntry>,
 }
@@ -90,7 +90,7 @@ impl LiveStateStream {
         if let Some(known) = snapshots.upgrade() {
             let mut receiver = known.subscribe();
             // A new reader has not seen the existing snapshot.
-            if known.borrow().at_ms > 0 {
+            if known.borrow().taken_at_ms > 0 {
                 receiver.mark_changed();
             }
             return receiver;
@@ -181,7 +181,7 @@ async fn take_snapshot<B: Backend>(backend: &B) -> Snapshot {
         let holder = instance.node.map(|node| node.to_string()).unwrap_or_default();
         add("instance", format!("{}/{} {holder}", instance.workload, instance.slot), json!(instance));
     }
-    Snapshot { at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX), entries: things }
+    Snapshot { taken_at_ms: u64::try_from(at.as_millis()).unwrap_or(u64::MAX), entries: things }
 }
 
 /// Removes the volatile fields from `value` and quantizes its round-trip time, so that only significant
@@ -210,7 +210,7 @@ struct LiveStreamReader {
     events: broadcast::Receiver<Event>,
     /// The fingerprint of each object as last sent to this reader.
     sent_fingerprints: BTreeMap<(&'static str, String), Hash>,
-    stop: CancellationToken,
+    shutdown_token: CancellationToken,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -228,10 +228,10 @@ pub async fn stream_live_state<B: Backend>(
     })?;
     let (last, events) = api.backend.events();
     let reader = LiveStreamReader {
-        snapshots: live.subscribe(&api.backend, &api.stop),
+        snapshots: live.subscribe(&api.backend, &api.shutdown_token),
         events,
         sent_fingerprints: BTreeMap::new(),
-        stop: api.stop.clone(),
+        shutdown_token: api.shutdown_token.clone(),
         _permit: permit,
     };
     let may_change = access.is_none_or(|Extension(access)| access == AccessLevel::Full);
@@ -264,7 +264,7 @@ impl LiveStreamReader {
                 Err(RecvError::Lagged(skipped)) => Some(to_json_line(&Skipped { skipped })),
                 Err(RecvError::Closed) => None,
             },
-            () = self.stop.cancelled() => None,
+            () = self.shutdown_token.cancelled() => None,
         }
     }
 
@@ -285,7 +285,7 @@ impl LiveStreamReader {
                 self.sent_fingerprints.insert(key.clone(), entry.fingerprint);
             }
         }
-        lines.extend(to_json_line(&json!({ "at": snapshot.at_ms })));
+        lines.extend(to_json_line(&json!({ "at": snapshot.taken_at_ms })));
         lines.into()
     }
 }

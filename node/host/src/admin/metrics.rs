@@ -38,7 +38,7 @@ struct CounterDefinition {
     status_counter_key: &'static str,
     metric_name: &'static str,
     /// The value of the `transport` label, for byte counters.
-    transport: Option<&'static str>,
+    transport_label: Option<&'static str>,
     help: &'static str,
 }
 
@@ -47,7 +47,7 @@ const fn define_counter(
     name: &'static str,
     help: &'static str,
 ) -> CounterDefinition {
-    CounterDefinition { status_counter_key: status_key, metric_name: name, transport: None, help }
+    CounterDefinition { status_counter_key: status_key, metric_name: name, transport_label: None, help }
 }
 
 const fn define_byte_counter(
@@ -56,7 +56,12 @@ const fn define_byte_counter(
     transport: &'static str,
     help: &'static str,
 ) -> CounterDefinition {
-    CounterDefinition { status_counter_key: status_key, metric_name: name, transport: Some(transport), help }
+    CounterDefinition {
+        status_counter_key: status_key,
+        metric_name: name,
+        transport_label: Some(transport),
+        help,
+    }
 }
 
 /// The counters that `/metrics` exports. Entries with the same metric name must be adjacent.
@@ -383,7 +388,7 @@ impl MetricsSnapshot {
         for family in COUNTERS.chunk_by(|a, b| a.metric_name == b.metric_name) {
             let Some(CounterDefinition { metric_name: name, help, .. }) = family.first() else { continue };
             let sample = |counter: &CounterDefinition| {
-                let labels = counter.transport.map(|transport| ("transport", transport.to_owned()));
+                let labels = counter.transport_label.map(|transport| ("transport", transport.to_owned()));
                 let count = self.status.counters.get(counter.status_counter_key).copied().unwrap_or_default();
                 (labels.into_iter().collect::<Labels>(), count)
             };

@@ -31,9 +31,9 @@ const CONNECTION_BUFFER_BYTES: usize = 16 * 1024;
 
 /// The file with the metrics token. It is read for each request, so that a new token applies immediately.
 #[derive(Debug, Clone)]
-pub struct MetricsToken(PathBuf);
+pub struct MetricsTokenFile(PathBuf);
 
-impl MetricsToken {
+impl MetricsTokenFile {
     /// Checks that the file contains a usable token.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         read_token(path).map_err(|error| {
@@ -45,7 +45,10 @@ impl MetricsToken {
     }
 
     /// Returns whether `request` is `GET /metrics` with this token.
-    pub(super) fn permits(&self, request: &Request) -> impl Future<Output = io::Result<bool>> + Send + use<> {
+    pub(super) fn authorizes_request(
+        &self,
+        request: &Request,
+    ) -> impl Future<Output = io::Result<bool>> + Send + use<> {
         let is_scrape = request.method() == Method::GET && request.uri().path() == "/metrics";
         let given = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         // Compare hashes, so that timing reveals nothing about the token.
@@ -77,18 +80,23 @@ fn read_token(path: &Path) -> io::Result<String> {
 /// Serves `metrics`, a router with only that route, to the holders of `token` until `stop` is cancelled.
 pub(super) async fn serve_to_other_machines(
     listener: TcpListener,
-    token: MetricsToken,
+    token: MetricsTokenFile,
     metrics: Router,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let listener = BoundedListener { listener, permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let listener =
+        BoundedListener { listener, connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
     let guarded = metrics.layer(middleware::from_fn_with_state(token, require_metrics_token));
     // Not a graceful shutdown, which an unauthenticated client could delay.
     stop.run_until_cancelled(axum::serve(listener, guarded).into_future()).await.unwrap_or(Ok(()))
 }
 
-async fn require_metrics_token(State(token): State<MetricsToken>, request: Request, next: Next) -> Response {
-    let is_permitted = token.permits(&request);
+async fn require_metrics_token(
+    State(token): State<MetricsTokenFile>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let is_permitted = token.authorizes_request(&request);
     let mut response = match is_permitted.await {
         Ok(true) => next.run(request).await,
         Ok(false) => ApiError::new(
@@ -109,7 +117,7 @@ async fn require_metrics_token(State(token): State<MetricsToken>, request: Reque
 /// node's file descriptors.
 struct BoundedListener {
     listener: TcpListener,
-    permits: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
 }
 
 impl Listener for BoundedListener {
@@ -117,7 +125,7 @@ impl Listener for BoundedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
-        let permit = self.permits.clone().acquire_owned().await;
+        let permit = self.connection_permits.clone().acquire_owned().await;
         let (mut socket, from) = Listener::accept(&mut self.listener).await;
         let (served, mut relayed) = duplex(CONNECTION_BUFFER_BYTES);
         tokio::spawn(async move {

@@ -34,7 +34,7 @@ impl PageServer {
         Ok(Self {
             listener,
             address,
-            tokens: Arc::new(AdminTokens::ephemeral()?),
+            tokens: Arc::new(AdminTokens::generate_in_memory()?),
             one_time_codes: Arc::default(),
         })
     }

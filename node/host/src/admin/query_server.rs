@@ -7,7 +7,7 @@ use crate::diagnostics::diagnosis::{self, LINK_LIST_BYTES_MAX};
 use crate::journal::{self, EventLog, GuestLogBuffer};
 use crate::peers::network::NetworkHandle;
 use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
-use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, Tickets};
+use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, TicketService};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
@@ -40,13 +40,13 @@ pub struct QueryServer {
     pub replicas: ReplicaQueries,
     pub zones: ZoneQueries,
     pub providers: ProviderQueries,
-    pub drain: DrainQueries,
+    pub drain_queries: DrainQueries,
 }
 
 /// Serves one query from a member.
 pub async fn serve(
     handle: Arc<QueryServer>,
-    tickets: Arc<Tickets>,
+    tickets: Arc<TicketService>,
     peer: NodeId,
     mut send: SendStream,
     mut recv: RecvStream,
@@ -59,7 +59,7 @@ pub async fn serve(
 
 async fn handle_request(
     handle: &QueryServer,
-    tickets: &Arc<Tickets>,
+    tickets: &Arc<TicketService>,
     peer: NodeId,
     send: &mut SendStream,
     recv: &mut RecvStream,
@@ -67,7 +67,7 @@ async fn handle_request(
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
     let Request { kind: what, workload, follow, node } = timeout(QUERY_STEP_TIMEOUT, request).await??;
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
-        return tickets.serve(peer, what, send, recv).await;
+        return tickets.serve_query(peer, what, send, recv).await;
     }
     // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {
@@ -81,7 +81,7 @@ async fn handle_request(
     }
     if let (11, Some(drained)) = (what, node) {
         let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
-        let report = drain::build_drain_report(&handle.drain, drained)
+        let report = drain::build_drain_report(&handle.drain_queries, drained)
             .await
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
         return send_header_response(send, report, drain::DRAIN_REPORT_BYTES_MAX).await;

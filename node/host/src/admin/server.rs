@@ -41,7 +41,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use super::bind_error::BindError;
 #[doc(hidden)]
-pub use super::metrics_access::MetricsToken;
+pub use super::metrics_access::MetricsTokenFile;
 
 /// Maximum size of a JSON request body.
 const JSON_BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -59,7 +59,7 @@ pub struct AdminServer {
     tcp_listener: Option<(TcpListener, AdminTokens)>,
     /// The listener on an address that is not loopback.
     metrics_listener: Option<TcpListener>,
-    metrics_token: Option<MetricsToken>,
+    metrics_token: Option<MetricsTokenFile>,
     dir: StateDir,
 }
 
@@ -75,7 +75,7 @@ impl AdminServer {
     pub async fn bind_with_metrics_token(
         dir: &StateDir,
         tcp: Option<SocketAddr>,
-        metrics_token: Option<MetricsToken>,
+        metrics_token: Option<MetricsTokenFile>,
     ) -> Result<Self, BindError> {
         let socket_path = dir.socket_checked()?;
         let failed = |source| BindError::Socket { path: socket_path.clone(), source };
@@ -114,7 +114,7 @@ impl AdminServer {
         let (loopback, listen_requests) = LoopbackListenerHandle::new();
         let shared = Arc::new(AdminState {
             backend,
-            stop: stop.clone(),
+            shutdown_token: stop.clone(),
             upload_permits: Semaphore::new(CONCURRENT_UPLOADS_MAX),
         });
         let (live, loopback) =

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 /// State shared by all request handlers of the admin API.
 pub(super) struct AdminState<B> {
     pub(super) backend: B,
-    pub(super) stop: CancellationToken,
+    pub(super) shutdown_token: CancellationToken,
     pub(super) upload_permits: Semaphore,
 }
 

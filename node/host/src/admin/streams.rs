@@ -72,7 +72,7 @@ pub(super) async fn stream_logs<B: Backend>(
     let (mut last, receiver) = api.backend.log_entries(params.workload.as_ref());
     truncate_to_newest_lines(&mut last, params.last);
     let elsewhere = params.fetch_remote_lines(&api.backend, Source::Logs).await?;
-    let (follow, stop) = (params.subscription(receiver), api.stop.clone());
+    let (follow, stop) = (params.subscription(receiver), api.shutdown_token.clone());
     let keep =
         move |entry: &LogEntry| params.workload.as_ref().is_none_or(|name| entry.line.workload == *name);
     Ok(match elsewhere {
@@ -91,7 +91,7 @@ pub(super) async fn stream_events<B: Backend>(
     let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let (mut last, receiver) = api.backend.events();
     let elsewhere = params.fetch_remote_lines(&api.backend, Source::Events).await?;
-    let (follow, stop, max_lines) = (params.subscription(receiver), api.stop.clone(), params.last);
+    let (follow, stop, max_lines) = (params.subscription(receiver), api.shutdown_token.clone(), params.last);
     let keep =
         move |event: &Event| params.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));
     last.retain(&keep);

@@ -1,7 +1,7 @@
 //! Gathers the network information that the checks in [`crate::doctor::paths`] and [`crate::doctor::pairs`]
 //! evaluate.
 
-use crate::doctor::pairs::{self, LinkList, LinkSurvey};
+use crate::doctor::pairs::{self, LinkSurvey, NodeLinkReport};
 use crate::doctor::paths;
 use crate::peers::network::{self, FIRST_LOOKUP_GRACE_PERIOD, NetworkHandle, PortMappingState};
 use crate::peers::query;
@@ -20,7 +20,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Maximum encoded size of a [`LinkList`]. Each node ID in the list takes 34 bytes.
+/// Maximum encoded size of a [`NodeLinkReport`]. Each node ID in the list takes 34 bytes.
 pub const LINK_LIST_BYTES_MAX: usize = 34 * MEMBERS_MAX + 1_024;
 /// Maximum number of peers whose link lists are fetched to find pairs of nodes that cannot reach each other.
 const SURVEYED_PEERS_MAX: usize = 32;
@@ -41,16 +41,17 @@ pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
     let limit = network.relay_bytes_per_s.filter(|_| network.has_relay_dropped_recently(dropped));
     found.extend(limit.map(|limit| paths::relay_drops_finding(dropped, limit)));
     let is_overdue = network.started_at.elapsed() >= FIRST_LOOKUP_GRACE_PERIOD;
-    for name in &own.advertised {
+    for name in &own.advertised_addresses {
         if name.error.is_some() || (name.addresses.is_empty() && is_overdue) {
             found.push(paths::unresolved_name_finding(
                 "advertise",
-                &name.target.to_string(),
+                &name.configured_address.to_string(),
                 name.error.as_deref(),
             ));
         }
     }
-    let advertised: Vec<_> = own.advertised.iter().flat_map(|name| name.addresses.iter().copied()).collect();
+    let advertised: Vec<_> =
+        own.advertised_addresses.iter().flat_map(|name| name.addresses.iter().copied()).collect();
     found.extend(paths::advertised_ip_mismatch_finding(&advertised, &view.network.observed));
     for (peer, name, error) in network.unresolved_peers() {
         if error.is_some() || is_overdue {
@@ -72,10 +73,12 @@ pub fn findings(handle: &NetworkHandle, view: &Paths) -> Vec<Finding> {
 }
 
 /// Builds this node's response to a query for its links.
-pub async fn build_link_list(handle: &NetworkHandle) -> LinkList {
+pub async fn build_link_list(handle: &NetworkHandle) -> NodeLinkReport {
     let report = handle.net.path_report().peer_paths.into_iter();
-    let with_path: BTreeSet<NodeId> =
-        report.filter(|path| !matches!(path.path, traversal::PathKind::None)).map(|path| path.peer).collect();
+    let with_path: BTreeSet<NodeId> = report
+        .filter(|path| !matches!(path.path, traversal::PathKind::NoDataPath))
+        .map(|path| path.peer)
+        .collect();
     // The link to a killed node of an older version keeps its path until it times out.
     let alive = handle.actor.query_node(move |node| {
         let members =
@@ -85,7 +88,7 @@ pub async fn build_link_list(handle: &NetworkHandle) -> LinkList {
         });
         alive.map(|member| member.node).collect()
     });
-    LinkList {
+    NodeLinkReport {
         is_relay: handle.state.relay_bytes_per_s.is_some(),
         linked_peers: alive.await.unwrap_or_default(),
     }
@@ -156,7 +159,7 @@ async fn collect_peer_link_lists(handle: &NetworkHandle, members: &BTreeMap<Node
 }
 
 /// Queries a node for its links.
-async fn query_links(net: &Net, node: NodeId) -> io::Result<LinkList> {
+async fn query_links(net: &Net, node: NodeId) -> io::Result<NodeLinkReport> {
     let mut recv = query::send_query(net, node, 10, None).await?;
     frame::read_sole_head("a node's list of links", &mut recv, LINK_LIST_BYTES_MAX).await
 }

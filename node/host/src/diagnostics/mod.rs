@@ -259,9 +259,9 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(disk_finding);
     found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;
-    found.extend(platform::memory().map(|memory| disk::judge_memory(memory, offered)));
+    found.extend(platform::effective_memory().map(|memory| disk::judge_memory(memory, offered)));
     let wanted = compiling::concurrent_instances_wanted(&handle.settings.capacity);
-    found.extend(disk::address_space(wanted, orbweave_wasm::instances_that_fit(wanted)));
+    found.extend(disk::address_space_finding(wanted, orbweave_wasm::instances_that_fit(wanted)));
     found
         .extend(facts.own_certificate.as_ref().map(|own| identity::certificate(handle.actor.id(), own, now)));
     found.push(mesh::versions(orbweave_api::version::current(), &facts.member_versions));
@@ -318,8 +318,14 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(clock::among(&clocks));
     let nat = view.network.nat;
     let own = handle.net.watch_addresses().borrow().clone();
-    let advertised: Vec<SocketAddr> =
-        handle.network.state.own_addresses().advertised.into_iter().flat_map(|name| name.addresses).collect();
+    let advertised: Vec<SocketAddr> = handle
+        .network
+        .state
+        .own_addresses()
+        .advertised_addresses
+        .into_iter()
+        .flat_map(|name| name.addresses)
+        .collect();
     found.extend(paths::extract_nat_failures(&mut attempts, nat, &own, &advertised));
     found.extend(links::reached(&attempts));
     let linked = network::peers_with_working_path(&handle.network).len();
@@ -377,7 +383,7 @@ pub async fn monitor_problems(handle: Diagnostics) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(PROBLEM_CHECK_INTERVAL) => {}
-            () = handle.actor.stopped() => return,
+            () = handle.actor.wait_until_stopped() => return,
         }
         let mut problems = findings(&handle).await;
         // Findings about stored data and providers have their own events, each with its workload.

@@ -22,7 +22,7 @@ const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn monitor_provider_outages(handle: ProviderQueries, events: EventLog, logs: Arc<GuestLogBuffer>) {
     let (mut tracker, started) = (OutageTracker::default(), Instant::now());
     let mut probing = tokio::spawn(async {});
-    while timeout(OUTAGE_CHECK_INTERVAL, handle.actor.stopped()).await.is_err() {
+    while timeout(OUTAGE_CHECK_INTERVAL, handle.actor.wait_until_stopped()).await.is_err() {
         let outages = outages::local_outages(&handle, None).await;
         if !outages.is_empty() && probing.is_finished() {
             let providers = handle.providers.clone();
@@ -53,7 +53,7 @@ fn record_outage_change(node: NodeId, events: &EventLog, logs: &GuestLogBuffer, 
 /// Records an event for each change in the health of stored data, until the node stops.
 pub async fn monitor_stores(actor: ActorHandle, events: EventLog, started: Instant) {
     let mut tracker = store_events::StoreEventTracker::default();
-    while timeout(STORE_CHECK_INTERVAL, actor.stopped()).await.is_err() {
+    while timeout(STORE_CHECK_INTERVAL, actor.wait_until_stopped()).await.is_err() {
         let Some(groups) = actor.query_node(view::groups::monitored_voter_groups).await else { return };
         let changes = tracker.update(&groups, actor.id(), wall_now().0, started.elapsed());
         changes.into_iter().for_each(|event| events.push_event(event));

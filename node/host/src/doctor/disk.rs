@@ -120,7 +120,7 @@ pub fn judge_memory(memory: Memory, offered: u64) -> Finding {
 
 /// Reports that the address space allows fewer concurrent instances than the memory does. This is no warning,
 /// because it is normal on kernels with 39 address bits.
-pub(crate) fn address_space(wanted: u32, possible: u32) -> Option<Finding> {
+pub(crate) fn address_space_finding(wanted: u32, possible: u32) -> Option<Finding> {
     let cause = "the address space (the kernel's, or `ulimit -v`) is short";
     let text = format!("{possible} calls can run concurrently instead of {wanted}, because {cause}");
     (possible < wanted).then(|| Finding::ok("address-space", text))

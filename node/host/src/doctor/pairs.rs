@@ -12,7 +12,7 @@ const CAUSES_SHOWN_MAX: usize = 5;
 /// A node's response to a query for its links.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct LinkList {
+pub struct NodeLinkReport {
     /// Whether the node relays for other members.
     #[n(0)]
     pub is_relay: bool,
@@ -28,7 +28,7 @@ pub struct LinkSurvey {
     /// scheduled links.
     pub members: BTreeSet<NodeId>,
     /// The link lists of the peers that responded and of this node.
-    pub links_by_node: BTreeMap<NodeId, LinkList>,
+    pub links_by_node: BTreeMap<NodeId, NodeLinkReport>,
     /// Peers that run an older version, which does not support the link query. Such peers neither relay nor
     /// use relays.
     pub older_version_peers: BTreeSet<NodeId>,
@@ -154,7 +154,7 @@ mod tests {
     fn survey(responses: &[(char, bool, &str)], older: &str) -> LinkSurvey {
         let ids = |names: &str| names.chars().map(id).collect();
         let links = responses.iter().map(|(node, relays, linked)| {
-            (id(*node), LinkList { is_relay: *relays, linked_peers: ids(linked) })
+            (id(*node), NodeLinkReport { is_relay: *relays, linked_peers: ids(linked) })
         });
         LinkSurvey { members: ids("abc"), links_by_node: links.collect(), older_version_peers: ids(older) }
     }

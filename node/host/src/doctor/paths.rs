@@ -83,7 +83,10 @@ pub fn indirect_path_findings(peers: &[PeerPathView]) -> Vec<Finding> {
     if !relayed.is_empty() {
         found.push(Finding::ok(
             "relayed",
-            format!("relayed, for lack of a direct path: {}", format_names(&relayed)),
+            format!(
+                "traffic to these nodes is relayed through other members, for lack of a direct path: {}",
+                format_names(&relayed)
+            ),
         ));
     }
     if let Some(relay) = peers.iter().find_map(|peer| peer.path.refused_by.as_ref()) {
@@ -132,7 +135,10 @@ pub fn unresolved_name_finding(flag: &str, name: &str, error: Option<&str>) -> F
 pub fn unresolved_name_of_linked_peer_finding(name: &str) -> Finding {
     Finding::ok(
         "dns",
-        format!("{name}, from --peer, did not resolve; that node is linked at another address"),
+        format!(
+            "the DNS name {name}, given with --peer, did not resolve, but this node is connected to that \
+             peer at another address"
+        ),
     )
 }
 

@@ -47,13 +47,13 @@ struct ReportedGroupState {
 }
 
 /// The kind, text and cause of an event, without its time and originating node.
-type EventParts = (EventKind, String, Option<String>);
+type EventContent = (EventKind, String, Option<String>);
 
 fn voter_ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
-fn finding_to_event(finding: Finding) -> EventParts {
+fn finding_to_event(finding: Finding) -> EventContent {
     (EventKind::Trouble, finding.what, finding.fix)
 }
 
@@ -96,7 +96,7 @@ impl ReportedGroupState {
         }
     }
 
-    fn detect_voter_change(&mut self, group: &GroupView) -> Option<EventParts> {
+    fn detect_voter_change(&mut self, group: &GroupView) -> Option<EventContent> {
         let format_voters = |voters: &[VoterView]| format_names(&matching_voter_names(voters, |_| true));
         let text = if let Some(change) = &group.change {
             let target = voter_ids(&change.to);
@@ -119,7 +119,7 @@ impl ReportedGroupState {
         Some((EventKind::HandedOver, text, None))
     }
 
-    fn detect_health_change(&mut self, group: &GroupView, uptime: Duration) -> Option<EventParts> {
+    fn detect_health_change(&mut self, group: &GroupView, uptime: Duration) -> Option<EventContent> {
         if self.observed_health.0 != group.health {
             self.observed_health = (group.health, uptime);
         }
@@ -137,7 +137,7 @@ impl ReportedGroupState {
         Some((kind, format!("{} has all {} copies", describe_group_data(group), group.copies), None))
     }
 
-    fn detect_new_store_problems(&mut self, group: &GroupView) -> Vec<EventParts> {
+    fn detect_new_store_problems(&mut self, group: &GroupView) -> Vec<EventContent> {
         let mut found = Vec::new();
         if std::mem::replace(&mut self.lost_object_count, group.lost_objects) < group.lost_objects {
             found.extend(stores::lost_objects_finding(group));

@@ -33,7 +33,7 @@ impl NodeHandle {
 
     /// Returns the ID of the node's mesh.
     pub fn mesh(&self) -> MeshId {
-        self.0.actor.mesh()
+        self.0.actor.mesh_id()
     }
 
     /// Returns the network layer.
@@ -160,7 +160,7 @@ impl NodeHandle {
 
     /// Returns a future that completes when the node has stopped.
     pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.0.actor.stopped()
+        self.0.actor.wait_until_stopped()
     }
 
     /// Signals that the node's actor task has ended, which completes the futures returned by

@@ -24,7 +24,7 @@ pub use crate::executor::CompileOptions;
 pub use crate::peers::emulation::LinksFile;
 pub use crate::storage::{Storage, StorageError};
 pub use handle::NodeHandle;
-pub use options::{FrontOptions, Setup, UpOptions};
+pub use options::{ListenerOptions, Setup, UpOptions};
 
 use crate::actor::{Actor, ActorError};
 use crate::admin::server::AdminServer;
@@ -188,7 +188,7 @@ async fn run_node(
         network,
         voter_replacement_delay: replace_after,
         unused_blob_retention: reclaim_after,
-        front: front_options,
+        listeners: front_options,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -213,7 +213,7 @@ async fn run_node(
     provider_options.peers = Some(Arc::new(ProviderSwapPeerLookup(Arc::new(store_host.clone()))));
     let keyring = secrets::Keyring::open(dir.clone(), copy_key(&key));
     provider_options.sealed = Some(Arc::new(keyring.clone()));
-    let descriptor_share = descriptor_share();
+    let descriptor_share = fd_limit_per_subsystem();
     provider_options.connections_max = provider_options.connections_max.min(descriptor_share);
     let ports = front_options.listen_addresses(&options);
     let redirect =
@@ -345,7 +345,7 @@ async fn run_node(
 /// Returns a quarter of the process's limit on open files. Client connections, guests' outgoing connections
 /// and guests' files may each use that many, which reserves the rest for the mesh, the database and the admin
 /// API.
-fn descriptor_share() -> usize {
+fn fd_limit_per_subsystem() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.and_then(|limit| usize::try_from(limit / 4).ok()).unwrap_or(usize::MAX)
 }

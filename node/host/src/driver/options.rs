@@ -75,7 +75,7 @@ pub struct Setup {
     pub unused_blob_retention: Option<Duration>,
     /// Separate listen addresses, additional certificates and the redirect to HTTPS.
     #[doc(hidden)]
-    pub front: FrontOptions,
+    pub listeners: ListenerOptions,
 }
 
 impl UpOptions {
@@ -99,26 +99,26 @@ impl UpOptions {
 #[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
-pub struct FrontOptions {
+pub struct ListenerOptions {
     /// The address that replaces [`UpOptions::http`].
-    pub http: Option<SocketAddr>,
+    pub http_address: Option<SocketAddr>,
     /// The address that replaces that of [`UpOptions::https`].
-    pub https: Option<SocketAddr>,
+    pub https_address: Option<SocketAddr>,
     /// The address that replaces [`UpOptions::mesh`].
-    pub mesh: Option<SocketAddr>,
+    pub mesh_address: Option<SocketAddr>,
     /// The certificates that are served besides [`UpOptions::certificate`], selected by server name.
     pub sni_certificates: Vec<CertificateFiles>,
     /// Whether the HTTP listener redirects to HTTPS.
     pub redirect_to_https: bool,
 }
 
-impl FrontOptions {
+impl ListenerOptions {
     /// Returns the addresses on which the node listens.
     pub fn listen_addresses(&self, options: &UpOptions) -> Ports {
         Ports {
-            http: self.http.unwrap_or_else(|| options.http()),
-            https: options.https().map(|(address, _)| self.https.unwrap_or(address)),
-            mesh: self.mesh.unwrap_or_else(|| options.mesh()),
+            http: self.http_address.unwrap_or_else(|| options.http()),
+            https: options.https().map(|(address, _)| self.https_address.unwrap_or(address)),
+            mesh: self.mesh_address.unwrap_or_else(|| options.mesh()),
             admin: options.admin,
         }
     }
@@ -128,7 +128,7 @@ impl FrontOptions {
         options
             .certificate
             .clone()
-            .map(|default| Tls::load_several(default, &self.sni_certificates))
+            .map(|default| Tls::load_certificates(default, &self.sni_certificates))
             .transpose()
     }
 }

@@ -243,7 +243,7 @@ impl NodeParts {
             replicas: self.replica_queries.clone(),
             zones: self.zone_queries.clone(),
             providers: self.provider_queries.clone(),
-            drain: self.drain_queries.clone(),
+            drain_queries: self.drain_queries.clone(),
         }
     }
 }

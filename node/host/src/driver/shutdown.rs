@@ -9,23 +9,23 @@ impl NodeHandle {
     /// Sets how long the node keeps serving after a request to shut down. Only the first call has an effect.
     #[doc(hidden)]
     pub fn set_shutdown_delay(&self, delay: Duration) {
-        let _ = self.0.actor.shutdown().delay.set(delay);
+        let _ = self.0.actor.shutdown().stop_delay.set(delay);
     }
 
     /// Completes when a shutdown has been requested, at the start of the shutdown delay.
     #[doc(hidden)]
     pub async fn shutdown_requested(&self) {
-        self.0.actor.shutdown().requested.cancelled().await;
+        self.0.actor.shutdown().request_token.cancelled().await;
     }
 
     pub(super) fn configured_shutdown_delay(&self) -> Duration {
-        self.0.actor.shutdown().delay.get().copied().unwrap_or_default()
+        self.0.actor.shutdown().stop_delay.get().copied().unwrap_or_default()
     }
 
     /// Shuts the node down, and returns once it has stopped. A repeated request does not extend the delay.
     pub(super) async fn shut_down_after_delay(&self) {
         let delay = self.configured_shutdown_delay();
-        self.0.actor.shutdown().requested.cancel();
+        self.0.actor.shutdown().request_token.cancel();
         self.stop_being_ready();
         if tokio::time::timeout(delay, self.stopped()).await.is_err() {
             let _ = self.inbox().send(Message::Stop).await;

@@ -5,7 +5,7 @@ use super::parts::NodeParts;
 use crate::admin::query_server::{self, QueryServer};
 use crate::peers::gate::{AuthorizerHandles, NodeGate};
 use crate::peers::messages;
-use crate::peers::tickets::Tickets;
+use crate::peers::tickets::TicketService;
 use crate::{secrets, stores};
 use orbweave_ingress::serving;
 use orbweave_net::{IncomingStream, StreamKind};
@@ -31,7 +31,7 @@ impl NodeGate {
 fn dispatch_stream(
     parts: &NodeParts,
     queries: &Arc<QueryServer>,
-    tickets: &Arc<Tickets>,
+    tickets: &Arc<TicketService>,
     stream: IncomingStream,
 ) -> Option<IncomingStream> {
     let IncomingStream { peer, kind, .. } = stream;

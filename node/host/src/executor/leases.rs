@@ -23,10 +23,10 @@ pub type LeaseDeadlines = BTreeMap<InstanceId, Mono>;
 /// The instances of exclusive work that run on this node, including replaced instances whose calls are still
 /// in progress. Stopping an instance aborts all its calls.
 #[derive(Clone, Default)]
-pub struct ExclusiveInstances(Arc<Mutex<Instances>>);
+pub struct ExclusiveInstances(Arc<Mutex<ExclusiveInstancesState>>);
 
 #[derive(Default)]
-struct Instances {
+struct ExclusiveInstancesState {
     /// The callback that stops each instance.
     stop_callbacks: BTreeMap<InstanceId, Box<dyn Fn() + Send>>,
     /// The instances that have a lease, including those that are still starting.
@@ -34,7 +34,7 @@ struct Instances {
 }
 
 impl ExclusiveInstances {
-    fn lock_instances(&self) -> MutexGuard<'_, Instances> {
+    fn lock_instances(&self) -> MutexGuard<'_, ExclusiveInstancesState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -54,7 +54,7 @@ impl Messages {
     /// Creates the messaging interface for a workload on this node. Must be called within a tokio runtime.
     pub fn for_workload(&self, workload: &WorkloadName) -> Arc<dyn Messaging> {
         Arc::new(WorkloadMessaging {
-            messages: self.clone(),
+            messaging: self.clone(),
             workload: workload.clone(),
             runtime: Handle::current(),
         })
@@ -96,21 +96,21 @@ impl Messages {
 
 /// The receiver for one reply. Dropping it unregisters the reply address.
 struct ReplyInbox {
-    messages: Messages,
+    messaging: Messages,
     address: String,
     receiver: oneshot::Receiver<Message>,
 }
 
 impl Drop for ReplyInbox {
     fn drop(&mut self) {
-        self.messages.lock_pending_replies().remove(&self.address);
+        self.messaging.lock_pending_replies().remove(&self.address);
     }
 }
 
 /// The messaging interface of one workload.
 #[derive(Clone)]
 struct WorkloadMessaging {
-    messages: Messages,
+    messaging: Messages,
     workload: WorkloadName,
     /// The tokio runtime on which requests run. It is needed because compute-bound guests run on dedicated
     /// threads, which have no timers.
@@ -125,24 +125,24 @@ impl WorkloadMessaging {
         }
         let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
         let kib = len.div_ceil(1024).max(CHARGED_KIB_PER_MESSAGE_MIN) as u32;
-        let permit = Arc::clone(&self.messages.0.publish_permits)
+        let permit = Arc::clone(&self.messaging.0.publish_permits)
             .acquire_many_owned(kib)
             .await
             .map_err(|_| stopping())?;
         let (reply, result) = oneshot::channel();
         let publisher = Publisher::new(reply, permit);
         let publish = ActorMessage::Publish(Box::new(publication), publisher);
-        self.messages.0.actor.inbox().send(publish).await.map_err(|_| stopping())?;
+        self.messaging.0.actor.inbox().send(publish).await.map_err(|_| stopping())?;
         result.await.map_err(|_| stopping())?.map_err(to_messaging_error)
     }
 
     /// Registers a reply inbox. Its address is random, so that only recipients of the request can reply.
     fn new_reply_inbox(&self) -> MessagingResult<ReplyInbox> {
         let number = random_bytes().map_err(|e| MessagingError::Unavailable(e.to_string()))?;
-        let address = inbox(self.messages.0.actor.id(), &self.workload, u64::from_le_bytes(number));
+        let address = inbox(self.messaging.0.actor.id(), &self.workload, u64::from_le_bytes(number));
         let (sender, receiver) = oneshot::channel();
-        self.messages.lock_pending_replies().insert(address.clone(), sender);
-        Ok(ReplyInbox { messages: self.messages.clone(), address, receiver })
+        self.messaging.lock_pending_replies().insert(address.clone(), sender);
+        Ok(ReplyInbox { messaging: self.messaging.clone(), address, receiver })
     }
 
     async fn send_request_and_await_reply(

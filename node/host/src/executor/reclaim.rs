@@ -25,7 +25,7 @@ const MISSING_BLOB_CHECK_INTERVAL_RANGE: (Duration, Duration) =
 /// Initial and maximum delay before retrying a failed blob fetch. The delay doubles after each failure. If no
 /// node in the zone has the blob, the retries continue forever.
 const FETCH_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(1), max: Duration::from_secs(600) };
+    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(600) };
 
 /// The handles that the background tasks use to delete unused blobs and to fetch missing blobs.
 pub struct BlobMaintenanceContext {
@@ -43,7 +43,7 @@ pub fn spawn_blob_maintenance(handle: BlobMaintenanceContext, runtime: Arc<Runti
         tokio::select! {
             _ = collect_garbage(&handle, runtime, grace) => {}
             _ = fetch_missing_blobs(&handle) => {}
-            () = handle.actor.stopped() => {}
+            () = handle.actor.wait_until_stopped() => {}
         }
     });
 }
@@ -56,7 +56,7 @@ async fn collect_garbage(
     let started = Instant::now();
     loop {
         sleep((grace / 4).clamp(GC_INTERVAL_RANGE.0, GC_INTERVAL_RANGE.1)).await;
-        let live = handle.actor.query_node(Node::live_blobs).await?;
+        let live = handle.actor.query_node(Node::referenced_blobs).await?;
         match handle.net.collect_unused_blobs(&live, grace).await {
             Ok(0) => {}
             Ok(deleted) => tracing::info!(deleted, "deleted unused blobs"),
@@ -90,7 +90,7 @@ async fn fetch_missing_blobs(handle: &BlobMaintenanceContext) -> Option<()> {
             let current: Vec<NodeId>;
             (spares, current) = handle
                 .actor
-                .query_node(|node| (node.spare_components(), node.spare_component_sources()))
+                .query_node(|node| (node.spare_component_copies(), node.spare_component_sources()))
                 .await?;
             if current.iter().any(|node| !providers.contains(node)) {
                 retries.clear();
@@ -112,8 +112,9 @@ async fn fetch_missing_blobs(handle: &BlobMaintenanceContext) -> Option<()> {
             let failed_before = retries.remove(&hash);
             if let Err(error) = fetch_blob_if_missing(handle, hash, size, &from).await {
                 tracing::debug!(error, "cannot fetch blob {}", hash.short());
-                let delay = failed_before
-                    .map_or(FETCH_RETRY_BACKOFF.initial, |retry| FETCH_RETRY_BACKOFF.next_delay(retry.delay));
+                let delay = failed_before.map_or(FETCH_RETRY_BACKOFF.initial_delay, |retry| {
+                    FETCH_RETRY_BACKOFF.next_delay(retry.delay)
+                });
                 retries.insert(hash, FetchRetry { retry_at: Instant::now() + delay, delay });
             } else {
                 present.insert(hash);

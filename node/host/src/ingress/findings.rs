@@ -8,7 +8,7 @@ const CERTIFICATE_FINDING_CODE: &str = "tls-certificate";
 
 /// Evaluates a certificate that the ingress serves.
 pub fn certificate_finding(report: &CertificateReport, now: SystemTime) -> Finding {
-    let CertificateReport { path, names, validity, reload_error } = report;
+    let CertificateReport { path, dns_names: names, validity, reload_error } = report;
     let (path, end) = (path.display(), validity.ends.date());
     let subject = format!("the TLS certificate in {path} (DNS names: {})", format_names(names));
     let renew = format!("renew {path}; the node reloads the file");
@@ -19,7 +19,7 @@ pub fn certificate_finding(report: &CertificateReport, now: SystemTime) -> Findi
             format!("{subject} is not valid before {}", validity.begins.date()),
             "check this machine's clock".to_owned(),
         ),
-        None if validity.is_ending(now) => (format!("{subject} expires on {end}"), renew),
+        None if validity.expires_soon(now) => (format!("{subject} expires on {end}"), renew),
         None => return Finding::ok(CERTIFICATE_FINDING_CODE, format!("{subject} is valid until {end}")),
     };
     Finding::warning(CERTIFICATE_FINDING_CODE, what, fix)

@@ -29,9 +29,9 @@ use tokio::sync::watch;
 /// The handle through which `orbweave-ingress` accesses the node. It is a single pointer, because it is
 /// cloned for each request.
 #[derive(Clone)]
-pub struct IngressHandle(Arc<Inner>);
+pub struct IngressHandle(Arc<IngressState>);
 
-struct Inner {
+struct IngressState {
     actor: ActorHandle,
     net: Net,
     routes: SharedRouteTable,
@@ -47,7 +47,7 @@ impl IngressHandle {
         services: LocalReplicaRegistry,
         certificates: Option<Arc<Certificates>>,
     ) -> Self {
-        Self(Arc::new(Inner { actor, net, routes, local_replicas: services, certificates }))
+        Self(Arc::new(IngressState { actor, net, routes, local_replicas: services, certificates }))
     }
 
     pub fn reload_certificates(&self) {
@@ -78,11 +78,16 @@ pub async fn serve_front(handle: IngressHandle, front: Front, redirect: Option<H
     let Front { http, https, proxies } = front;
     wait_for_initial_routes(&handle).await;
     let in_clear = Door { proxies: proxies.clone(), ..Door::default() };
-    let in_clear =
-        listener::serve_with_redirect(handle.clone(), http, in_clear, redirect, handle.0.actor.stopped());
+    let in_clear = listener::serve_with_redirect(
+        handle.clone(),
+        http,
+        in_clear,
+        redirect,
+        handle.0.actor.wait_until_stopped(),
+    );
     let Some((https, tls)) = https else { return in_clear.await };
     let door = Door { tls: Some(tls.acceptor()), proxies, ..Door::default() };
-    let encrypted = listener::serve(handle.clone(), https, door, handle.0.actor.stopped());
+    let encrypted = listener::serve(handle.clone(), https, door, handle.0.actor.wait_until_stopped());
     let renewing = tokio::spawn(tls.follow());
     tokio::join!(in_clear, encrypted);
     renewing.abort();
@@ -94,7 +99,7 @@ async fn wait_for_initial_routes(handle: &IngressHandle) {
     let mut versions = handle.route_changes();
     tokio::select! {
         _ = versions.wait_for(|version| *version > 0) => {}
-        () = handle.0.actor.stopped() => {}
+        () = handle.0.actor.wait_until_stopped() => {}
     }
 }
 

@@ -51,7 +51,7 @@ pub async fn track_health(handle: IngressHandle) {
     };
     tokio::select! {
         () = track => {}
-        () = handle.0.actor.stopped() => {}
+        () = handle.0.actor.wait_until_stopped() => {}
     }
     health.set(HealthState::Stopping);
 }
@@ -60,34 +60,36 @@ async fn wait_for_peers(handle: &IngressHandle) {
     let (mut dialled, mut link_count, mut last_link_at) = (BTreeSet::new(), 0, Instant::now());
     loop {
         let inner = handle.0.clone();
-        let assess = move |node: &Node| Outstanding::assess(node, &inner.routes.current(), &inner.net);
+        let assess = move |node: &Node| StartupWait::assess(node, &inner.routes.current(), &inner.net);
         let Some(Some(outstanding)) = handle.0.actor.query_node(assess).await else { return };
         // Of two nodes, the core lets one dial first and delays the other. After a restart, that delay would
         // be spent waiting for peers that do not know that this node is back.
-        for peer in outstanding.peers.into_iter().filter(|peer| dialled.insert(peer.node)) {
+        for peer in outstanding.peers_to_dial.into_iter().filter(|peer| dialled.insert(peer.node)) {
             handle.0.net.dial(peer);
         }
         if outstanding.link_count > link_count {
             (link_count, last_link_at) = (outstanding.link_count, Instant::now());
         }
-        if last_link_at.elapsed() >= outstanding.timeout {
-            return tracing::info!("ready, although some peers or services cannot be reached yet");
+        if last_link_at.elapsed() >= outstanding.next_link_timeout {
+            return tracing::info!(
+                "this node reports that it is ready, although some peers or services cannot be reached yet"
+            );
         }
         sleep(STARTUP_POLL_INTERVAL).await;
     }
 }
 
 /// What a starting node is still waiting for.
-struct Outstanding {
+struct StartupWait {
     /// How long to wait for it after the latest new link.
-    timeout: Duration,
+    next_link_timeout: Duration,
     /// The awaited peers that this node can dial.
-    peers: Vec<PeerAddress>,
+    peers_to_dial: Vec<PeerAddress>,
     /// Number of links to peers that are not on scheduled links.
     link_count: usize,
 }
 
-impl Outstanding {
+impl StartupWait {
     /// Returns `None` if the node has nothing to wait for. `published` is the table that requests use, which
     /// may lag behind the node's state.
     fn assess(node: &Node, published: &RouteTable, net: &Net) -> Option<Self> {
@@ -140,8 +142,8 @@ impl Outstanding {
             _ => NEXT_LINK_TIMEOUT,
         };
         (is_waiting || lacks_gateway || !awaited.is_empty()).then(|| Self {
-            timeout,
-            peers: addresses_to_dial(node, &awaited),
+            next_link_timeout: timeout,
+            peers_to_dial: addresses_to_dial(node, &awaited),
             link_count,
         })
     }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 #[derive(Clone, Default)]
 pub struct SharedRouteTable {
     table: Arc<ArcSwap<RouteTable>>,
-    version: watch::Sender<u64>,
+    version_sender: watch::Sender<u64>,
 }
 
 impl SharedRouteTable {
@@ -19,12 +19,12 @@ impl SharedRouteTable {
 
     /// Subscribes to the route table's version number, which is 0 until the first table is set.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
-        self.version.subscribe()
+        self.version_sender.subscribe()
     }
 
     /// Replaces the route table and notifies the subscribers.
     pub fn set(&self, routes: RouteTable) {
         self.table.store(Arc::new(routes));
-        self.version.send_modify(|version| *version += 1);
+        self.version_sender.send_modify(|version| *version += 1);
     }
 }

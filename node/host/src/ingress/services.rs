@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The registry of replicas that run on this node, keyed by workload and slot. Clones share the registry.
 #[derive(Clone)]
-pub struct LocalReplicaRegistry(Arc<Inner>);
+pub struct LocalReplicaRegistry(Arc<RegistryState>);
 
-struct Inner {
+struct RegistryState {
     replicas_by_slot: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
     round_robin_counter: AtomicU64,
     traffic: Arc<Traffic>,
@@ -21,7 +21,7 @@ struct Inner {
 impl LocalReplicaRegistry {
     /// Creates an empty registry, which reports each new replica to `traffic`.
     pub fn new(traffic: Arc<Traffic>) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(RegistryState {
             replicas_by_slot: ArcSwap::default(),
             round_robin_counter: AtomicU64::new(0),
             traffic,

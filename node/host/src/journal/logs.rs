@@ -14,7 +14,7 @@ const SUBSCRIBER_LAG_MAX: usize = 4_096;
 
 /// A bounded buffer of guest log lines, which also passes new lines to subscribers.
 pub struct GuestLogBuffer {
-    retained: Mutex<RetainedLogs>,
+    retained_logs: Mutex<RetainedLogs>,
     bytes_max: usize,
     sender: broadcast::Sender<LogEntry>,
 }
@@ -38,12 +38,12 @@ impl GuestLogBuffer {
     /// Creates a buffer that retains about `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         let sender = broadcast::channel(SUBSCRIBER_LAG_MAX).0;
-        Self { retained: Mutex::default(), bytes_max, sender }
+        Self { retained_logs: Mutex::default(), bytes_max, sender }
     }
 
     /// Appends a log entry and sends it to subscribers.
     pub fn push(&self, entry: LogEntry) {
-        let mut retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut retained = self.retained_logs.lock().unwrap_or_else(PoisonError::into_inner);
         let (size, count) = (entry.size(), retained.next_sequence_number);
         retained.next_sequence_number += 1;
         retained.total_bytes += size;
@@ -65,7 +65,7 @@ impl GuestLogBuffer {
         &self,
         workload: Option<&WorkloadName>,
     ) -> (Vec<LogEntry>, broadcast::Receiver<LogEntry>) {
-        let retained = self.retained.lock().unwrap_or_else(PoisonError::into_inner);
+        let retained = self.retained_logs.lock().unwrap_or_else(PoisonError::into_inner);
         let mut entries = Vec::new();
         for (name, log) in &retained.by_workload {
             if workload.is_some_and(|workload| workload != name) {

@@ -62,7 +62,7 @@ impl LinksFile {
         loop {
             tokio::select! {
                 () = sleep(FILE_POLL_INTERVAL) => {}
-                () = actor.stopped() => return,
+                () = actor.wait_until_stopped() => return,
             }
             links.out_of_contact().into_iter().for_each(|peer| net.hang_up(peer));
             let (path, before) = (self.path.clone(), self.last_read_metadata);

@@ -2,11 +2,11 @@
 //! layer.
 
 use super::network::OTHER_MESH_REFUSAL_PREFIX;
-use super::tickets::Tickets;
+use super::tickets::TicketService;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::{ActorHandle, Message, Report};
 use arc_swap::ArcSwap;
-use orbweave_api::handshake::{Hello, JoinRequest, JoinResponse, TRY_AGAIN};
+use orbweave_api::handshake::{Hello, JoinRequest, JoinResponse, TRY_AGAIN_SUFFIX};
 use orbweave_core::Input;
 use orbweave_dir::{KeyFile, StateDir};
 use orbweave_model::limit::MEMBERS_MAX;
@@ -29,7 +29,7 @@ pub struct NodeGate {
     dir: StateDir,
     mesh_id: MeshId,
     genesis: Vec<u8>,
-    certificate: ArcSwap<Vec<u8>>,
+    own_certificate: ArcSwap<Vec<u8>>,
     authority: Arc<ArcSwap<Authority>>,
     fetchable_components: ArcSwap<BTreeSet<Hash>>,
     /// The hashes of the job blobs that members may fetch from this node.
@@ -45,7 +45,7 @@ pub struct AuthorizerHandles {
     pub actor: ActorHandle,
     pub clock: MeshClock,
     pub emulated_links: Option<EmulatedLinks>,
-    pub tickets: Arc<Tickets>,
+    pub tickets: Arc<TicketService>,
     /// A callback that serves an incoming stream, or returns the stream if the actor has to handle it.
     pub dispatch_stream: Box<dyn Fn(IncomingStream) -> Option<IncomingStream> + Send + Sync>,
 }
@@ -64,7 +64,7 @@ impl NodeGate {
             dir,
             mesh_id: mesh,
             genesis,
-            certificate: ArcSwap::from_pointee(certificate),
+            own_certificate: ArcSwap::from_pointee(certificate),
             authority: Arc::new(ArcSwap::from_pointee(authority)),
             fetchable_components: ArcSwap::default(),
             fetchable_job_blobs: Mutex::default(),
@@ -78,8 +78,8 @@ impl NodeGate {
     }
 
     /// Starts the node's ticket service, which shares this authorizer's trust state.
-    pub(crate) fn start_tickets(&self, actor: ActorHandle, net: Net, clock: MeshClock) -> Arc<Tickets> {
-        Tickets::start(
+    pub(crate) fn start_tickets(&self, actor: ActorHandle, net: Net, clock: MeshClock) -> Arc<TicketService> {
+        TicketService::start(
             self.dir.clone(),
             self.genesis.clone(),
             Arc::clone(&self.authority),
@@ -88,7 +88,7 @@ impl NodeGate {
     }
 
     /// Returns the ticket service, once the authorizer is connected to the running node.
-    pub(crate) fn tickets(&self) -> Option<Arc<Tickets>> {
+    pub(crate) fn tickets(&self) -> Option<Arc<TicketService>> {
         self.node_handles.get().map(|handles| Arc::clone(&handles.tickets))
     }
 
@@ -109,7 +109,7 @@ impl NodeGate {
 
     /// Installs this node's renewed certificate for future connections, and persists it for restarts.
     pub fn renew(&self, certificate: Vec<u8>) {
-        self.certificate.store(Arc::new(certificate.clone()));
+        self.own_certificate.store(Arc::new(certificate.clone()));
         let dir = self.dir.clone();
         // Write in the background, so that the node does not block on its disk.
         tokio::task::spawn_blocking(move || {
@@ -124,7 +124,7 @@ impl NodeGate {
     /// after the peer has proved its membership. The returned certificate is not verified.
     pub async fn ask_renewal(&self, peer: NodeId, addresses: &[SocketAddr]) -> Result<Vec<u8>, String> {
         let key = self.dir.read_key(KeyFile::Node).map_err(|e| e.to_string())?;
-        let request = JoinRequest::renewal(self.certificate.load().to_vec()).encode();
+        let request = JoinRequest::renewal(self.own_certificate.load().to_vec()).encode();
         let is_member = |hello: &[u8]| self.admit(peer, hello);
         let response = orbweave_net::join(&key, peer, addresses, is_member, request).await;
         let response =
@@ -168,14 +168,14 @@ impl NodeGate {
         ttl: Duration,
     ) -> Result<String, String> {
         let tickets = self.tickets().ok_or("the node is starting")?;
-        let ticket = tickets.issue(addresses, uses, ttl).map_err(|e| e.to_string())?;
+        let ticket = tickets.issue_locally(addresses, uses, ttl).map_err(|e| e.to_string())?;
         Ok(Ticket { issuer, ..ticket }.to_string())
     }
 }
 
 impl Gate for NodeGate {
     fn hello(&self) -> Vec<u8> {
-        let (certificate, now) = (self.certificate.load().to_vec(), Some(self.time_reported_to_peers()));
+        let (certificate, now) = (self.own_certificate.load().to_vec(), Some(self.time_reported_to_peers()));
         Hello { protocol: PROTOCOL_VERSION, mesh: self.mesh_id, certificate, now }.encode()
     }
 
@@ -216,7 +216,7 @@ impl Gate for NodeGate {
         let tickets = self.tickets();
         Box::pin(async move {
             match tickets {
-                Some(tickets) => tickets.knows(token_hash).await,
+                Some(tickets) => tickets.knows_ticket(token_hash).await,
                 None => false,
             }
         })
@@ -232,7 +232,7 @@ impl Gate for NodeGate {
     fn join(&self, peer: NodeId, request: &[u8]) -> BoxFuture<'static, Result<Vec<u8>, String>> {
         let (tickets, request) = (self.tickets(), request.to_vec());
         Box::pin(async move {
-            let tickets = tickets.ok_or_else(|| format!("the node is starting{TRY_AGAIN}"))?;
+            let tickets = tickets.ok_or_else(|| format!("the node is starting{TRY_AGAIN_SUFFIX}"))?;
             tickets.handle_join(peer, &request).await
         })
     }

@@ -25,8 +25,14 @@ impl Cgroups {
     /// Returns the lowest CPU quota in thousandths of a core, or `None` if there is none.
     pub(super) fn cpu_limit_milli(&self) -> Option<u32> {
         let quota = |dir: &PathBuf| {
-            let version_1 = || Some(read(dir, "cpu.cfs_quota_us")? + " " + &read(dir, "cpu.cfs_period_us")?);
-            let text = read(dir, "cpu.max").or_else(version_1)?;
+            let version_1 = || {
+                Some(
+                    read_cgroup_file(dir, "cpu.cfs_quota_us")?
+                        + " "
+                        + &read_cgroup_file(dir, "cpu.cfs_period_us")?,
+                )
+            };
+            let text = read_cgroup_file(dir, "cpu.max").or_else(version_1)?;
             // An unlimited quota is `max` or `-1`, and does not parse.
             let mut numbers = text.split_whitespace().map(|number| number.parse::<u64>().ok());
             let (quota, period) = (numbers.next()??, numbers.next()??);
@@ -38,11 +44,12 @@ impl Cgroups {
     /// Returns the limit and the available memory of each group that has a limit.
     pub(super) fn memory_limits(&self) -> impl Iterator<Item = Memory> {
         self.0.iter().filter_map(|dir| {
-            let number = |name: &str| read(dir, name)?.trim().parse::<u64>().ok();
+            let number = |name: &str| read_cgroup_file(dir, name)?.trim().parse::<u64>().ok();
             let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"];
             let total = limits.into_iter().filter_map(number).min()?;
             let used = number("memory.current").or_else(|| number("memory.usage_in_bytes")).unwrap_or(0);
-            let used = used.saturating_sub(page_cache_bytes(&read(dir, "memory.stat").unwrap_or_default()));
+            let used = used
+                .saturating_sub(page_cache_bytes(&read_cgroup_file(dir, "memory.stat").unwrap_or_default()));
             Some(Memory { total, available: total.saturating_sub(used) })
         })
     }
@@ -71,7 +78,7 @@ fn page_cache_bytes(stat: &str) -> u64 {
     size("active_file").saturating_add(size("inactive_file"))
 }
 
-fn read(dir: &Path, name: &str) -> Option<String> {
+fn read_cgroup_file(dir: &Path, name: &str) -> Option<String> {
     std::fs::read_to_string(dir.join(name)).ok()
 }
 

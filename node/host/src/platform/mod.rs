@@ -20,11 +20,11 @@ pub fn cpu_milli() -> u32 {
 
 /// Returns the memory that this process may use, in bytes.
 pub fn memory_bytes() -> u64 {
-    memory().map_or(MEMORY_BYTES_DEFAULT, |memory| memory.total)
+    effective_memory().map_or(MEMORY_BYTES_DEFAULT, |memory| memory.total)
 }
 
 /// Returns the total and available memory of the machine, reduced to the limit of this process's cgroup.
-pub(crate) fn memory() -> Option<Memory> {
+pub(crate) fn effective_memory() -> Option<Memory> {
     let machine = disk::memory(&read_to_string("/proc/meminfo").ok()?)?;
     Some(own_cgroups().memory_limits().fold(machine, |memory, limit| Memory {
         total: memory.total.min(limit.total),

@@ -77,7 +77,7 @@ async fn local_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<J
 
 /// A coordinator's report on a job, together with the job's verified ticket (its signed specification).
 struct VerifiedReport {
-    ticket: Record,
+    job_ticket: Record,
     spec: Arc<JobSpec>,
     report: JobReport,
 }
@@ -85,12 +85,12 @@ struct VerifiedReport {
 /// Verifies that an operator signed the job's ticket and that the report comes from one of the job's
 /// coordinators.
 fn verify_report(handle: &JobQueries, report: JobReport) -> Option<VerifiedReport> {
-    let ticket = Record::open(&report.ticket, handle.actor.mesh(), &Strict).ok()?;
+    let ticket = Record::open(&report.ticket, handle.actor.mesh_id(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok().filter(|spec| spec.flaw().is_none())?;
     let is_valid = ticket.id().kind == RecordKind::JOB
         && handle.authorizer.was_operator(&ticket.id().author)
         && spec.stewards.contains(&report.steward);
-    is_valid.then_some(VerifiedReport { ticket, spec, report })
+    is_valid.then_some(VerifiedReport { job_ticket: ticket, spec, report })
 }
 
 /// Collects the reports on one job from its coordinators, or on all jobs from all members.
@@ -123,7 +123,7 @@ async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec
         && let Some(reports) = responses.next().await
     {
         all.extend(reports.into_iter().filter_map(|report| verify_report(handle, report)));
-        all.retain(|word| job.is_none_or(|job| word.ticket.id().key == job.as_str()));
+        all.retain(|word| job.is_none_or(|job| word.job_ticket.id().key == job.as_str()));
         if job.is_some() {
             let stewards = all.iter().flat_map(|word| word.spec.stewards.iter().copied());
             responses.extend(stewards.filter(|node| known.insert(*node)).map(query));
@@ -135,7 +135,7 @@ async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec
 /// Returns whether these reports on one job determine the outcome of all its batches.
 fn are_all_batch_outcomes_known(verified: &[VerifiedReport]) -> bool {
     let Some(first) = verified.first() else { return false };
-    let identity = |entry: &VerifiedReport| entry.spec.identity(&entry.ticket.id().author);
+    let identity = |entry: &VerifiedReport| entry.spec.identity(&entry.job_ticket.id().author);
     let same = verified.iter().filter(|entry| identity(entry) == identity(first));
     let reports: Vec<JobReport> = same.map(|entry| entry.report.clone()).collect();
     concluded(&first.spec, &reports).len() as u64 == u64::from(first.spec.lots())
@@ -146,7 +146,7 @@ pub async fn newest_ticket(handle: &JobQueries, job: &WorkloadName) -> Option<By
     let newest = collect_reports(handle, Some(job))
         .await
         .into_iter()
-        .map(|verified| verified.ticket)
+        .map(|verified| verified.job_ticket)
         .max_by_key(Record::hlc)?;
     Some(newest.bytes().to_vec().into())
 }
@@ -157,7 +157,7 @@ pub async fn query_job_statuses(handle: &JobQueries, job: Option<&WorkloadName>)
     // Two jobs can have the same name if they were submitted concurrently.
     let mut by_job: BTreeMap<Hash, Vec<VerifiedReport>> = BTreeMap::new();
     for verified in collect_reports(handle, job).await {
-        by_job.entry(verified.spec.identity(&verified.ticket.id().author)).or_default().push(verified);
+        by_job.entry(verified.spec.identity(&verified.job_ticket.id().author)).or_default().push(verified);
     }
     let views = by_job.into_values().filter_map(|words| job_view(handle, words, job.is_some()));
     let mut views: Vec<JobView> = views.collect();
@@ -186,10 +186,10 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
 
 fn job_view(handle: &JobQueries, verified: Vec<VerifiedReport>, with_results: bool) -> Option<JobView> {
     // Use the newest ticket, because a cancellation is a later ticket.
-    let newest = verified.iter().max_by_key(|entry| entry.ticket.hlc())?;
-    let (ticket, spec) = (newest.ticket.clone(), Arc::clone(&newest.spec));
+    let newest = verified.iter().max_by_key(|entry| entry.job_ticket.hlc())?;
+    let (ticket, spec) = (newest.job_ticket.clone(), Arc::clone(&newest.spec));
     let name: WorkloadName = ticket.id().key.parse().ok()?;
-    let first_ms = verified.iter().map(|entry| entry.ticket.hlc().wall.0).min()?;
+    let first_ms = verified.iter().map(|entry| entry.job_ticket.hlc().wall.0).min()?;
     let reports: Vec<JobReport> = verified.into_iter().map(|entry| entry.report).collect();
     let mut ends = concluded(&spec, &reports);
     ends.retain(|lot, _| *lot < spec.lots());
@@ -240,7 +240,7 @@ fn batch_view(
     let tasks = spec.tasks_of(lot);
     let not_run = matches!(end, Conclusion::NotRun(_));
     let (receipt, why) = match end {
-        Conclusion::Ran(bytes) => match Receipt::open(&bytes, handle.actor.mesh(), name, &Strict) {
+        Conclusion::Ran(bytes) => match Receipt::open(&bytes, handle.actor.mesh_id(), name, &Strict) {
             Ok((worker, receipt)) => {
                 let Receipt { output, failed, took_ms, .. } = receipt;
                 let failed = failed.min(tasks.len() as u32);

@@ -188,7 +188,7 @@ async fn watch_and_query_new_holders(
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = items.closed() => return,
-            () = handle.actor.stopped() => return,
+            () = handle.actor.wait_until_stopped() => return,
         }
         query_remaining_workload_nodes(&handle, &request, &mut queried, &items).await;
     }

@@ -24,16 +24,16 @@ const QUERIED_NODES_MAX: usize = 32;
 /// Returns the provider outages on this node, for one workload or for all workloads.
 pub async fn local_outages(handle: &ProviderQueries, workload: Option<&WorkloadName>) -> Vec<OutageView> {
     let mut outages = handle.providers.outages();
-    outages.retain(|outage| workload.is_none_or(|name| name.as_str() == outage.workload));
+    outages.retain(|outage| workload.is_none_or(|name| name.as_str() == outage.workload_name));
     if outages.is_empty() {
         return Vec::new();
     }
     let node = handle.actor.query_node(|node| node.name(node.id())).await.unwrap_or_default();
     let view = |outage: orbweave_providers::Outage| {
         Some(OutageView {
-            workload: outage.workload.parse().ok()?,
-            name: outage.name,
-            provider: outage.url,
+            workload: outage.workload_name.parse().ok()?,
+            name: outage.provider_name,
+            provider: outage.provider_url,
             node: node.clone(),
             since_ms: u64::try_from(outage.started_at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?,
             reason: outage.reason,

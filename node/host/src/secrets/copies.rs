@@ -11,7 +11,7 @@ use orbweave_api::secret::{SecretAtRisk, SecretCopies};
 use orbweave_core::Node;
 use orbweave_core::cordon::Service;
 use orbweave_core::secrets::copies::{
-    CensusScope, CopyCensus, EncryptedSecretCopy, SecretControlMessage, SecretInventory,
+    CensusScope, EncryptedSecretCopy, SecretControlMessage, SecretCopyCensus, SecretInventory,
 };
 use orbweave_core::zone::{ZoneReport, ZoneState};
 use orbweave_ingress::frame;
@@ -56,7 +56,7 @@ struct CensusInputs {
 
 /// The most recent mesh-wide count of the copies of each secret.
 pub(super) struct CachedSecretCopyCensus {
-    census: Arc<CopyCensus>,
+    census: Arc<SecretCopyCensus>,
     taken_at: Instant,
     inputs: CensusInputs,
     copies: Vec<SecretCopies>,
@@ -141,7 +141,7 @@ async fn repair_copies(handle: &SecretsHandle) -> Option<bool> {
         let seal = |to| {
             Some(EncryptedSecretCopy {
                 recipient: to,
-                name: name.clone(),
+                secret_name: name.clone(),
                 encrypted_value: value.encrypt_for_node(to)?.into(),
             })
         };
@@ -207,7 +207,7 @@ pub(super) async fn handle_control_message(
 /// Stores a received copy of a secret, if its value matches the hash in the secret's record.
 async fn store_copy(
     handle: &SecretsHandle,
-    EncryptedSecretCopy { name, encrypted_value: sealed, .. }: EncryptedSecretCopy,
+    EncryptedSecretCopy { secret_name: name, encrypted_value: sealed, .. }: EncryptedSecretCopy,
 ) -> Option<()> {
     sync_keyring(handle).await?;
     let keyring = &handle.keyring;
@@ -287,7 +287,7 @@ async fn collect_secret_inventories(
             nodes_to_query_for_census(node, &zones, &linked)
         };
         peers.remove(&node.id());
-        (node.secrets().inventory(node.name(node.id()), saved), peers, zones)
+        (node.secrets().own_inventory(node.name(node.id()), saved), peers, zones)
     };
     let (own, peers, zones) = handle.actor.query_node(read).await?;
     let mut queries: Vec<BoxFuture<'_, Vec<SecretInventory>>> = Vec::new();
@@ -320,7 +320,7 @@ async fn collect_secret_inventories(
 }
 
 /// Takes a census of the whole mesh, to find out which nodes hold each secret.
-async fn take_secret_copy_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
+async fn take_secret_copy_census(handle: &SecretsHandle) -> Option<Arc<SecretCopyCensus>> {
     let (situation, taken) = (census_inputs(handle).await?, Instant::now());
     if situation.secret_value_hashes.is_empty() {
         *handle.keyring.cached_census() = None;
@@ -341,7 +341,7 @@ async fn take_secret_copy_census(handle: &SecretsHandle) -> Option<Arc<CopyCensu
 }
 
 /// Returns the cached census, or takes a new one if the cached one is too old or its inputs have changed.
-async fn cached_or_new_census(handle: &SecretsHandle) -> Option<Arc<CopyCensus>> {
+async fn cached_or_new_census(handle: &SecretsHandle) -> Option<Arc<SecretCopyCensus>> {
     let now = census_inputs(handle).await?;
     let is_current = |cached: &&CachedSecretCopyCensus| {
         let is_complete =
@@ -398,7 +398,7 @@ pub async fn recount_secret_copies(handle: &SecretsHandle) -> Vec<SecretCopies> 
     describe_copies(handle, take_secret_copy_census(handle).await).await
 }
 
-async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<CopyCensus>>) -> Vec<SecretCopies> {
+async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<SecretCopyCensus>>) -> Vec<SecretCopies> {
     let Some(census) = census else { return Vec::new() };
     let describe = move |node: &Node| {
         let views = node.secrets().stored_secrets().filter_map(|stored| {

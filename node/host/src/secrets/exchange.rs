@@ -45,7 +45,7 @@ impl<'b> Decode<'b, ()> for IncomingSecretMessage {
 }
 
 /// Makes one attempt to fetch a secret's value from another node.
-pub async fn fetch(
+pub async fn fetch_secret(
     handle: &SecretsHandle,
     name: String,
     attempt: u32,

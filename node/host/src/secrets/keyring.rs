@@ -60,13 +60,13 @@ pub(super) enum SaveError {
     #[error(transparent)]
     Write(#[from] StateDirError),
     #[error(transparent)]
-    Task(#[from] tokio::task::JoinError),
+    TaskFailed(#[from] tokio::task::JoinError),
 }
 
 /// The desired state of a secret, according to the records.
 pub(super) struct DesiredSecret {
     pub signed_at: Wall,
-    pub hash: Option<Hash>,
+    pub value_hash: Option<Hash>,
     pub retention: Keep,
     /// Whether the value is stored but withheld from workloads, because the key that set it is revoked.
     pub is_withheld: bool,
@@ -131,7 +131,7 @@ impl KeyringState {
             .values_by_hash
             .values()
             .filter(|value| value.name == name && value.signed_at <= wanted.signed_at);
-        let current = self.values_by_hash.get(&wanted.hash?).filter(|value| value.name == name);
+        let current = self.values_by_hash.get(&wanted.value_hash?).filter(|value| value.name == name);
         current.or_else(|| earlier.max_by_key(|value| value.signed_at))
     }
 
@@ -146,7 +146,7 @@ impl KeyringState {
                     self.latest_available_value(&value.name).is_some_and(|served| served.hash == value.hash);
                 let is_needed =
                     wanted.retention == Keep::Yes || self.pinned_secrets.contains_key(&value.name);
-                let is_copy = wanted.hash == Some(value.hash) && value.is_persisted();
+                let is_copy = wanted.value_hash == Some(value.hash) && value.is_persisted();
                 !(is_copy || (is_served && is_needed))
             })
     }
@@ -344,7 +344,7 @@ impl Keyring {
             .borrow()
             .desired_by_name
             .get(name)
-            .and_then(|wanted| Some((wanted.signed_at, wanted.hash?)))
+            .and_then(|wanted| Some((wanted.signed_at, wanted.value_hash?)))
     }
 
     /// Tries to acquire the lock for a background census. Returns `None` if one is already running.
@@ -373,7 +373,7 @@ impl Keyring {
             .desired_by_name
             .iter()
             .filter(|(_, wanted)| wanted.retention == Keep::Yes && !wanted.is_withheld);
-        let hashes = kept.filter_map(|(name, wanted)| Some((name.clone(), wanted.hash?)));
+        let hashes = kept.filter_map(|(name, wanted)| Some((name.clone(), wanted.value_hash?)));
         hashes.filter(|(_, hash)| !state.values_by_hash.contains_key(hash)).collect()
     }
 
@@ -382,7 +382,7 @@ impl Keyring {
     pub(super) fn has_newest_value(&self, name: &str) -> Option<bool> {
         let state = self.0.state.borrow();
         let wanted = state.desired_by_name.get(name).filter(|wanted| !wanted.is_withheld)?;
-        Some(state.values_by_hash.contains_key(&wanted.hash?))
+        Some(state.values_by_hash.contains_key(&wanted.value_hash?))
     }
 
     pub(super) fn value(&self, name: &str, hash: Hash) -> Option<Arc<SecretValue>> {
@@ -442,7 +442,7 @@ mod tests {
         let hash = Some(value(version, text).hash);
         [(
             "token".to_owned(),
-            DesiredSecret { signed_at: Wall(version), hash, retention: keep, is_withheld: false },
+            DesiredSecret { signed_at: Wall(version), value_hash: hash, retention: keep, is_withheld: false },
         )]
         .into()
     }

@@ -29,7 +29,7 @@ use tokio::time::{sleep, timeout};
 
 /// Initial and maximum delay between attempts to fetch a secret's value, with exponential backoff.
 const SECRET_FETCH_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_millis(50), max: Duration::from_secs(5) };
+    Backoff { initial_delay: Duration::from_millis(50), max_delay: Duration::from_secs(5) };
 /// Minimum interval between scans of the secret records. Each change of the route table triggers a scan, so
 /// this limits their rate.
 const SECRET_RECORD_SCAN_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -67,7 +67,7 @@ async fn watch_secret_records(handle: &SecretsHandle, mut changes: watch::Receiv
         sleep(SECRET_RECORD_SCAN_INTERVAL_MIN).await;
         tokio::select! {
             _ = changes.changed() => {}
-            () = handle.actor.stopped() => return,
+            () = handle.actor.wait_until_stopped() => return,
         }
     }
 }
@@ -82,7 +82,7 @@ async fn sync_keyring(handle: &SecretsHandle) -> Option<()> {
                     name.to_owned(),
                     DesiredSecret {
                         signed_at: signed,
-                        hash: secret.hash,
+                        value_hash: secret.hash,
                         retention: keep,
                         is_withheld: revoked.is_some(),
                     },
@@ -107,7 +107,7 @@ async fn fetch_missing_secrets(handle: SecretsHandle) {
 }
 
 async fn fetch_into_keyring(handle: &SecretsHandle, name: String, attempt: u32, job: Option<WorkloadName>) {
-    if let Some(value) = exchange::fetch(handle, name, attempt, job).await {
+    if let Some(value) = exchange::fetch_secret(handle, name, attempt, job).await {
         handle.keyring.add(value);
         sync_keyring(handle).await;
     }
@@ -162,8 +162,8 @@ pub async fn set_secret(
     handle: &SecretsHandle,
     SetSecret { record, salted }: SetSecret,
 ) -> Result<(), ApiError> {
-    let opened =
-        Record::open(&record, handle.actor.mesh(), &Strict).map_err(|e| ApiError::refused(e.to_string()))?;
+    let opened = Record::open(&record, handle.actor.mesh_id(), &Strict)
+        .map_err(|e| ApiError::refused(e.to_string()))?;
     let secret = Secret::decode(opened.body()).ok().filter(|secret| secret.origin == handle.actor.id());
     let version = secret.as_ref().map_or(0, |secret| secret.version);
     let value = secret

@@ -106,7 +106,7 @@ impl Compactor {
 
     /// Records the writes that were just committed, and starts or finishes a compaction. The caller must act
     /// on the returned outcome before it commits more writes.
-    pub fn advance(&mut self, storage: &Storage, file: &File, committed: PendingWrites) -> Option<Outcome> {
+    pub fn on_commit(&mut self, storage: &Storage, file: &File, committed: PendingWrites) -> Option<Outcome> {
         if committed.last_batch().is_some() {
             self.bytes_written_since_check =
                 Some(self.bytes_written_since_check.unwrap_or(0).saturating_add(committed.size_bytes()));
@@ -241,7 +241,8 @@ impl CompactionJob {
     }
 
     fn copy_snapshot(&self, copy: &Storage) -> Result<(), StorageError> {
-        let mut chunk = ChunkedCopyWriter { job: self, copy, transaction: None, uncommitted_bytes: 0 };
+        let mut chunk =
+            ChunkedCopyWriter { job: self, destination: copy, transaction: None, uncommitted_bytes: 0 };
         for table in [RECORDS_TABLE, RELEASES_TABLE] {
             for row in self.snapshot.open_table(table)?.iter()? {
                 let (key, value) = row?;
@@ -263,7 +264,7 @@ impl CompactionJob {
 /// Writes rows to the compacted copy, in transactions of limited size.
 struct ChunkedCopyWriter<'a> {
     job: &'a CompactionJob,
-    copy: &'a Storage,
+    destination: &'a Storage,
     transaction: Option<WriteTransaction>,
     uncommitted_bytes: u64,
 }
@@ -282,7 +283,7 @@ impl ChunkedCopyWriter<'_> {
                 // If the disk fills up, the node's own writes take priority.
                 disk::check_free_space(parent_dir(&self.job.copy_path), COPY_TRANSACTION_BYTES)
                     .map_err(io::Error::other)?;
-                self.transaction.insert(self.copy.database.begin_write()?)
+                self.transaction.insert(self.destination.database.begin_write()?)
             }
         };
         self.uncommitted_bytes += (K::as_bytes(&key).as_ref().len() + value.len()) as u64;

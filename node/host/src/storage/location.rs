@@ -90,7 +90,7 @@ impl DatabaseLocation for DatabaseFile {
     }
 
     fn compact(&mut self, mut storage: Storage, committed: PendingWrites) -> Option<Storage> {
-        match self.compactor.advance(&storage, &self.file, committed) {
+        match self.compactor.on_commit(&storage, &self.file, committed) {
             None | Some(Outcome::AlreadyCompact | Outcome::Postponed) => Some(storage),
             Some(Outcome::CompactInPlace) => {
                 storage.compact_in_place().inspect_err(|error| self.compactor.handle_failure(error)).ok()?;

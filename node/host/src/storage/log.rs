@@ -30,11 +30,11 @@ pub fn append(transaction: &WriteTransaction, changes: Vec<Change<'_>>) -> Resul
         log.insert(bytes, changes)?;
         return Ok(());
     }
-    merge(transaction, log, changes)
+    merge_into_entries(transaction, log, changes)
 }
 
 /// Applies the logged changes and then `changes` to the entries table, and empties the log.
-pub fn merge(
+pub fn merge_into_entries(
     transaction: &WriteTransaction,
     log: Table<u64, Vec<Change<'static>>>,
     changes: Vec<Change<'_>>,

@@ -163,7 +163,7 @@ impl Storage {
     /// finishes.
     fn compact_in_place(&mut self) -> Result<(), StorageError> {
         let transaction = self.database.begin_write()?;
-        log::merge(&transaction, transaction.open_table(log::LOG_TABLE)?, Vec::new())?;
+        log::merge_into_entries(&transaction, transaction.open_table(log::LOG_TABLE)?, Vec::new())?;
         transaction.commit()?;
         self.database.compact()?;
         Ok(())

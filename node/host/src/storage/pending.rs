@@ -14,7 +14,7 @@ enum WriteKey {
     Record(Vec<u8>),
     OwnNodeState,
     Release(Vec<u8>),
-    Entry(Vec<u8>),
+    KeyValueEntry(Vec<u8>),
 }
 
 impl WriteKey {
@@ -23,7 +23,7 @@ impl WriteKey {
             Write::PutRecord { key, .. } | Write::DropRecord { key } => Self::Record(key.clone()),
             Write::PutSelf { .. } => Self::OwnNodeState,
             Write::PutRelease { key, .. } => Self::Release(key.clone()),
-            Write::PutEntry { key, .. } | Write::DropEntry { key } => Self::Entry(key.clone()),
+            Write::PutEntry { key, .. } | Write::DropEntry { key } => Self::KeyValueEntry(key.clone()),
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 /// Initial and maximum delay between write attempts. The delay doubles after each failure.
 const WRITE_RETRY_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_millis(500), max: Duration::from_secs(5) };
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(5) };
 /// Time after which a commit counts as stalled. The writer then reports that the disk is not accepting
 /// writes.
 const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(5);
@@ -153,7 +153,7 @@ async fn run_writer<P: DatabaseLocation>(
     progress_tx: watch::Sender<Progress>,
 ) {
     let mut pending = PendingWrites::default();
-    let (mut attempts, mut retry_delay) = (0, WRITE_RETRY_BACKOFF.initial);
+    let (mut attempts, mut retry_delay) = (0, WRITE_RETRY_BACKOFF.initial_delay);
     loop {
         if pending.last_batch().is_none() {
             let idle = if store.location.is_compacting() {
@@ -200,7 +200,7 @@ async fn run_writer<P: DatabaseLocation>(
                     *progress = next;
                     changed
                 });
-                (attempts, retry_delay) = (0, WRITE_RETRY_BACKOFF.initial);
+                (attempts, retry_delay) = (0, WRITE_RETRY_BACKOFF.initial_delay);
                 if is_closed {
                     return;
                 }

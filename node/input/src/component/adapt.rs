@@ -63,7 +63,9 @@ fn encode_component(bytes: &[u8], module: &CoreModuleInfo, kind: Kind) -> Result
             .and_then(|mut encoder| encoder.encode())
             .map_err(|e| format!("{e:#}"))
     });
-    encoded.unwrap_or_else(|_| Err("the module is internally inconsistent".to_owned()))
+    encoded.unwrap_or_else(|_| {
+        Err("the WASI adapter crashed on the module, which is probably malformed".to_owned())
+    })
 }
 
 /// Adds compatibility wrappers to the WASI adapter, for a module that imports WASI under the module name

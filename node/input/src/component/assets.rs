@@ -48,7 +48,7 @@ impl Component {
         self.bytes = packed.into();
         let (count, bytes) =
             (if count == 1 { "1 file".into() } else { format!("{count} files") }, words::bytes(bytes));
-        self.notes
+        self.user_notes
             .push(format!("bundled {count} ({bytes}) with the component, for {}", guest_paths.join(", ")));
         Ok(self)
     }

@@ -102,8 +102,11 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
 /// `uses`. Fails if the selector would have too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
-        Failure::new(format!("cannot add the node condition that `uses` needs to `requires`: {error}"))
-            .fix("remove a condition, or combine several into one label")
+        Failure::new(format!(
+            "`uses` needs an extra condition in `requires`, to select nodes that support it, but the \
+             condition cannot be added: {error}"
+        ))
+        .fix("remove a condition from `requires`, or replace several with one node label")
     })
 }
 

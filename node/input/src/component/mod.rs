@@ -41,7 +41,7 @@ pub struct Component {
     /// The name of the file or image, without directory, registry, version or extension.
     pub name: String,
     /// Notes for the user on how the component was loaded or converted, one line each.
-    notes: Vec<String>,
+    user_notes: Vec<String>,
 }
 
 impl Component {
@@ -77,11 +77,11 @@ impl Component {
             Err(InterfacesError::Foreign) => return Err(file::not_wasm_failure(&bytes).about(&given)),
             Err(error) => return Err(Failure::new(error).fix("rebuild the component").about(&given)),
         };
-        Ok(Self { bytes, interfaces, name, notes })
+        Ok(Self { bytes, interfaces, name, user_notes: notes })
     }
 
     /// Prints the notes on how the component was loaded or converted.
     pub fn tell(&self) {
-        self.notes.iter().for_each(|note| words::note(note));
+        self.user_notes.iter().for_each(|note| words::note(note));
     }
 }

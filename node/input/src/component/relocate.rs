@@ -40,7 +40,7 @@ struct MemoryRelocator {
     /// The number of parameters of each function type, by type index.
     param_count_by_type_index: Vec<u32>,
     /// The name and the type of each imported function.
-    imports: Vec<(String, u32)>,
+    imported_functions: Vec<(String, u32)>,
     /// The type index of each function that the module defines.
     function_type_indices: Vec<u32>,
 }
@@ -65,7 +65,7 @@ impl MemoryRelocator {
                     for import in section.into_imports() {
                         let import = import.ok()?;
                         let TypeRef::Func(ty) = import.ty else { return None };
-                        module.imports.push((import.name.to_owned(), ty));
+                        module.imported_functions.push((import.name.to_owned(), ty));
                     }
                 }
                 Payload::FunctionSection(section) => {
@@ -84,7 +84,7 @@ impl MemoryRelocator {
             }
         }
         // The shims get the number of pointers to translate from the `*_sizes_get` calls.
-        let imports = |name: String| module.imports.iter().any(|(import, _)| *import == name);
+        let imports = |name: String| module.imported_functions.iter().any(|(import, _)| *import == name);
         let imports_sizes =
             |prefix| !imports(format!("{prefix}_get")) || imports(format!("{prefix}_sizes_get"));
         (imports_sizes("args")
@@ -95,7 +95,7 @@ impl MemoryRelocator {
     }
 
     fn first_shim_function_index(&self) -> u32 {
-        (self.imports.len() + self.function_type_indices.len()) as u32
+        (self.imported_functions.len() + self.function_type_indices.len()) as u32
     }
 
     fn param_count(&self, ty: u32) -> Result<u32> {
@@ -154,7 +154,7 @@ impl Reencode for MemoryRelocator {
     type Error = UnsupportedLayout;
 
     fn function_index(&mut self, index: u32) -> Result<u32> {
-        Ok(if (index as usize) < self.imports.len() {
+        Ok(if (index as usize) < self.imported_functions.len() {
             self.first_shim_function_index() + index
         } else {
             index
@@ -211,7 +211,7 @@ impl Reencode for MemoryRelocator {
         section: wasmparser::FunctionSectionReader<'_>,
     ) -> Result {
         utils::parse_function_section(self, functions, section)?;
-        for (_, ty) in &self.imports {
+        for (_, ty) in &self.imported_functions {
             functions.function(*ty);
         }
         functions.function(self.param_count_by_type_index.len() as u32);
@@ -227,7 +227,7 @@ impl Reencode for MemoryRelocator {
         exports.export(
             ADAPTER_ALLOCATOR_EXPORT,
             ExportKind::Func,
-            self.first_shim_function_index() + self.imports.len() as u32,
+            self.first_shim_function_index() + self.imported_functions.len() as u32,
         );
         Ok(())
     }
@@ -240,7 +240,7 @@ impl Reencode for MemoryRelocator {
         for (ty, body) in self.function_type_indices.clone().into_iter().zip(section) {
             code.function(&self.relocate_function(ty, &body?)?);
         }
-        for (index, (name, ty)) in (0..).zip(&self.imports) {
+        for (index, (name, ty)) in (0..).zip(&self.imported_functions) {
             code.function(&shims::build_shim(name, index, self.param_count(*ty)?));
         }
         code.function(&shims::build_allocator());

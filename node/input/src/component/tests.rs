@@ -68,7 +68,7 @@ fn import_is_rejected_unless_a_link_or_the_workload_class_satisfies_it() {
         let bytes = read_guest(name);
         let interfaces = interfaces::of(&bytes).unwrap();
         let component =
-            Component { bytes: bytes.into(), interfaces, name: name.to_owned(), notes: Vec::new() };
+            Component { bytes: bytes.into(), interfaces, name: name.to_owned(), user_notes: Vec::new() };
         unmet::check(&component, role).err().map(|failure| failure.to_string())
     };
     let service = |links, exclusive| Role::Service { links, exclusive };

@@ -21,7 +21,7 @@ impl NodeDeserializer<'_> {
 macro_rules! impl_deserialize_integers {
     ($($method:ident $visit:ident $type:ty),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
-            match self.0.text().and_then(|text| text.parse::<$type>().ok()) {
+            match self.0.scalar_text().and_then(|text| text.parse::<$type>().ok()) {
                 Some(number) => visitor.$visit(number),
                 // A range-checked visitor describes its range. Any other visitor gives only its type name.
                 None => Err(self.type_error(match &*(&visitor as &dyn de::Expected).to_string() {
@@ -49,7 +49,7 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
         // The field must be a boolean, so YAML 1.1's `yes`, `no`, `on` and `off` are unambiguous.
         let is_one_of = |words: [&str; 3]| {
-            self.0.text().is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
+            self.0.scalar_text().is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
         };
         if is_one_of(["true", "yes", "on"]) {
             visitor.visit_bool(true)

@@ -25,7 +25,7 @@ pub struct ManifestError {
 
 impl ManifestError {
     /// Creates an error at `place`, without a field.
-    pub(super) fn at(place: Place, message: impl Into<String>) -> Self {
+    pub(super) fn at_position(place: Place, message: impl Into<String>) -> Self {
         Self { place: Some(place), ..Self::new(message) }
     }
 

@@ -182,7 +182,7 @@ fn scalar_text_at(node: &YamlNode, place: Place) -> Option<&str> {
     match &node.value {
         YamlValue::List(items) => items.iter().find_map(|item| scalar_text_at(item, place)),
         YamlValue::Map(entries) => entries.iter().find_map(|(_, value)| scalar_text_at(value, place)),
-        YamlValue::Null | YamlValue::Scalar(..) => node.text().filter(|_| node.position == place),
+        YamlValue::Null | YamlValue::Scalar(..) => node.scalar_text().filter(|_| node.position == place),
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
         let mut node = tree::parse(&format!("spec:\n  - env: {text}\n")).unwrap();
         expand_variables(&mut node, &environment).map_err(|e| e.to_string())?;
         let YamlValue::List(items) = &node.get("spec").unwrap().value else { panic!("no list") };
-        Ok(items[0].get("env").unwrap().text().unwrap().to_owned())
+        Ok(items[0].get("env").unwrap().scalar_text().unwrap().to_owned())
     }
 
     #[test]

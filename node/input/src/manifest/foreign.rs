@@ -5,7 +5,7 @@ use super::tree::{self, YamlNode, YamlValue};
 
 /// The manifest format of another platform.
 struct ForeignManifestFormat {
-    description: &'static str,
+    display_name: &'static str,
     /// Pairs of the platform's field path and its Orbweave equivalent.
     field_equivalents: &'static [(&'static str, &'static str)],
     /// General migration advice.
@@ -17,7 +17,7 @@ const CONTAINER_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1
                          container images do not run here";
 
 const WADM_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a wasmCloud wadm application",
+    display_name: "a wasmCloud wadm application",
     field_equivalents: &[
         ("spec.components.name", "the key in `spec.components`"),
         ("spec.components.properties.image", "`component`"),
@@ -31,7 +31,7 @@ const WADM_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
 };
 
 const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a wasmCloud workload",
+    display_name: "a wasmCloud workload",
     field_equivalents: &[
         ("spec.template.spec.components.image", "`spec.component`"),
         ("spec.template.spec.hostSelector", "`spec.placement.requires`"),
@@ -41,13 +41,13 @@ const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
 };
 
 const SPINKUBE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a SpinKube application",
+    display_name: "a SpinKube application",
     field_equivalents: &[("spec.image", "`spec.component`"), ("spec.variables", "`spec.env`")],
     migration_advice: SERVICE_MIGRATION_HELP,
 };
 
 const KUBERNETES_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a Kubernetes manifest",
+    display_name: "a Kubernetes manifest",
     field_equivalents: &[
         ("spec.template.spec.containers.image", "`spec.component`"),
         ("spec.template.spec.containers.env", "`spec.env`, with names as keys"),
@@ -62,7 +62,7 @@ const KUBERNETES_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
 };
 
 const COMPOSE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a Compose file",
+    display_name: "a Compose file",
     field_equivalents: &[
         ("services.*.image", "`component`"),
         ("services.*.build", "`component` (build it first)"),
@@ -76,7 +76,7 @@ const COMPOSE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
 };
 
 const NOMAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
-    description: "a Nomad job",
+    display_name: "a Nomad job",
     field_equivalents: &[
         ("Job.TaskGroups.Count", "`spec.replicas`"),
         ("Job.TaskGroups.Tasks.Config.image", "`spec.component`"),
@@ -131,7 +131,7 @@ pub(super) fn detect_non_yaml_format(text: &str) -> Option<ManifestError> {
 
 /// Returns an error with migration advice if a parsed YAML or JSON document is another platform's manifest.
 pub(super) fn detect_foreign_manifest(node: &YamlNode) -> Option<ManifestError> {
-    let version = node.get("apiVersion").and_then(YamlNode::text).unwrap_or_default();
+    let version = node.get("apiVersion").and_then(YamlNode::scalar_text).unwrap_or_default();
     let group = version.split_once('/').map_or("", |(group, _)| group);
     let platform = match group {
         "core.oam.dev" => WADM_FORMAT,
@@ -155,7 +155,7 @@ pub(super) fn detect_foreign_manifest(node: &YamlNode) -> Option<ManifestError> 
         true => platform.migration_advice.to_owned(),
         false => format!("{}; in Orbweave, {}", platform.migration_advice, fields.join(", ")),
     };
-    Some(foreign_format_error(platform.description).help(help))
+    Some(foreign_format_error(platform.display_name).help(help))
 }
 
 fn foreign_format_error(name: &str) -> ManifestError {

@@ -73,7 +73,7 @@ fn plan_from_tree(mut tree: YamlNode) -> Result<Plan, ManifestError> {
         check(&file.default, node, true)
             .map_err(|error| error.with_field_prefix("default", node.position))?;
     }
-    for (i, (line, node)) in file.link.iter().zip(tree.list_items("link")).enumerate() {
+    for (i, (line, node)) in file.link.iter().zip(tree.list_under_key("link")).enumerate() {
         check(line, node, false).map_err(|error| error.with_list_item_prefix("link", i, node.position))?;
     }
     if let (Some(2..), None, Some(node)) = (file.speed, file.start, tree.get("speed")) {
@@ -113,7 +113,7 @@ fn parse_node_locations(hosts: YamlNode) -> Result<Vec<(String, Body)>, Manifest
 }
 
 fn parse_node_location(host: &mut YamlNode) -> Result<(String, Body), ManifestError> {
-    let name = host.remove_key("name").and_then(|name| name.text().map(str::to_owned));
+    let name = host.remove_key("name").and_then(|name| name.scalar_text().map(str::to_owned));
     let name = name.ok_or_else(|| {
         ManifestError::new("the field `name` is missing").help("set `name` to a node's name or id")
     })?;

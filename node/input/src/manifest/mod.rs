@@ -134,9 +134,9 @@ impl ManifestFile {
 
     /// Returns [`Manifest::options`] with the file's `acrossZones` setting applied.
     #[doc(hidden)]
-    pub fn options(&self) -> WorkloadOptions {
+    pub fn workload_options(&self) -> WorkloadOptions {
         let mut options = self.manifest.options();
-        options.across_zones = self.store_sharing.across_zones.then_some(true);
+        options.spread_voters_across_zones = self.store_sharing.private_stores_span_zones.then_some(true);
         options
     }
 
@@ -204,7 +204,7 @@ fn parse_jobs(tree: &YamlNode) -> Result<jobs::Jobs, ManifestError> {
 fn parse_document(text: &str) -> Result<YamlNode, ManifestError> {
     let (tree, next) = tree::parse_first_document(text)
         .map_err(|error| foreign::detect_foreign_manifest_leniently(text).unwrap_or(error))?;
-    let foreign = if tree.text().is_some() {
+    let foreign = if tree.scalar_text().is_some() {
         foreign::detect_non_yaml_format(text)
     } else {
         foreign::detect_foreign_manifest(&tree)

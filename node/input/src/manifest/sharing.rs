@@ -29,7 +29,7 @@ pub struct SharedStoreUse {
     /// The lifetime of values in milliseconds, from the `ttl` field.
     pub value_ttl_ms: Option<u64>,
     /// Whether the store's copies are kept in different zones, from the `acrossZones` field.
-    pub across_zones: Option<bool>,
+    pub spreads_across_zones: Option<bool>,
 }
 
 /// The `shared` and `acrossZones` settings of one service.
@@ -37,7 +37,7 @@ pub struct SharedStoreUse {
 pub(super) struct SharingSettings {
     pub shared_stores: Vec<SharedStoreUse>,
     /// Whether any of the service's private stores has `acrossZones: true`.
-    pub across_zones: bool,
+    pub private_stores_span_zones: bool,
 }
 
 /// The `shared` and `acrossZones` fields of one store or container, after they were extracted from the
@@ -47,8 +47,8 @@ pub(super) struct ExtractedSharingFields {
     component_name: Option<String>,
     is_container: bool,
     store_name: String,
-    shared: Option<YamlNode>,
-    across_zones: Option<YamlNode>,
+    shared_field: Option<YamlNode>,
+    across_zones_field: Option<YamlNode>,
     has_explicit_size: bool,
 }
 
@@ -101,8 +101,8 @@ fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<Ext
                 component_name: component,
                 is_container,
                 store_name: key,
-                shared,
-                across_zones,
+                shared_field: shared,
+                across_zones_field: across_zones,
                 has_explicit_size: has_size,
             });
         }
@@ -122,13 +122,13 @@ pub(super) fn apply_sharing_fields(
         manifest.metadata.name.as_str().strip_prefix(&format!("{application}-")).map(str::to_owned)
     });
     for extracted in extracted.iter().filter(|extracted| extracted.component_name == component) {
-        let across_zones = extracted.across_zones.as_ref().map(|node| {
+        let across_zones = extracted.across_zones_field.as_ref().map(|node| {
             de::deserialize_node::<bool>(node)
                 .map_err(|error| extracted.attach_error_position(error, "acrossZones", node.position))
         });
         let across_zones = across_zones.transpose()?;
-        let Some(node) = &extracted.shared else {
-            sharing.across_zones |= across_zones == Some(true);
+        let Some(node) = &extracted.shared_field else {
+            sharing.private_stores_span_zones |= across_zones == Some(true);
             continue;
         };
         let name = resolve_shared_store_name(node, &extracted.store_name, application, manifest).map_err(
@@ -158,7 +158,7 @@ pub(super) fn apply_sharing_fields(
             is_container,
             bytes_max,
             value_ttl_ms: lifetime_ms,
-            across_zones,
+            spreads_across_zones: across_zones,
         });
     }
     Ok(sharing)
@@ -232,10 +232,16 @@ mod tests {
         ];
         assert_eq!(stated, expected);
         let found = |file: &ManifestFile| {
-            let (options, spec) = (file.options(), file.manifest.workload(1, Vec::new(), NodeId([1; 32])));
+            let (options, spec) =
+                (file.workload_options(), file.manifest.workload(1, Vec::new(), NodeId([1; 32])));
             let (uses, needs_label) =
                 (options.uses.unwrap(), spec.requires.to_string().contains(SHARED_STORES_LABEL));
-            (uses.shared_store_names().len(), uses.needs_voters(), needs_label, options.across_zones)
+            (
+                uses.shared_store_names().len(),
+                uses.needs_voters(),
+                needs_label,
+                options.spread_voters_across_zones,
+            )
         };
         assert_eq!(found(&files[0]), (2, false, true, None));
         assert_eq!(found(&files[1]), (0, true, false, Some(true)));

@@ -16,10 +16,14 @@ const ERROR_CAUSE_SEARCH_LINES: usize = 2;
 pub(super) fn from_scan_error(text: &str, error: &ScanError) -> ManifestError {
     let place = Place::from_marker(error.marker());
     if let Some(tab) = find_offending_tab(text, place, error.kind()) {
-        return ManifestError::at(tab, "invalid YAML: the line is indented with a tab")
+        return ManifestError::at_position(tab, "invalid YAML: the line is indented with a tab")
             .help("indent the line with spaces");
     }
-    with_likely_cause(ManifestError::at(place, format!("invalid YAML: {}", error.info())), text, place)
+    with_likely_cause(
+        ManifestError::at_position(place, format!("invalid YAML: {}", error.info())),
+        text,
+        place,
+    )
 }
 
 /// Looks for the likely cause of a YAML syntax error. If one is found, updates `error` with the position and
@@ -54,7 +58,7 @@ pub(super) fn parse_with_indentation_check<T>(
         if read(&normalized).is_err_and(|other| other == error) {
             return error;
         }
-        ManifestError::at(confusable.position, "lines must be indented with ordinary spaces")
+        ManifestError::at_position(confusable.position, "lines must be indented with ordinary spaces")
             .help(format!("found {confusable}"))
     })
 }

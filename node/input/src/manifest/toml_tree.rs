@@ -11,7 +11,7 @@ pub(super) fn parse(text: &str) -> Result<YamlNode, ManifestError> {
     let at = |offset: usize| Place { line: 1, column: 1 }.advanced_by(text.get(..offset).unwrap_or(text));
     let table = DeTable::parse(text).map_err(|error| {
         let place = at(error.span().map_or(0, |span| span.start));
-        ManifestError::at(place, format!("invalid TOML: {}", error.message().trim()))
+        ManifestError::at_position(place, format!("invalid TOML: {}", error.message().trim()))
     })?;
     let place = at(0);
     Ok(YamlNode {

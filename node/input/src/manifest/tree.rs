@@ -81,7 +81,7 @@ impl YamlNode {
     }
 
     /// Returns the items of the list under the key `name`, or an empty slice if there is no such list.
-    pub(super) fn list_items(&self, name: &str) -> &[YamlNode] {
+    pub(super) fn list_under_key(&self, name: &str) -> &[YamlNode] {
         match self.get(name).map(|node| &node.value) {
             Some(YamlValue::List(items)) => items,
             _ => &[],
@@ -89,7 +89,7 @@ impl YamlNode {
     }
 
     /// Returns the text of this node, if it is a scalar.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(super) fn scalar_text(&self) -> Option<&str> {
         match &self.value {
             YamlValue::Scalar(text, _) => Some(text),
             _ => None,
@@ -122,7 +122,8 @@ pub(super) fn parse(text: &str) -> Result<YamlNode, ManifestError> {
 }
 
 pub(super) fn second_document_error(place: Place) -> ManifestError {
-    ManifestError::at(place, "a second YAML document starts here").help("put each document in its own file")
+    ManifestError::at_position(place, "a second YAML document starts here")
+        .help("put each document in its own file")
 }
 
 /// Parses the first document, and returns the position of the second one, if any. Empty documents, such as
@@ -142,7 +143,7 @@ fn build_first_document_tree(
     is_lenient: bool,
 ) -> Result<(YamlNode, Option<Place>), ManifestError> {
     check_manifest_size(text)?;
-    let mut events = TreeBuilder { text, parser: new_yaml_parser(text), is_lenient };
+    let mut events = TreeBuilder { source_text: text, parser: new_yaml_parser(text), is_lenient };
     let mut document: Option<YamlNode> = None;
     let mut document_start = Place { line: 1, column: 1 };
     while let Some((event, span)) = events.next_event()? {
@@ -176,7 +177,7 @@ pub(super) fn new_yaml_parser(text: &str) -> Parser<'_, StrInput<'_>> {
 }
 
 struct TreeBuilder<'a> {
-    text: &'a str,
+    source_text: &'a str,
     parser: Parser<'a, StrInput<'a>>,
     /// Whether anchors, aliases, tags and duplicate keys are tolerated.
     is_lenient: bool,
@@ -184,7 +185,10 @@ struct TreeBuilder<'a> {
 
 impl<'a> TreeBuilder<'a> {
     fn next_event(&mut self) -> Result<Option<(Event<'a>, Span)>, ManifestError> {
-        self.parser.next_event().transpose().map_err(|error| syntax_error::from_scan_error(self.text, &error))
+        self.parser
+            .next_event()
+            .transpose()
+            .map_err(|error| syntax_error::from_scan_error(self.source_text, &error))
     }
 
     /// Returns the next event inside a list or map. Fails at the end of the input.
@@ -195,7 +199,7 @@ impl<'a> TreeBuilder<'a> {
     fn parse_node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<YamlNode, ManifestError> {
         let place = span_start(span);
         if depth > NESTING_DEPTH_MAX {
-            return Err(ManifestError::at(
+            return Err(ManifestError::at_position(
                 place,
                 format!("the manifest is nested deeper than {NESTING_DEPTH_MAX} levels"),
             ));
@@ -250,17 +254,17 @@ impl<'a> TreeBuilder<'a> {
                             Event::Scalar(name, ..) => name.into_owned(),
                             Event::Alias(_) if self.is_lenient => String::new(),
                             _ => {
-                                let error = ManifestError::at(place, "a field name must be a string");
-                                return Err(syntax_error::with_likely_cause(error, self.text, place));
+                                let error =
+                                    ManifestError::at_position(place, "a field name must be a string");
+                                return Err(syntax_error::with_likely_cause(error, self.source_text, place));
                             }
                         };
                         if let Some(first) = lines.insert(name.clone(), place.line)
                             && !self.is_lenient
                         {
                             let message = format!("`{name}` is given twice, first on line {first}");
-                            return Err(
-                                ManifestError::at(place, message).help("remove one of the two entries")
-                            );
+                            return Err(ManifestError::at_position(place, message)
+                                .help("remove one of the two entries"));
                         }
                         key = Some(YamlKey {
                             position: place,
@@ -285,7 +289,7 @@ impl<'a> TreeBuilder<'a> {
 
     /// Finds the first confusable character in a scalar.
     fn find_confusable(&self, span: &Span) -> Option<ConfusableChar> {
-        ConfusableChar::find_in_value(span_start(span), span.slice(self.text)?)
+        ConfusableChar::find_in_value(span_start(span), span.slice(self.source_text)?)
     }
 }
 
@@ -303,6 +307,6 @@ fn span_start(span: &Span) -> Place {
 }
 
 fn unsupported_feature_error(feature: &str, place: Place) -> ManifestError {
-    ManifestError::at(place, format!("{feature} is not supported in a manifest"))
+    ManifestError::at_position(place, format!("{feature} is not supported in a manifest"))
         .help("write the value itself")
 }

@@ -37,14 +37,15 @@ fn collect_warnings(node: &YamlNode, warn_on_variables: bool, warnings: &mut Vec
                 let message =
                     format!("the variable `{name}` is not expanded, and stays in the value as text");
                 let help = "`--expand-env` replaces the variable with its value from the environment";
-                warnings.push(ManifestError::at(node.position, message).help(help));
+                warnings.push(ManifestError::at_position(node.position, message).help(help));
             } else if let Some(confusable) = node.first_confusable_char {
                 let quotes = |c: char| "“”„«»‘’‚‹›".contains(c);
                 let is_quoted = *is_plain && text.starts_with(quotes) && text.ends_with(quotes);
                 if is_quoted || confusable.is_invisible() {
                     let message = "the value contains a character that is probably unintended";
                     warnings.push(
-                        ManifestError::at(confusable.position, message).help(format!("found {confusable}")),
+                        ManifestError::at_position(confusable.position, message)
+                            .help(format!("found {confusable}")),
                     );
                 }
             }

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 /// A directory that the node's operator allows workloads to use.
-pub(super) struct AllowedDir {
+pub(super) struct OperatorAllowedDir {
     path: PathBuf,
     has_removed_stale_uploads: AtomicBool,
     /// Permits that limit the threads doing blocking IO on the directory, because a network file system may
@@ -28,7 +28,7 @@ pub(super) struct AllowedDir {
     thread_permits: Arc<Semaphore>,
 }
 
-impl AllowedDir {
+impl OperatorAllowedDir {
     pub fn new(path: PathBuf) -> Arc<Self> {
         let threads = Arc::new(Semaphore::new(limit::FOLDER_THREADS_MAX));
         Arc::new(Self { path, has_removed_stale_uploads: AtomicBool::new(false), thread_permits: threads })
@@ -108,11 +108,11 @@ impl AllowedDir {
 /// name `dir_name`.
 pub(super) struct DirContainer {
     pub dir_name: String,
-    pub allowed_dir: Option<Arc<AllowedDir>>,
+    pub allowed_dir: Option<Arc<OperatorAllowedDir>>,
 }
 
 impl DirContainer {
-    fn allowed_dir_or_error(&self) -> Result<Arc<AllowedDir>, String> {
+    fn allowed_dir_or_error(&self) -> Result<Arc<OperatorAllowedDir>, String> {
         let name = &self.dir_name;
         self.allowed_dir.clone().ok_or_else(|| {
             format!("this node has no directory named {name}: start the node with --allow-folder {name}=PATH")

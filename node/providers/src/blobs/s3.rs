@@ -96,7 +96,7 @@ impl BucketClient {
         let credentials = used.secret.as_ref().map(|secret| {
             let secret = (secrets.to_owned(), secret.clone());
             Arc::new(S3CredentialProvider {
-                secret,
+                credentials_ref: secret,
                 server: address.server.clone(),
                 egress: Arc::clone(egress),
             })
@@ -193,7 +193,7 @@ impl BucketClient {
     }
 
     fn object_key(&self, name: &str) -> Result<Key, String> {
-        let full_name = format!("{}{name}", self.0.address.prefix);
+        let full_name = format!("{}{name}", self.0.address.key_prefix);
         let key = Key::parse(&full_name).ok().filter(|key| !name.is_empty() && key.as_ref() == full_name);
         key.ok_or_else(|| {
             format!(
@@ -271,7 +271,7 @@ impl BucketClient {
             Err(error) => return Err(self.record_failure(error.to_string(), None)),
         };
         self.0.health.record_response(None);
-        let names = keys.iter().filter_map(|key| key.strip_prefix(&self.0.address.prefix));
+        let names = keys.iter().filter_map(|key| key.strip_prefix(&self.0.address.key_prefix));
         Ok((names.filter(|name| self.object_key(name).is_ok()).map(str::to_owned).collect(), next))
     }
 }

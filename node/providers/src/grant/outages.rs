@@ -36,7 +36,7 @@ impl NodeProviders {
         outage: &Outage,
     ) -> Option<BoxFuture<'static, ()>> {
         let grants = workload.granted_resources.load();
-        Some(match outage.name.split_once('.')? {
+        Some(match outage.provider_name.split_once('.')? {
             ("keyvalue", name) => grants
                 .stores
                 .get(name)?
@@ -45,8 +45,10 @@ impl NodeProviders {
                 .map(drop)
                 .boxed(),
             (_, name) => {
-                let (used, network) =
-                    (grants.uses.containers.get(name)?, (&workload.retained_state.egress, &self.0.tls));
+                let (used, network) = (
+                    grants.declared_uses.containers.get(name)?,
+                    (&workload.retained_state.egress, &self.0.tls_client),
+                );
                 let bucket = self.0.container_backends.open_bucket(
                     name,
                     used,
@@ -63,8 +65,9 @@ impl NodeProviders {
 impl WorkloadProviders {
     fn outages(&self) -> Vec<Outage> {
         let (grants, egress) = (self.granted_resources.load(), &self.retained_state.egress);
-        let stores = grants.uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
-        let containers = grants.uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
+        let stores = grants.declared_uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
+        let containers =
+            grants.declared_uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {
             ProviderHealth::find(&egress.provider_health, &format!("{kind}.{name}"), url.as_ref()?)?
                 .current_outage(&egress.workload_name)

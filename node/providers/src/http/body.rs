@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep};
 
 pub(super) struct ResponseBody {
-    incoming: Incoming,
+    incoming_body: Incoming,
     /// The connection, until it is returned to the pool or closed.
     connection: Option<PooledConnection>,
     pool: Arc<ConnectionPool>,
@@ -38,7 +38,7 @@ impl ResponseBody {
         runtime: Handle,
     ) -> Self {
         Self {
-            incoming,
+            incoming_body: incoming,
             connection: Some(connection),
             pool: Arc::clone(pool),
             read_timeout,
@@ -49,7 +49,7 @@ impl ResponseBody {
         }
     }
 
-    pub fn resource_limits(&self) -> &WorkloadResourceQuota {
+    pub fn resource_quota(&self) -> &WorkloadResourceQuota {
         &self.pool.egress.resource_quota
     }
 
@@ -59,7 +59,7 @@ impl ResponseBody {
 
     /// Polls for the next frame, without applying the read timeout.
     pub fn poll_incoming(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        Poll::Ready(match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {
+        Poll::Ready(match ready!(Pin::new(&mut self.incoming_body).poll_frame(cx)) {
             None => {
                 self.release_connection();
                 None
@@ -77,7 +77,7 @@ impl ResponseBody {
                     )))));
                 };
                 self.remaining_allowed_bytes = left;
-                if self.incoming.is_end_stream() {
+                if self.incoming_body.is_end_stream() {
                     self.release_connection();
                 }
                 Some(Ok(frame))
@@ -130,18 +130,18 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream()
+        self.incoming_body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.incoming.size_hint()
+        self.incoming_body.size_hint()
     }
 }
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
         // A reader that knows the length may not poll for the end of the stream.
-        if self.incoming.is_end_stream() {
+        if self.incoming_body.is_end_stream() {
             self.release_connection();
         }
     }

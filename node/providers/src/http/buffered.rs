@@ -84,7 +84,7 @@ impl BufferState {
                 break;
             };
             let overhead = if self.frames.is_empty() { READ_BUFFER_BYTES } else { FRAME_OVERHEAD_BYTES };
-            let permit = self.body.resource_limits().try_acquire_buffer_permit(frame_len(&item) + overhead);
+            let permit = self.body.resource_quota().try_acquire_buffer_permit(frame_len(&item) + overhead);
             let has_capacity = permit.is_some();
             self.buffered_bytes += frame_len(&item) as u64;
             self.has_body_ended = item.is_err() || self.body.is_end_stream();

@@ -21,7 +21,10 @@ pub(crate) fn substitute_placeholders<B>(
     let target = RequestTarget::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
     let is_trace = request.method().as_str().eq_ignore_ascii_case("TRACE");
     let value_of = |name: &str, used: &SecretUse, field: &HeaderName| match secrets.get(name) {
-        _ if is_trace => Err(format!("a TRACE request would reveal the secret {name}")),
+        _ if is_trace => Err(format!(
+            "a TRACE request would reveal the secret {name}, because the server echoes the request: use \
+             another HTTP method"
+        )),
         _ if field != used.header.as_deref().unwrap_or("authorization") => Err(format!(
             "the secret {name} is allowed in the header {field} only if the manifest specifies `header: \
                  {field}`"

@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 /// A connection to one target, which serves one request at a time. Dropping it closes the connection.
 pub(super) struct PooledConnection {
     target: RequestTarget,
-    pub sender: SendRequest<HttpBody>,
+    pub request_sender: SendRequest<HttpBody>,
     /// The permit for the guest request that this connection is serving. It counts against the limit on
     /// parallel requests.
     pub request_permit: Option<OwnedSemaphorePermit>,
@@ -23,7 +23,13 @@ pub(super) struct PooledConnection {
 
 impl PooledConnection {
     pub fn new(target: RequestTarget, sender: SendRequest<HttpBody>, driver: AbortOnDropTask) -> Self {
-        Self { target, sender, request_permit: None, idle_since: Instant::now(), _driver_task: driver }
+        Self {
+            target,
+            request_sender: sender,
+            request_permit: None,
+            idle_since: Instant::now(),
+            _driver_task: driver,
+        }
     }
 }
 
@@ -45,7 +51,7 @@ impl ConnectionPool {
     pub fn take_idle(&self, target: &RequestTarget) -> Option<PooledConnection> {
         let mut idle = self.lock_idle_connections();
         idle.retain(|connection| {
-            !connection.sender.is_closed() && connection.idle_since.elapsed() < limit::HTTP_IDLE
+            !connection.request_sender.is_closed() && connection.idle_since.elapsed() < limit::HTTP_IDLE
         });
         let at = idle.iter().rposition(|connection| connection.target == *target)?;
         Some(idle.remove(at))

@@ -36,7 +36,7 @@ const UNKNOWN_WRITE_OUTCOME_SUFFIX: &str = "; it may have been written";
 
 /// An error from a request to a store's server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum StoreFault {
+pub(super) enum StoreRequestError {
     /// The server is healthy but rejected this request. Nothing was applied.
     Rejected(String),
     /// The server is temporarily unavailable. The request was not applied, and a retry may succeed.
@@ -53,7 +53,7 @@ pub(super) enum StoreFault {
     TimedOut { was_sent: bool },
 }
 
-impl StoreFault {
+impl StoreRequestError {
     pub fn reason(&self) -> &str {
         match self {
             Self::Rejected(reason)
@@ -77,17 +77,17 @@ impl StoreFault {
 }
 
 /// Opens connections to the servers of one store.
-pub(super) trait Dial: Send + Sync + 'static {
+pub(super) trait StoreDialer: Send + Sync + 'static {
     type Connection: Send + Sync + 'static;
 
-    fn dial(&self) -> impl Future<Output = Result<Self::Connection, StoreFault>> + Send;
+    fn dial(&self) -> impl Future<Output = Result<Self::Connection, StoreRequestError>> + Send;
 
     /// Returns whether the connection can accept another request.
     fn is_open(connection: &Self::Connection) -> bool;
 }
 
 /// A connection to a store that is opened on first use and reopened after a failure.
-pub(super) struct ReconnectingStoreClient<D: Dial> {
+pub(super) struct ReconnectingStoreClient<D: StoreDialer> {
     pub dialer: D,
     /// The store's name in the manifest.
     store_name: String,
@@ -101,12 +101,12 @@ struct StoreClientState<C> {
     /// The connection, and when it was last used.
     open_connection: Option<(Arc<C>, Instant)>,
     /// The time and error of the last failed connection attempt.
-    last_connect_failure: Option<(Instant, StoreFault)>,
+    last_connect_failure: Option<(Instant, StoreRequestError)>,
     /// The time of the first failure since the last success.
     failing_since: Option<Instant>,
 }
 
-impl<D: Dial> ReconnectingStoreClient<D> {
+impl<D: StoreDialer> ReconnectingStoreClient<D> {
     /// Creates a client for a store, without connecting yet. The client's connection is closed if it is idle
     /// and its connection permit is needed elsewhere.
     pub fn new(dialer: D, (name, url): (&str, &str), egress: &WorkloadEgress) -> Arc<Self> {
@@ -128,7 +128,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
 
     /// Sends a request to the store, and retries it when a retry is safe. Errors are formatted as messages
     /// for the guest.
-    pub async fn request<T, F: Future<Output = Result<T, StoreFault>>>(
+    pub async fn request<T, F: Future<Output = Result<T, StoreRequestError>>>(
         &self,
         (access, deadline): (AccessKind, Instant),
         send: impl Fn(Arc<D::Connection>) -> F,
@@ -144,28 +144,31 @@ impl<D: Dial> ReconnectingStoreClient<D> {
                     self.record_response(Some(access));
                     return Ok(response);
                 }
-                Err(StoreFault::Rejected(reason)) => {
+                Err(StoreRequestError::Rejected(reason)) => {
                     self.record_response(None);
                     return Err(self.format_error(&reason));
                 }
-                Err(StoreFault::ClosedByClient(reason)) => {
+                Err(StoreRequestError::ClosedByClient(reason)) => {
                     let suffix = if access == AccessKind::Write { UNKNOWN_WRITE_OUTCOME_SUFFIX } else { "" };
                     return Err(self.format_error(&format!("{reason}{suffix}")));
                 }
-                Err(fault @ (StoreFault::Unavailable(_) | StoreFault::TimedOut { was_sent: false })) => {
-                    (fault, true, false)
-                }
-                Err(fault @ StoreFault::ServerUnusable(_)) => (fault, false, false),
-                Err(fault @ (StoreFault::Interrupted(_) | StoreFault::TimedOut { was_sent: true })) => {
-                    (fault, access == AccessKind::Read, access == AccessKind::Write)
-                }
+                Err(
+                    fault @ (StoreRequestError::Unavailable(_)
+                    | StoreRequestError::TimedOut { was_sent: false }),
+                ) => (fault, true, false),
+                Err(fault @ StoreRequestError::ServerUnusable(_)) => (fault, false, false),
+                Err(
+                    fault @ (StoreRequestError::Interrupted(_)
+                    | StoreRequestError::TimedOut { was_sent: true }),
+                ) => (fault, access == AccessKind::Read, access == AccessKind::Write),
             };
             let now = Instant::now();
             let since = started.min(*self.lock_state().failing_since.get_or_insert(now));
             let pause = if is_retry { RETRY_DELAY } else { Duration::ZERO };
             if !may_retry || now + pause >= deadline || (is_retry && now >= since + REQUEST_RETRY_WINDOW) {
                 let reason = fault.reason();
-                if !matches!(fault, StoreFault::TimedOut { .. }) || now - started >= OUTAGE_TIMEOUT_THRESHOLD
+                if !matches!(fault, StoreRequestError::TimedOut { .. })
+                    || now - started >= OUTAGE_TIMEOUT_THRESHOLD
                 {
                     let is_refused_write = access == AccessKind::Write && was_sent && !is_indeterminate;
                     self.health.record_failure(reason, is_refused_write.then_some(access));
@@ -189,21 +192,21 @@ impl<D: Dial> ReconnectingStoreClient<D> {
         self.health.record_response(accepted);
     }
 
-    async fn get_or_connect(&self, deadline: Instant) -> Result<Arc<D::Connection>, StoreFault> {
+    async fn get_or_connect(&self, deadline: Instant) -> Result<Arc<D::Connection>, StoreRequestError> {
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
         }
         // Boxed, so that not every request future includes the state of a TLS handshake.
         let connected = timeout_at(deadline, Box::pin(self.connect())).await;
-        connected.map_err(|_| StoreFault::TimedOut { was_sent: false })?
+        connected.map_err(|_| StoreRequestError::TimedOut { was_sent: false })?
     }
 
-    async fn attempt_request<T, F: Future<Output = Result<T, StoreFault>>>(
+    async fn attempt_request<T, F: Future<Output = Result<T, StoreRequestError>>>(
         &self,
         connection: Arc<D::Connection>,
         deadline: Instant,
         send: &impl Fn(Arc<D::Connection>) -> F,
-    ) -> Result<T, StoreFault> {
+    ) -> Result<T, StoreRequestError> {
         let mut response = pin!(send(Arc::clone(&connection)));
         if let Ok(response) =
             timeout_at(deadline.min(Instant::now() + SERVER_STALL_TIMEOUT), &mut response).await
@@ -212,7 +215,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
         }
         // Stop using this connection for new requests. Requests in flight keep it open until they finish.
         self.lock_state().open_connection.take_if(|(open, _)| Arc::ptr_eq(open, &connection));
-        timeout_at(deadline, response).await.unwrap_or(Err(StoreFault::TimedOut { was_sent: true }))
+        timeout_at(deadline, response).await.unwrap_or(Err(StoreRequestError::TimedOut { was_sent: true }))
     }
 
     fn current_connection(&self) -> Option<Arc<D::Connection>> {
@@ -227,7 +230,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
 
     /// Connects to the store. One request dials while the other requests wait. If the dialing request is
     /// cancelled, the next waiting request takes over.
-    async fn connect(&self) -> Result<Arc<D::Connection>, StoreFault> {
+    async fn connect(&self) -> Result<Arc<D::Connection>, StoreRequestError> {
         let _dialing = self.dial_lock.lock().await;
         if let Some(connection) = self.current_connection() {
             return Ok(connection);
@@ -236,14 +239,14 @@ impl<D: Dial> ReconnectingStoreClient<D> {
             return Err(fault);
         }
         let dialed = timeout(limit::STORE_CONNECT, self.dial_with_parallel_retry()).await;
-        let dialed = dialed.unwrap_or(Err(StoreFault::TimedOut { was_sent: false })).map(Arc::new);
+        let dialed = dialed.unwrap_or(Err(StoreRequestError::TimedOut { was_sent: false })).map(Arc::new);
         let (mut state, now) = (self.lock_state(), Instant::now());
         state.open_connection = dialed.clone().ok().map(|connection| (connection, now));
         state.last_connect_failure = dialed.clone().err().map(|fault| (now, fault));
         dialed
     }
 
-    async fn dial_with_parallel_retry(&self) -> Result<D::Connection, StoreFault> {
+    async fn dial_with_parallel_retry(&self) -> Result<D::Connection, StoreRequestError> {
         let mut attempts = FuturesUnordered::new();
         loop {
             attempts.push(self.dialer.dial());
@@ -253,7 +256,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
         }
     }
 
-    fn recent_connect_failure(&self) -> Option<StoreFault> {
+    fn recent_connect_failure(&self) -> Option<StoreRequestError> {
         let state = self.lock_state();
         let is_new_outage = state.failing_since.is_none_or(|since| since.elapsed() < REQUEST_RETRY_WINDOW);
         let backoff = if is_new_outage { RETRY_DELAY } else { limit::STORE_REST };
@@ -265,7 +268,7 @@ impl<D: Dial> ReconnectingStoreClient<D> {
     }
 }
 
-impl<D: Dial> IdleConnectionPool for ReconnectingStoreClient<D> {
+impl<D: StoreDialer> IdleConnectionPool for ReconnectingStoreClient<D> {
     fn close_idle_connection(&self) -> bool {
         self.lock_state()
             .open_connection

@@ -8,10 +8,10 @@ mod keys;
 use super::link::ReconnectingStoreClient;
 use super::servers::StoreServers;
 use crate::connect::WorkloadEgress;
-use crate::login::SecretRef;
+use crate::login::CredentialsRef;
 use crate::runtime_context::with_runtime_context;
 use crate::tls::TlsClient;
-use bucket::Bucket;
+use bucket::BucketOperation;
 use connection::Dialer;
 use keys::KeyListingState;
 use orbweave_model::provider_url::NatsAddress;
@@ -34,10 +34,13 @@ impl NatsStore {
     pub fn new(
         names: (&str, &str),
         NatsAddress { servers, bucket }: NatsAddress,
-        secret: Option<SecretRef>,
+        secret: Option<CredentialsRef>,
         (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
-        let dialer = Dialer { servers: Arc::new(StoreServers::new(servers, secret, (egress, tls))), bucket };
+        let dialer = Dialer {
+            servers: Arc::new(StoreServers::new(servers, secret, (egress, tls))),
+            bucket_name: bucket,
+        };
         Self {
             client: ReconnectingStoreClient::new(dialer, names, egress),
             key_listings: Arc::default(),
@@ -48,22 +51,25 @@ impl NatsStore {
     fn run_operation<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
         time_limit: Duration,
-        operation: impl FnOnce(Bucket) -> F,
+        operation: impl FnOnce(BucketOperation) -> F,
     ) -> Later<T> {
         with_runtime_context(
             &self.runtime,
-            operation(Bucket { client: Arc::clone(&self.client), deadline: Instant::now() + time_limit }),
+            operation(BucketOperation {
+                client: Arc::clone(&self.client),
+                deadline: Instant::now() + time_limit,
+            }),
         )
     }
 }
 
 impl Store for NatsStore {
     fn get(&self, keys: Vec<String>, time_limit: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.run_operation(time_limit, move |bucket| async move { bucket.get(&keys).await })
+        self.run_operation(time_limit, move |bucket| async move { bucket.get_values(&keys).await })
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, time_limit: Duration) -> Later<()> {
-        self.run_operation(time_limit, move |bucket| async move { bucket.set(changes).await })
+        self.run_operation(time_limit, move |bucket| async move { bucket.apply_changes(changes).await })
     }
 
     fn add(&self, key: String, delta: i64, time_limit: Duration) -> Later<i64> {

@@ -7,12 +7,12 @@ mod node;
 mod reply;
 mod sentinel;
 
-use super::link::{AccessKind, ReconnectingStoreClient, StoreFault};
+use super::link::{AccessKind, ReconnectingStoreClient, StoreRequestError};
 use super::servers::StoreServers;
 use super::{SizeLimitError, check_key_lengths};
 use crate::connect::WorkloadEgress;
 use crate::limit;
-use crate::login::SecretRef;
+use crate::login::CredentialsRef;
 use crate::runtime_context::with_runtime_context;
 use crate::tls::TlsClient;
 use dialer::{Connection, Dialer};
@@ -41,7 +41,7 @@ type KeyChange = (String, Option<Vec<u8>>);
 
 /// A key-value store backed by Redis.
 pub(crate) struct RedisStore {
-    shared: Arc<RedisStoreInner>,
+    inner: Arc<RedisStoreInner>,
     runtime: Handle,
 }
 
@@ -59,7 +59,7 @@ impl RedisStore {
     pub fn new(
         names: (&str, &str),
         address: RedisAddress,
-        secret: Option<SecretRef>,
+        secret: Option<CredentialsRef>,
         (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
         let RedisAddress { servers, primary_name: primary, database } = address;
@@ -69,7 +69,7 @@ impl RedisStore {
             transaction_client: ReconnectingStoreClient::new(dialer, names, egress).into(),
             scripts_disabled: AtomicBool::new(false),
         };
-        Self { shared: Arc::new(shared), runtime: Handle::current() }
+        Self { inner: Arc::new(shared), runtime: Handle::current() }
     }
 
     fn run_operation<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
@@ -80,7 +80,7 @@ impl RedisStore {
         match key_check {
             Ok(()) => with_runtime_context(
                 &self.runtime,
-                operation(Arc::clone(&self.shared), Instant::now() + timeout),
+                operation(Arc::clone(&self.inner), Instant::now() + timeout),
             ),
             Err(too_long) => std::future::ready(Err(too_long.into())).boxed(),
         }
@@ -98,13 +98,13 @@ impl RedisStoreInner {
             .await
     }
 
-    async fn get(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
+    async fn get_values(&self, keys: &[String], deadline: Instant) -> Result<Vec<Option<Vec<u8>>>, String> {
         let request_options = (AccessKind::Read, deadline);
         let single_request = |connection: Arc<Connection>| async move {
             // `GET` is faster, but fails for a key of another type, which `MGET` treats as missing.
             if let [key] = keys {
                 match connection.query(cmd("GET").arg(key)).await {
-                    Err(StoreFault::Rejected(_)) => {}
+                    Err(StoreRequestError::Rejected(_)) => {}
                     value => return value.map(|value| Some(vec![value])),
                 }
             } else if matches!(*connection, Connection::Cluster(_)) {
@@ -139,7 +139,7 @@ impl RedisStoreInner {
     }
 
     /// Sets or deletes keys. The changes are atomic, except on a cluster.
-    async fn set(&self, changes: Vec<KeyChange>, deadline: Instant) -> Result<(), String> {
+    async fn apply_changes(&self, changes: Vec<KeyChange>, deadline: Instant) -> Result<(), String> {
         let request_options = (AccessKind::Write, deadline);
         // Keep only the last change to each key, because a cluster receives the changes concurrently.
         let changes: std::collections::BTreeMap<_, _> = changes.into_iter().collect();
@@ -185,7 +185,7 @@ impl RedisStoreInner {
                 .arg(value);
             let run = |connection: Arc<Connection>| async move {
                 match connection.query(script).await {
-                    Err(StoreFault::Rejected(reason)) if is_eval_unsupported(&reason) => Ok(None),
+                    Err(StoreRequestError::Rejected(reason)) if is_eval_unsupported(&reason) => Ok(None),
                     result => result.map(Some),
                 }
             };
@@ -203,7 +203,7 @@ impl RedisStoreInner {
                 }
                 Connection::Cluster(_) => {
                     self.scripts_disabled.store(false, Relaxed);
-                    Err(StoreFault::Rejected(
+                    Err(StoreRequestError::Rejected(
                         "compare-and-swap in a cluster needs EVAL: allow EVAL for the store's user".into(),
                     ))
                 }
@@ -235,7 +235,7 @@ fn scan_command(cursor: u64) -> Cmd {
 impl Store for RedisStore {
     fn get(&self, keys: Vec<String>, timeout: Duration) -> Later<Vec<Option<Vec<u8>>>> {
         self.run_operation((check_key_lengths(keys.iter()), timeout), |shared, deadline| async move {
-            if keys.is_empty() { Ok(Vec::new()) } else { shared.get(&keys, deadline).await }
+            if keys.is_empty() { Ok(Vec::new()) } else { shared.get_values(&keys, deadline).await }
         })
     }
 
@@ -243,7 +243,7 @@ impl Store for RedisStore {
         self.run_operation(
             (check_key_lengths(changes.iter().map(|(key, _)| key)), timeout),
             |shared, deadline| async move {
-                if changes.is_empty() { Ok(()) } else { shared.set(changes, deadline).await }
+                if changes.is_empty() { Ok(()) } else { shared.apply_changes(changes, deadline).await }
             },
         )
     }

@@ -1,10 +1,10 @@
 //! Tracks the servers of one store: those listed in its URL, and those that the listed servers announce. The
 //! node's address policy applies to both.
 
-use super::link::StoreFault;
+use super::link::StoreRequestError;
 use crate::connect::{ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
-use crate::login::{self, LoginCredentials, SecretRef};
+use crate::login::{self, CredentialsRef, LoginCredentials};
 use crate::share::ConnectionPermit;
 use crate::tls::TlsClient;
 use futures::StreamExt;
@@ -26,27 +26,27 @@ const NEXT_CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 
 pub(super) struct StoreServers {
     pub egress: Arc<WorkloadEgress>,
-    pub tls: Arc<TlsClient>,
+    pub tls_client: Arc<TlsClient>,
     /// The servers listed in the store's URL. Never empty.
     configured_servers: Vec<Server>,
     destinations: Vec<Destination>,
     announced_servers: Mutex<Vec<Server>>,
-    secret: Option<SecretRef>,
+    credentials_ref: Option<CredentialsRef>,
 }
 
 impl StoreServers {
     pub fn new(
         listed: Vec<Server>,
-        secret: Option<SecretRef>,
+        secret: Option<CredentialsRef>,
         (egress, tls): (&Arc<WorkloadEgress>, &Arc<TlsClient>),
     ) -> Self {
         Self {
             egress: Arc::clone(egress),
-            tls: Arc::clone(tls),
+            tls_client: Arc::clone(tls),
             destinations: listed.iter().filter_map(Server::destination).collect(),
             configured_servers: listed,
             announced_servers: Mutex::default(),
-            secret,
+            credentials_ref: secret,
         }
     }
 
@@ -56,12 +56,12 @@ impl StoreServers {
 
     /// Reads the store's login from its secret, if the store has one. The secret is read again for every new
     /// connection.
-    pub async fn read_login(&self) -> Result<Option<LoginCredentials>, StoreFault> {
-        let Some(secret) = &self.secret else { return Ok(None) };
+    pub async fn read_login(&self) -> Result<Option<LoginCredentials>, StoreRequestError> {
+        let Some(secret) = &self.credentials_ref else { return Ok(None) };
         login::read_credentials(secret, &self.configured_servers, &self.egress)
             .await
             .map(Some)
-            .map_err(StoreFault::ServerUnusable)
+            .map_err(StoreRequestError::ServerUnusable)
     }
 
     /// Builds a `Server` from a host and port that another server announced.
@@ -99,7 +99,7 @@ impl StoreServers {
     }
 
     /// Resolves a server, and returns the addresses that the address policy allows.
-    pub async fn resolve_allowed_addresses(&self, server: &Server) -> Result<Vec<IpAddr>, StoreFault> {
+    pub async fn resolve_allowed_addresses(&self, server: &Server) -> Result<Vec<IpAddr>, StoreRequestError> {
         let found =
             self.egress.resolve(&server.host, limit::STORE_CONNECT).await.map_err(connect_error_to_fault)?;
         let Server { host, port, .. } = server;
@@ -114,12 +114,12 @@ impl StoreServers {
     }
 
     /// Acquires a permit for one connection.
-    pub async fn acquire_connection_permit(&self) -> Result<ConnectionPermit, StoreFault> {
+    pub async fn acquire_connection_permit(&self) -> Result<ConnectionPermit, StoreRequestError> {
         self.egress.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(connect_error_to_fault)
     }
 
     /// Connects over TCP, to an address that the policy allows.
-    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), StoreFault> {
+    pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), StoreRequestError> {
         let addresses = self.resolve_allowed_addresses(server).await?;
         let permit = self.acquire_connection_permit().await?;
         let connect = |address| async move {
@@ -146,10 +146,10 @@ impl StoreServers {
 ///
 /// If all fail, returns the error of the earliest candidate whose failure is retryable, or else that of the
 /// first candidate.
-pub(super) async fn race_staggered_attempts<C, T, F: Future<Output = Result<T, StoreFault>>>(
+pub(super) async fn race_staggered_attempts<C, T, F: Future<Output = Result<T, StoreRequestError>>>(
     candidates: Vec<C>,
     attempt: impl Fn(C) -> F,
-) -> Result<T, StoreFault> {
+) -> Result<T, StoreRequestError> {
     let (mut waiting, mut running) = (candidates.into_iter().enumerate(), FuturesUnordered::new());
     let mut faults = Vec::new();
     loop {
@@ -164,17 +164,20 @@ pub(super) async fn race_staggered_attempts<C, T, F: Future<Output = Result<T, S
             Err(_) => {}
         }
     }
-    let best =
-        faults.into_iter().min_by_key(|(at, fault)| (!matches!(fault, StoreFault::Unavailable(_)), *at));
-    Err(best
-        .map_or_else(|| StoreFault::ServerUnusable("no server is configured".to_owned()), |(_, fault)| fault))
+    let best = faults
+        .into_iter()
+        .min_by_key(|(at, fault)| (!matches!(fault, StoreRequestError::Unavailable(_)), *at));
+    Err(best.map_or_else(
+        || StoreRequestError::ServerUnusable("no server is configured".to_owned()),
+        |(_, fault)| fault,
+    ))
 }
 
-fn connect_error_to_fault(refusal: ConnectError) -> StoreFault {
+fn connect_error_to_fault(refusal: ConnectError) -> StoreRequestError {
     match refusal {
         ConnectError::NotInManifest { .. } | ConnectError::NoPublicAddress(_) => {
-            StoreFault::ServerUnusable(refusal.to_string())
+            StoreRequestError::ServerUnusable(refusal.to_string())
         }
-        _ => StoreFault::Unavailable(refusal.to_string()),
+        _ => StoreRequestError::Unavailable(refusal.to_string()),
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct MigrationRun {
     /// Whether this node first opened the store during the migration. If so, the store may have moved without
     /// this node taking part.
     was_opened_during_migration: bool,
-    workload: String,
+    workload_name: String,
     peers: Arc<dyn Peers>,
     state: Mutex<MigrationRunState>,
 }
@@ -48,7 +48,7 @@ pub(super) struct MigrationRun {
 #[derive(Default)]
 struct MigrationRunState {
     local_status: Local,
-    report: Report,
+    progress_report: Report,
     /// Whether this node copies all existing keys to the new provider. `None` until the node has joined the
     /// migration.
     is_responsible_for_full_copy: Option<bool>,
@@ -72,15 +72,15 @@ impl MigrationRun {
             new_provider: new,
             provider_switch: Arc::clone(switch),
             was_opened_during_migration: is_late_joiner,
-            workload: workload.to_owned(),
+            workload_name: workload.to_owned(),
             peers: Arc::clone(peers),
             state: Mutex::new(state),
         });
         let task = Arc::clone(&run);
         let task = tokio::spawn(async move {
             match if is_check { task.check_providers().await } else { task.join_and_run_migration().await } {
-                Ok(()) => task.lock_state().report.is_checked = true,
-                Err(reason) => task.lock_state().report.why = Some(reason),
+                Ok(()) => task.lock_state().progress_report.is_checked = true,
+                Err(reason) => task.lock_state().progress_report.why = Some(reason),
             }
         });
         (run, AbortOnDropTask(task.abort_handle()))
@@ -91,8 +91,8 @@ impl MigrationRun {
     }
 
     pub fn progress_report(&self) -> Report {
-        let paused_ms = self.provider_switch.longest_pause().as_millis() as u64;
-        Report { id: self.migration.id, paused_ms, ..self.lock_state().report.clone() }
+        let paused_ms = self.provider_switch.longest_migration_pause().as_millis() as u64;
+        Report { id: self.migration.id, paused_ms, ..self.lock_state().progress_report.clone() }
     }
 
     /// Checks that the new provider accepts writes. If data is to be copied, also checks that the migration's
@@ -124,7 +124,7 @@ impl MigrationRun {
         // A node whose replicas have moved away may be unable to reach the providers, and does not need to
         // join.
         while !self.provider_switch.is_in_use()
-            && !self.peers.writers(&self.workload).await?.nodes.contains_key(&me.node)
+            && !self.peers.writers(&self.workload_name).await?.nodes.contains_key(&me.node)
         {
             sleep(LEDGER_POLL_INTERVAL).await;
         }
@@ -145,7 +145,7 @@ impl MigrationRun {
                 Ok(None) => return,
                 Ok(Some(pause)) => sleep(pause).await,
                 Err(reason) => {
-                    self.lock_state().report.why = Some(reason);
+                    self.lock_state().progress_report.why = Some(reason);
                     sleep(LEDGER_POLL_INTERVAL).await;
                 }
             }
@@ -160,7 +160,7 @@ impl MigrationRun {
         started: Instant,
     ) -> Result<Option<Duration>, String> {
         let (id, key) = (self.migration.id, Ledger::key(self.migration.id));
-        let writers = self.peers.writers(&self.workload).await?;
+        let writers = self.peers.writers(&self.workload_name).await?;
         let bytes =
             self.old_provider.ledger_store.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten();
         let ledger =
@@ -173,8 +173,11 @@ impl MigrationRun {
         }
         let is_drained = self.provider_switch.set_access_mode(id, gate);
         let proposal = {
-            let MigrationRunState { local_status: local, report, is_responsible_for_full_copy: is_copier } =
-                &mut *self.lock_state();
+            let MigrationRunState {
+                local_status: local,
+                progress_report: report,
+                is_responsible_for_full_copy: is_copier,
+            } = &mut *self.lock_state();
             (report.phase, report.progress, report.why) =
                 (Some(ledger.phase), ledger.progress, ledger.why.clone());
             *is_copier = (gate != Gate::Joining).then(|| participant.is_copier(&ledger));
@@ -226,7 +229,8 @@ impl MigrationRun {
             self.prepare_new_provider().await?;
         }
         self.lock_state().local_status.is_prepared = true;
-        self.wait_for_state(|state| state.report.phase.filter(|phase| *phase != Phase::Gathering)).await;
+        self.wait_for_state(|state| state.progress_report.phase.filter(|phase| *phase != Phase::Gathering))
+            .await;
         let all = async { if is_copier { self.copy_all_keys().await } else { Ok(()) } };
         tokio::try_join!(all, self.copy_dirty_keys()).map(|(_, never)| never)
     }
@@ -237,8 +241,11 @@ impl MigrationRun {
     async fn prepare_new_provider(&self) -> Result<(), String> {
         let (key, ledgers) = (Ledger::key(self.migration.id), &self.new_provider.ledger_store);
         if ledgers.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten().is_some() {
-            return Err("the old and the new provider are the same store, or the old provider lost its data"
-                .to_owned());
+            return Err(
+                "the new provider already holds this migration's state: either the old and the new provider \
+                 are the same store, or the old provider lost its data"
+                    .to_owned(),
+            );
         }
         let mut pages = pin!(key_pages(&*self.new_provider.data_store));
         while let Some(keys) = pages.try_next().await? {

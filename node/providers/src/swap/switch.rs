@@ -29,19 +29,19 @@ pub(crate) struct StoreProviderSwitch {
 }
 
 struct SwitchState {
-    store: Arc<dyn Store>,
+    current_store: Arc<dyn Store>,
     /// Number of times the store has moved to another provider.
     provider_change_count: u64,
     /// Number of writes in progress.
     writes_in_flight: usize,
-    last_write: Option<Instant>,
-    migration_write_tracker: Option<WriteTracker>,
+    last_write_at: Option<Instant>,
+    migration_write_tracker: Option<MigrationWriteTracker>,
     longest_migration_pause: Duration,
 }
 
 /// The state of a running migration on this node: whether guests may access the store, and which written keys
 /// must still be copied.
-struct WriteTracker {
+struct MigrationWriteTracker {
     migration_id: u64,
     access_mode: Gate,
     access_mode_since: Instant,
@@ -55,7 +55,7 @@ struct WriteTracker {
     is_store_in_use: bool,
 }
 
-impl WriteTracker {
+impl MigrationWriteTracker {
     fn add_dirty_keys(&mut self, keys: Vec<String>, is_indeterminate: bool) {
         self.has_too_many_dirty_keys |=
             self.dirty_keys.len() + self.keys_with_unknown_write_outcome.len() + keys.len() > DIRTY_KEYS_MAX;
@@ -73,7 +73,7 @@ impl SwitchState {
 
     /// Returns the write tracker if it belongs to the migration with the ID `migration`. The ID is checked
     /// because the task of a finished migration may still be running.
-    fn write_tracker_for_migration(&mut self, migration: u64) -> Option<&mut WriteTracker> {
+    fn write_tracker_for_migration(&mut self, migration: u64) -> Option<&mut MigrationWriteTracker> {
         self.migration_write_tracker.as_mut().filter(|tracker| tracker.migration_id == migration)
     }
 
@@ -92,10 +92,10 @@ impl StoreProviderSwitch {
     /// Must be called within a tokio runtime.
     pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
         let state = SwitchState {
-            store,
+            current_store: store,
             provider_change_count: 0,
             writes_in_flight: 0,
-            last_write: None,
+            last_write_at: None,
             migration_write_tracker: None,
             longest_migration_pause: Duration::ZERO,
         };
@@ -107,7 +107,7 @@ impl StoreProviderSwitch {
     }
 
     /// Returns a handle to the store for one guest call.
-    pub fn open(self: &Arc<Self>) -> Arc<dyn Store> {
+    pub fn open_handle(self: &Arc<Self>) -> Arc<dyn Store> {
         Arc::new(SwitchableStoreHandle {
             switch: Arc::clone(self),
             store_of_last_key_listing: Arc::default(),
@@ -116,14 +116,14 @@ impl StoreProviderSwitch {
 
     /// Returns the current provider's store, for health probes.
     pub fn current_store(&self) -> Arc<dyn Store> {
-        Arc::clone(&self.lock_state().store)
+        Arc::clone(&self.lock_state().current_store)
     }
 
     /// Starts tracking writes for a migration. Returns whether this node has already written to the store.
     pub(super) fn start_migration(&self, migration: u64) -> bool {
         let mut state = self.lock_state();
         state.longest_migration_pause = Duration::ZERO;
-        state.migration_write_tracker = Some(WriteTracker {
+        state.migration_write_tracker = Some(MigrationWriteTracker {
             migration_id: migration,
             access_mode: Gate::Joining,
             access_mode_since: Instant::now(),
@@ -132,9 +132,9 @@ impl StoreProviderSwitch {
             is_copying_dirty_keys: false,
             has_too_many_dirty_keys: false,
             is_store_in_use: state.writes_in_flight > 0
-                || state.last_write.is_some_and(|at| at.elapsed() < RECENT_WRITE_WINDOW),
+                || state.last_write_at.is_some_and(|at| at.elapsed() < RECENT_WRITE_WINDOW),
         });
-        state.last_write.is_some()
+        state.last_write_at.is_some()
     }
 
     /// Pauses or resumes guests' operations on the store. Returns `true` if operations are paused and all
@@ -165,7 +165,7 @@ impl StoreProviderSwitch {
             state.update_longest_pause();
             state.migration_write_tracker = None;
             if let Some(new) = new {
-                (state.store, state.last_write) = (Arc::clone(new), None);
+                (state.current_store, state.last_write_at) = (Arc::clone(new), None);
                 state.provider_change_count += 1;
             }
             self.access_mode_changed.notify_waiters();
@@ -196,7 +196,7 @@ impl StoreProviderSwitch {
     }
 
     pub(super) fn replace_store(&self, store: Arc<dyn Store>) {
-        self.lock_state().store = store;
+        self.lock_state().current_store = store;
     }
 
     /// Returns whether guests have used the store during the current migration, or shortly before this node
@@ -206,11 +206,11 @@ impl StoreProviderSwitch {
     }
 
     pub(super) fn uses_store(&self, store: &Arc<dyn Store>) -> bool {
-        Arc::ptr_eq(&self.lock_state().store, store)
+        Arc::ptr_eq(&self.lock_state().current_store, store)
     }
 
     /// Returns the longest time for which the most recent migration paused operations.
-    pub(super) fn longest_pause(&self) -> Duration {
+    pub(super) fn longest_migration_pause(&self) -> Duration {
         self.lock_state().longest_migration_pause
     }
 
@@ -228,7 +228,7 @@ impl StoreProviderSwitch {
         let try_get_store = move |switch: &Self| {
             let mut state = switch.lock_state();
             state.migration_write_tracker.iter_mut().for_each(|tracker| tracker.is_store_in_use = true);
-            is_ready(&mut state).then(|| (Arc::clone(&state.store), state.provider_change_count))
+            is_ready(&mut state).then(|| (Arc::clone(&state.current_store), state.provider_change_count))
         };
         if let Some(store) = try_get_store(self) {
             return Some(store);
@@ -251,7 +251,7 @@ impl StoreProviderSwitch {
 /// waiting.
 struct InFlightWriteGuard {
     switch: Arc<StoreProviderSwitch>,
-    keys: Vec<String>,
+    written_keys: Vec<String>,
     is_outcome_unknown: bool,
 }
 
@@ -259,9 +259,9 @@ impl Drop for InFlightWriteGuard {
     fn drop(&mut self) {
         let mut state = self.switch.lock_state();
         state.writes_in_flight -= 1;
-        state.last_write = Some(Instant::now());
+        state.last_write_at = Some(Instant::now());
         if let Some(tracker) = &mut state.migration_write_tracker {
-            tracker.add_dirty_keys(std::mem::take(&mut self.keys), self.is_outcome_unknown);
+            tracker.add_dirty_keys(std::mem::take(&mut self.written_keys), self.is_outcome_unknown);
         }
     }
 }
@@ -306,7 +306,7 @@ impl SwitchableStoreHandle {
             };
             let (store, moves) =
                 switch.wait_for_store(deadline, admit).await.ok_or(MIGRATION_UNAVAILABLE_MESSAGE)?;
-            let mut guard = InFlightWriteGuard { switch, keys, is_outcome_unknown: true };
+            let mut guard = InFlightWriteGuard { switch, written_keys: keys, is_outcome_unknown: true };
             let outcome = write(&*store, deadline - Instant::now()).await?;
             guard.is_outcome_unknown = false;
             let now =

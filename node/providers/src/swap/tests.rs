@@ -126,7 +126,7 @@ impl Fixture {
         let mut binding = self.update_binding(None, Node(number, 0), None);
         let (notified_after, mut count, mut after_end) = (self.rng.below(10), 0, 0);
         while after_end < 5 {
-            let write = tokio::spawn(binding.provider_switch.open().add(
+            let write = tokio::spawn(binding.provider_switch.open_handle().add(
                 self.rng.below(COUNTERS).to_string(),
                 1,
                 TIMEOUT,
@@ -159,7 +159,7 @@ impl Fixture {
         let report = outcomes[0].1.clone();
         assert!(outcomes.iter().all(|(_, other)| other.phase == report.phase), "{outcomes:?}");
         let authoritative = if report.phase == Some(Phase::Moved) { &self.new } else { &self.old };
-        let (store, mut sum) = (StoreProviderSwitch::new(Arc::clone(authoritative) as _).open(), 0);
+        let (store, mut sum) = (StoreProviderSwitch::new(Arc::clone(authoritative) as _).open_handle(), 0);
         for key in store.keys(None, TIMEOUT).await.unwrap().0 {
             sum += store.add(key, 0, TIMEOUT).await.unwrap();
         }
@@ -204,5 +204,5 @@ async fn a_node_that_starts_after_the_old_provider_was_wiped_finds_the_new_one()
     assert_eq!(fixture.run(None).await.phase, Some(Phase::Moved));
     fixture.old = Arc::new(MemoryStore::new(&Arc::new(MemoryBudget::new(1 << 20, None))));
     let binding = fixture.update_binding(None, Node(NODES, 0), Some(&fixture.migration));
-    assert_eq!(binding.provider_switch.open().add("untouched".into(), 1, TIMEOUT).await, Ok(8));
+    assert_eq!(binding.provider_switch.open_handle().add("untouched".into(), 1, TIMEOUT).await, Ok(8));
 }

@@ -7,7 +7,7 @@ use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, Empty, Full, StreamBody};
 use orbweave_model::uses::StoreUse;
-use orbweave_wasm::{Caller, HttpBody, HttpError, HttpFailure, Providers, Timeouts};
+use orbweave_wasm::{CallingInstance, HttpBody, HttpError, HttpFailure, Providers, Timeouts};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -198,12 +198,12 @@ async fn unread_small_responses_hold_no_connection_and_one_call_cannot_take_all(
     let (node, _) = node(&[("api.test", "127.0.0.1")], &[LOOPBACK]);
     let host = format!("api.test:{}", server.port);
     let client = node.grant("shop", &http(std::slice::from_ref(&host))).http.unwrap();
-    let send = |caller: &Caller, path: &str, timeout| {
+    let send = |caller: &CallingInstance, path: &str, timeout| {
         let body = Empty::<Bytes>::new().map_err(|e| match e {}).boxed_unsync();
         let request = Request::get(format!("http://{host}{path}")).extension(caller.clone()).body(body);
         client.send(request.unwrap(), Timeouts::each(timeout))
     };
-    let (greedy, other) = (Caller::default(), Caller::default());
+    let (greedy, other) = (CallingInstance::default(), CallingInstance::default());
     for (path, ending) in [("/", host.as_str()), ("/chunked", "second")] {
         let unread = futures::future::try_join_all((0..200).map(|_| send(&greedy, path, LONG_TIMEOUT))).await;
         for response in unread.unwrap() {

@@ -11,38 +11,41 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 const MAC_KEY_FILE_NAME: &str = "key";
-const KEY_BYTES: usize = 32;
+const MAC_KEY_BYTES: usize = 32;
 /// Dummy cache key, used only to name the temporary file to which a new MAC key is written.
 const PLACEHOLDER_CACHE_KEY: Hash = Hash([0; 32]);
 
 /// The reason why a shared cache directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SharedDirError {
-    #[error("cannot {what} {}: {source}", path.display())]
-    Io { what: &'static str, path: PathBuf, source: io::Error },
-    #[error("{} is owned by user {owner}, but this process runs as user {user}", path.display())]
-    WrongOwner { path: PathBuf, owner: u32, user: u32 },
-    #[error("other users can write to {} (mode {mode:03o}); if the directory has not been tampered with, run: \
+    #[error("cannot {action} {}: {source}", path.display())]
+    Io { action: &'static str, path: PathBuf, source: io::Error },
+    #[error("{} is owned by user {owner_uid}, but this process runs as user {process_uid}", path.display())]
+    WrongOwner { path: PathBuf, owner_uid: u32, process_uid: u32 },
+    #[error("other users can write to {} (mode {permission_bits:03o}); if the directory has not been tampered with, run: \
          chmod go-w {}", path.display(), path.display())]
-    WritableByOthers { path: PathBuf, mode: u32 },
-    #[error("other users can read {} (mode {mode:03o}): delete the file, and a new key will be generated", path.display())]
-    ReadableByOthers { path: PathBuf, mode: u32 },
-    #[error("{} does not contain a key of {KEY_BYTES} bytes: delete the file, and a new key will be generated", .0.display())]
+    WritableByOthers { path: PathBuf, permission_bits: u32 },
+    #[error("other users can read {} (mode {permission_bits:03o}): delete the file, and a new key will be generated", path.display())]
+    ReadableByOthers { path: PathBuf, permission_bits: u32 },
+    #[error("{} does not contain a key of {MAC_KEY_BYTES} bytes: delete the file, and a new key will be generated", .0.display())]
     InvalidKey(PathBuf),
 }
 
 /// Returns the directory's MAC key, generating one if necessary. `seed` is a secret of the caller that is
 /// mixed in, because a freshly booted machine may have little entropy.
-pub(super) fn load_or_create_mac_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8; KEY_BYTES], SharedDirError> {
+pub(super) fn load_or_create_mac_key(
+    dir: &Path,
+    seed: &[u8; 32],
+) -> Result<[u8; MAC_KEY_BYTES], SharedDirError> {
     let failed = |what, path: &Path| {
         let path = path.to_owned();
-        move |source| SharedDirError::Io { what, path, source }
+        move |source| SharedDirError::Io { action: what, path, source }
     };
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed("create", dir))?;
     let metadata = fs::metadata(dir).map_err(failed("access", dir))?;
     let mode = check_owner(dir, &metadata)?;
     if mode & 0o022 != 0 {
-        return Err(SharedDirError::WritableByOthers { path: dir.to_owned(), mode });
+        return Err(SharedDirError::WritableByOthers { path: dir.to_owned(), permission_bits: mode });
     }
     // With a read-only directory, every component would be recompiled on every start.
     rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
@@ -61,10 +64,10 @@ pub(super) fn load_or_create_mac_key(dir: &Path, seed: &[u8; 32]) -> Result<[u8;
     let metadata = file.metadata().map_err(failed("read", &path))?;
     let mode = check_owner(&path, &metadata)?;
     if mode & 0o077 != 0 {
-        return Err(SharedDirError::ReadableByOthers { path, mode });
+        return Err(SharedDirError::ReadableByOthers { path, permission_bits: mode });
     }
-    let mut key = [0; KEY_BYTES];
-    if metadata.len() != KEY_BYTES as u64 || file.read_exact(&mut key).is_err() {
+    let mut key = [0; MAC_KEY_BYTES];
+    if metadata.len() != MAC_KEY_BYTES as u64 || file.read_exact(&mut key).is_err() {
         return Err(SharedDirError::InvalidKey(path));
     }
     Ok(key)
@@ -76,13 +79,13 @@ fn check_owner(path: &Path, metadata: &Metadata) -> Result<u32, SharedDirError> 
     if owner == user {
         Ok(metadata.mode() & 0o777)
     } else {
-        Err(SharedDirError::WrongOwner { path: path.to_owned(), owner, user })
+        Err(SharedDirError::WrongOwner { path: path.to_owned(), owner_uid: owner, process_uid: user })
     }
 }
 
 /// Generates a key and installs it atomically at `path`, unless another node did so first.
 fn generate_mac_key(dir: &Path, path: &Path, seed: &[u8; 32]) -> io::Result<()> {
-    let mut random = [0; KEY_BYTES];
+    let mut random = [0; MAC_KEY_BYTES];
     File::open("/dev/urandom")?.read_exact(&mut random)?;
     let key = blake3::keyed_hash(seed, &random);
     let temp_path = write_temp_file(dir, &PLACEHOLDER_CACHE_KEY, &[key.as_bytes()])?;

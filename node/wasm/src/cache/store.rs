@@ -24,7 +24,7 @@ pub(crate) struct CacheDirs {
 impl CacheDirs {
     /// Creates a `CacheDirs` that uses only the runtime's private directory. Fails if that directory cannot
     /// be created or read.
-    pub(crate) fn private_only(config: &RuntimeConfig) -> io::Result<Self> {
+    pub(crate) fn with_private_dir_only(config: &RuntimeConfig) -> io::Result<Self> {
         let store = Self::new(config, None);
         store.open_private()?.evict_to_size_limit(None)?;
         Ok(store)
@@ -34,7 +34,7 @@ impl CacheDirs {
     /// the shared directory is usable, removes old cache files from the private directory.
     pub(crate) fn with_shared_dir(config: &RuntimeConfig, dir: Option<PathBuf>) -> Self {
         let store = Self::new(config, dir);
-        if store.open().is_some_and(|cache| !is_same_dir(&cache.dir, &store.private_dir)) {
+        if store.open_usable_cache().is_some_and(|cache| !is_same_dir(&cache.dir, &store.private_dir)) {
             let leftovers =
                 fs::read_dir(&store.private_dir).into_iter().flatten().flatten().map(|entry| entry.path());
             leftovers
@@ -67,14 +67,16 @@ impl CacheDirs {
         keys.retain(|component, _| live.contains(component));
         let needed = keys.values().copied().collect();
         drop(keys);
-        if let Some(Err(error)) = self.open().map(|cache| cache.remove_unused_entries(&needed, unused_for)) {
+        if let Some(Err(error)) =
+            self.open_usable_cache().map(|cache| cache.remove_unused_entries(&needed, unused_for))
+        {
             tracing::warn!(%error, "cannot remove unused compiled components");
         }
     }
 
     /// Opens the first usable cache directory, if any. The choice is made again for each component, because
     /// caches may be cleared and disks may fill up while a node runs.
-    pub(crate) fn open(&self) -> Option<CompilationCache> {
+    pub(crate) fn open_usable_cache(&self) -> Option<CompilationCache> {
         let mut problems = Vec::new();
         let cache = self.open_first_usable(&mut problems);
         let warning = (!problems.is_empty()).then(|| match &cache {
@@ -140,7 +142,7 @@ mod tests {
     fn falls_back_to_the_private_directory_and_then_to_no_cache() {
         let temp = tempfile::tempdir().unwrap();
         let [shared, private_dir, file] = ["shared", "own", "file"].map(|name| temp.path().join(name));
-        let dir_of = |store: &CacheDirs| store.open().map(|cache| cache.dir);
+        let dir_of = |store: &CacheDirs| store.open_usable_cache().map(|cache| cache.dir);
         let store = CacheDirs::with_shared_dir(&config(&private_dir), Some(shared.clone()));
         assert_eq!(dir_of(&store), Some(shared.clone()));
         fs::set_permissions(&shared, Permissions::from_mode(0o777)).unwrap();
@@ -154,7 +156,7 @@ mod tests {
             dir_of(&CacheDirs::with_shared_dir(&config(&file.join("own")), Some(file.join("shared")))),
             None
         );
-        assert!(CacheDirs::private_only(&config(&file.join("own"))).is_err());
+        assert!(CacheDirs::with_private_dir_only(&config(&file.join("own"))).is_err());
     }
 
     #[test]
@@ -162,7 +164,8 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let [shared, private_dir] = ["shared", "own"].map(|name| temp.path().join(name));
         let key = Hash([5; 32]);
-        let before = CacheDirs::private_only(&config(&private_dir)).unwrap().open().unwrap();
+        let before =
+            CacheDirs::with_private_dir_only(&config(&private_dir)).unwrap().open_usable_cache().unwrap();
         before.put(&key, b"code").unwrap();
         fs::write(private_dir.join("notes"), "").unwrap();
         CacheDirs::with_shared_dir(&config(&private_dir), Some(shared));
@@ -170,8 +173,8 @@ mod tests {
         assert!(private_dir.join("notes").exists());
         // Nothing is removed if the shared and private directories are the same.
         let store = CacheDirs::with_shared_dir(&config(&private_dir), Some(private_dir.clone()));
-        store.open().unwrap().put(&key, b"code").unwrap();
+        store.open_usable_cache().unwrap().put(&key, b"code").unwrap();
         let again = CacheDirs::with_shared_dir(&config(&private_dir), Some(private_dir.clone()));
-        assert_eq!(again.open().unwrap().get(&key).as_deref(), Some(&b"code"[..]));
+        assert_eq!(again.open_usable_cache().unwrap().get(&key).as_deref(), Some(&b"code"[..]));
     }
 }

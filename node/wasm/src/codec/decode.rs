@@ -6,15 +6,15 @@ use wasmtime::component::{Type, Val};
 
 /// Decodes one value for each of `types`. Trailing bytes are an error.
 pub fn decode(bytes: &[u8], types: &[Type]) -> Result<Vec<Val>, CodecError> {
-    decode_each(bytes, types.iter())
+    decode_values(bytes, types.iter())
 }
 
 /// Decodes the arguments of a function with the given parameters.
 pub(crate) fn decode_params(bytes: &[u8], params: &[(String, Type)]) -> Result<Vec<Val>, CodecError> {
-    decode_each(bytes, params.iter().map(|(_, ty)| ty))
+    decode_values(bytes, params.iter().map(|(_, ty)| ty))
 }
 
-fn decode_each<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Result<Vec<Val>, CodecError> {
+fn decode_values<'t>(bytes: &[u8], types: impl Iterator<Item = &'t Type>) -> Result<Vec<Val>, CodecError> {
     let mut decoder = Decoder { reader: Reader::new(bytes), remaining_value_budget: limit::VALUES_MAX };
     let values = types.map(|ty| decoder.decode_value(ty, 0)).collect::<Result<_, _>>()?;
     decoder.reader.finish()?;
@@ -101,7 +101,7 @@ impl Decoder<'_> {
             return Err(CodecError::TooMany);
         }
         // The length is untrusted, so preallocate no more elements than there are bytes remaining.
-        let mut values = Vec::with_capacity(len.min(self.reader.remaining()));
+        let mut values = Vec::with_capacity(len.min(self.reader.remaining_len()));
         for _ in 0..len {
             values.push(self.decode_value(ty, depth)?);
         }

@@ -4,39 +4,39 @@ use super::CodecError;
 
 /// Reads encoded values from the front of a byte slice.
 pub(crate) struct Reader<'b> {
-    unread: &'b [u8],
+    unread_bytes: &'b [u8],
 }
 
 impl<'b> Reader<'b> {
     pub(crate) fn new(bytes: &'b [u8]) -> Self {
-        Self { unread: bytes }
+        Self { unread_bytes: bytes }
     }
 
     /// Returns an error if any bytes remain unread.
     pub(crate) fn finish(self) -> Result<(), CodecError> {
-        if self.unread.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.unread.len())) }
+        if self.unread_bytes.is_empty() { Ok(()) } else { Err(CodecError::Trailing(self.unread_bytes.len())) }
     }
 
     /// Returns the number of unread bytes.
-    pub(crate) fn remaining(&self) -> usize {
-        self.unread.len()
+    pub(crate) fn remaining_len(&self) -> usize {
+        self.unread_bytes.len()
     }
 
     pub(crate) fn read_byte(&mut self) -> Result<u8, CodecError> {
-        let (&first, rest) = self.unread.split_first().ok_or(CodecError::Truncated)?;
-        self.unread = rest;
+        let (&first, rest) = self.unread_bytes.split_first().ok_or(CodecError::Truncated)?;
+        self.unread_bytes = rest;
         Ok(first)
     }
 
     pub(crate) fn read_bytes(&mut self, len: usize) -> Result<&'b [u8], CodecError> {
-        let (taken, rest) = self.unread.split_at_checked(len).ok_or(CodecError::Truncated)?;
-        self.unread = rest;
+        let (taken, rest) = self.unread_bytes.split_at_checked(len).ok_or(CodecError::Truncated)?;
+        self.unread_bytes = rest;
         Ok(taken)
     }
 
     pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
-        let (taken, rest) = self.unread.split_first_chunk().ok_or(CodecError::Truncated)?;
-        self.unread = rest;
+        let (taken, rest) = self.unread_bytes.split_first_chunk().ok_or(CodecError::Truncated)?;
+        self.unread_bytes = rest;
         Ok(*taken)
     }
 
@@ -101,7 +101,7 @@ impl<'b> Reader<'b> {
     }
 
     pub(crate) fn read_char(&mut self) -> Result<char, CodecError> {
-        let len = match self.unread.first().ok_or(CodecError::Truncated)? {
+        let len = match self.unread_bytes.first().ok_or(CodecError::Truncated)? {
             0..=0x7f => 1,
             0xc0..=0xdf => 2,
             0xe0..=0xef => 3,

@@ -73,9 +73,12 @@ fn apply_resource_limits(request: CompileRequest) -> rustix::io::Result<()> {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     // Limit writable memory rather than address space, because each thread reserves far more address space
     // than it uses.
-    setrlimit(Resource::Data, fixed_limit(request.memory_bytes))?;
-    let hard_cpu_limit = request.cpu_seconds.saturating_add(CPU_LIMIT_GRACE_SECONDS);
-    setrlimit(Resource::Cpu, Rlimit { current: Some(request.cpu_seconds), maximum: Some(hard_cpu_limit) })?;
+    setrlimit(Resource::Data, fixed_limit(request.memory_bytes_max))?;
+    let hard_cpu_limit = request.cpu_seconds_max.saturating_add(CPU_LIMIT_GRACE_SECONDS);
+    setrlimit(
+        Resource::Cpu,
+        Rlimit { current: Some(request.cpu_seconds_max), maximum: Some(hard_cpu_limit) },
+    )?;
     setrlimit(Resource::Core, fixed_limit(0))?;
     setrlimit(Resource::Fsize, fixed_limit(0))?;
     setrlimit(Resource::Nofile, fixed_limit(OPEN_FILES_MAX))?;

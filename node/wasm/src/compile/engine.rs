@@ -3,7 +3,7 @@
 //! The node uses the pooling allocator, and the compiler child process uses on-demand allocation. Both
 //! produce the same code, as shown by their equal compatibility hashes.
 
-use super::pool_size::PoolSize;
+use super::pool_size::InstancePoolSize;
 use crate::limit;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
@@ -30,8 +30,8 @@ fn base_engine_config(concurrent: bool) -> Config {
 }
 
 /// Creates the engine that runs instances.
-pub(crate) fn create_execution_engine(size: PoolSize, concurrent: bool) -> wasmtime::Result<Engine> {
-    let PoolSize { instances, memories } = size;
+pub(crate) fn create_execution_engine(size: InstancePoolSize, concurrent: bool) -> wasmtime::Result<Engine> {
+    let InstancePoolSize { instance_count: instances, memory_count: memories } = size;
     // A waiting task keeps its stack while other tasks of the same instance run.
     let stacks = if concurrent { instances * limit::STACKS_PER_CONCURRENT_INSTANCE } else { instances };
     let mut pool = PoolingAllocationConfig::new();

@@ -17,7 +17,7 @@ pub struct Loaded {
     pub(crate) hash: Hash,
     pub(crate) from_cache: bool,
     pub(crate) compile_time: Duration,
-    pub(crate) code_bytes: u64,
+    pub(crate) machine_code_bytes: u64,
 }
 
 impl Loaded {
@@ -38,6 +38,6 @@ impl Loaded {
 
     /// Returns the size of the machine code in bytes.
     pub fn bytes(&self) -> u64 {
-        self.code_bytes
+        self.machine_code_bytes
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct CodeLoader {
 #[derive(Clone, Copy)]
 pub(crate) struct LoadRequest<'a> {
     /// Cache key of the machine code: a hash of the component and everything else that the code depends on.
-    pub key: Hash,
+    pub cache_key: Hash,
     pub component_hash: Hash,
     pub wasm: &'a [u8],
 }
@@ -43,10 +43,10 @@ impl CodeLoader {
         request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
-        let LoadRequest { key, component_hash: component, .. } = request;
+        let LoadRequest { cache_key: key, component_hash: component, .. } = request;
         self.cache_dirs.record_cache_key(component, key);
         let store = Arc::clone(&self.cache_dirs);
-        let cache = run_blocking(component, move || store.open()).await?;
+        let cache = run_blocking(component, move || store.open_usable_cache()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };
         let mut should_wait = true;
         loop {
@@ -96,7 +96,7 @@ impl CodeLoader {
         request: LoadRequest<'_>,
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Send + 'static,
     ) -> Result<T, LoadError> {
-        let LoadRequest { key, component_hash: component, wasm } = request;
+        let LoadRequest { cache_key: key, component_hash: component, wasm } = request;
         let code = compile_in_child_process(&self.config, component, wasm).await?;
         let compiled = run_blocking(component, move || {
             if let Some(Err(error)) = cache.map(|cache| cache.put(&key, &code)) {
@@ -115,7 +115,7 @@ async fn load_cached<T: Send + 'static>(
     open: &(impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static),
 ) -> Result<Option<T>, LoadError> {
     let Some(cache) = cache.cloned() else { return Ok(None) };
-    let (key, open) = (request.key, open.clone());
+    let (key, open) = (request.cache_key, open.clone());
     run_blocking(request.component_hash, move || {
         open(&cache.get(&key)?)
             .inspect_err(|error| tracing::warn!(%error, "cached code is incompatible with this engine"))

@@ -66,9 +66,9 @@ async fn communicate_with_compiler(
 ) -> std::io::Result<CompilerOutput> {
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let order = CompileRequest {
-        memory_bytes: config.compile_memory_bytes,
+        memory_bytes_max: config.compile_memory_bytes,
         // The kernel's CPU limit is in whole seconds.
-        cpu_seconds: config.compile_time.as_millis().div_ceil(1_000).try_into().unwrap_or(u64::MAX),
+        cpu_seconds_max: config.compile_time.as_millis().div_ceil(1_000).try_into().unwrap_or(u64::MAX),
     };
     let write = async move {
         if let Some(mut stdin) = stdin {

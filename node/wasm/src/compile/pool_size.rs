@@ -14,19 +14,19 @@ const ADDRESS_SPACE_SHARES: u64 = 3;
 
 /// The number of instances and of linear memories in an engine's pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PoolSize {
-    pub(crate) instances: u32,
-    pub(crate) memories: u32,
+pub(crate) struct InstancePoolSize {
+    pub(crate) instance_count: u32,
+    pub(crate) memory_count: u32,
 }
 
-impl PoolSize {
+impl InstancePoolSize {
     /// Returns the largest pool for at most `instances` that fits this process's address space.
     pub(crate) fn for_this_process(instances: u32) -> Self {
-        Self::fitting(instances, address_space_bytes())
+        Self::for_address_space(instances, address_space_bytes())
     }
 
     /// Most components have one memory, so the spare memories are given up before any instance is.
-    fn fitting(instances: u32, address_space_bytes: u64) -> Self {
+    fn for_address_space(instances: u32, address_space_bytes: u64) -> Self {
         let instances = instances.clamp(1, INSTANCES_MAX);
         let fit = u32::try_from(address_space_bytes / ADDRESS_SPACE_SHARES / BYTES_PER_MEMORY);
         let memories = (instances * MEMORIES_PER_COMPONENT_MAX).min(fit.unwrap_or(u32::MAX));
@@ -34,30 +34,30 @@ impl PoolSize {
     }
 
     /// Returns the pool to try if this one cannot be reserved, or `None` if it is the smallest.
-    pub(crate) fn halved(self) -> Option<Self> {
-        let memories = (self.memories / 2).max(MEMORIES_PER_COMPONENT_MAX);
-        (memories < self.memories).then(|| Self::with_memories(self.instances, memories))
+    pub(crate) fn with_half_the_memories(self) -> Option<Self> {
+        let memories = (self.memory_count / 2).max(MEMORIES_PER_COMPONENT_MAX);
+        (memories < self.memory_count).then(|| Self::with_memories(self.instance_count, memories))
     }
 
     fn with_memories(instances: u32, memories: u32) -> Self {
-        Self { instances: instances.min(memories), memories }
+        Self { instance_count: instances.min(memories), memory_count: memories }
     }
 }
 
 /// Returns how many of the wanted concurrent `instances` fit this process's address space.
 #[doc(hidden)]
 pub fn instances_that_fit(instances: u32) -> u32 {
-    PoolSize::for_this_process(instances).instances
+    InstancePoolSize::for_this_process(instances).instance_count
 }
 
 fn address_space_bytes() -> u64 {
     // Kernels place stacks in the upper half of the address space, until the pools have filled it. The size is
     // therefore measured only once.
-    static SIZE: LazyLock<u64> = LazyLock::new(|| {
+    static ADDRESS_SPACE_BYTES: LazyLock<u64> = LazyLock::new(|| {
         let on_stack = 0u8;
         ((&raw const on_stack).addr() as u64).checked_next_power_of_two().unwrap_or(u64::MAX)
     });
-    (*SIZE).min(getrlimit(Resource::As).current.unwrap_or(u64::MAX))
+    (*ADDRESS_SPACE_BYTES).min(getrlimit(Resource::As).current.unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -67,8 +67,8 @@ mod tests {
     #[test]
     fn spare_memories_are_given_up_before_instances() {
         let size = |instances, bits: u32| {
-            let size = PoolSize::fitting(instances, 1 << bits);
-            (size.instances, size.memories)
+            let size = InstancePoolSize::for_address_space(instances, 1 << bits);
+            (size.instance_count, size.memory_count)
         };
         assert_eq!(size(1_024, 47), (1_024, 4_096));
         assert_eq!(size(32, 39), (32, 42));
@@ -78,7 +78,13 @@ mod tests {
 
     #[test]
     fn halving_ends_at_a_pool_that_runs_any_one_component() {
-        let sizes = std::iter::successors(Some(PoolSize::fitting(1_024, u64::MAX)), |size| size.halved());
-        assert_eq!(sizes.last(), Some(PoolSize { instances: 4, memories: MEMORIES_PER_COMPONENT_MAX }));
+        let sizes =
+            std::iter::successors(Some(InstancePoolSize::for_address_space(1_024, u64::MAX)), |size| {
+                size.with_half_the_memories()
+            });
+        assert_eq!(
+            sizes.last(),
+            Some(InstancePoolSize { instance_count: 4, memory_count: MEMORIES_PER_COMPONENT_MAX })
+        );
     }
 }

@@ -12,7 +12,7 @@ pub(crate) const IDLE_POLLS_MAX: u32 = 120;
 /// Returns once the process `pid` has used no CPU time for `IDLE_POLLS_MAX` consecutive polls, and is
 /// therefore considered hung.
 pub(crate) async fn wait_for_stall(pid: u32) {
-    let mut progress = CpuProgress::default();
+    let mut progress = CpuStallDetector::default();
     loop {
         tokio::time::sleep(CPU_TIME_POLL_INTERVAL).await;
         if progress.check_stalled(read_cpu_ticks(pid)) {
@@ -22,12 +22,12 @@ pub(crate) async fn wait_for_stall(pid: u32) {
 }
 
 #[derive(Default)]
-struct CpuProgress {
+struct CpuStallDetector {
     last_cpu_ticks: Option<u64>,
     consecutive_idle_polls: u32,
 }
 
-impl CpuProgress {
+impl CpuStallDetector {
     fn check_stalled(&mut self, cpu_ticks: Option<u64>) -> bool {
         self.consecutive_idle_polls =
             if cpu_ticks == self.last_cpu_ticks { self.consecutive_idle_polls + 1 } else { 0 };
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn only_consecutive_idle_polls_count_as_a_stall() {
-        let mut progress = CpuProgress::default();
+        let mut progress = CpuStallDetector::default();
         // One tick of ten milliseconds in two minutes is progress.
         for ticks in 1..=3 {
             assert!((0..IDLE_POLLS_MAX).all(|_| !progress.check_stalled(Some(ticks))), "{ticks}");

@@ -11,15 +11,15 @@ const REQUEST_LINE_BYTES_MAX: u64 = 1_024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CompileRequest {
     /// Memory limit of the child process.
-    pub memory_bytes: u64,
+    pub memory_bytes_max: u64,
     /// CPU time limit for all threads of the child process combined.
-    pub cpu_seconds: u64,
+    pub cpu_seconds_max: u64,
 }
 
 impl CompileRequest {
     /// Encodes the request as a line, including the line feed.
     pub fn to_line(self) -> String {
-        let Self { memory_bytes, cpu_seconds } = self;
+        let Self { memory_bytes_max: memory_bytes, cpu_seconds_max: cpu_seconds } = self;
         format!("memory={memory_bytes} cpu={cpu_seconds}\n")
     }
 
@@ -30,7 +30,10 @@ impl CompileRequest {
             .take(REQUEST_LINE_BYTES_MAX)
             .read_line(&mut line)
             .map_err(|e| format!("cannot read the compile request: {e}"))?;
-        Ok(Self { memory_bytes: parse_field(&line, "memory")?, cpu_seconds: parse_field(&line, "cpu")? })
+        Ok(Self {
+            memory_bytes_max: parse_field(&line, "memory")?,
+            cpu_seconds_max: parse_field(&line, "cpu")?,
+        })
     }
 }
 
@@ -47,7 +50,7 @@ mod tests {
 
     #[test]
     fn request_round_trips_and_leaves_the_component_unread() {
-        let request = CompileRequest { memory_bytes: 2 << 30, cpu_seconds: 300 };
+        let request = CompileRequest { memory_bytes_max: 2 << 30, cpu_seconds_max: 300 };
         let input = [request.to_line().as_bytes(), b"\0asm\n"].concat();
         let mut input = &input[..];
         assert_eq!(CompileRequest::read(&mut input), Ok(request));

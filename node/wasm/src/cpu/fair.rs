@@ -26,7 +26,7 @@ const WORKER_NICENESS: i32 = 10;
 /// A low-priority thread pool that shares CPU time equally among services. Dropping the pool stops its
 /// threads and drops their guests.
 pub(crate) struct FairThreadPool {
-    shared: Arc<PoolState>,
+    pool_state: Arc<PoolState>,
 }
 
 /// The time that one service has used on the guest thread pool, in nanoseconds.
@@ -65,7 +65,7 @@ struct GuestTask {
 }
 
 /// A handle to a guest that runs on the pool. Dropping it cancels the guest.
-pub(crate) struct GuestHandle<T> {
+pub(crate) struct GuestTaskHandle<T> {
     result_receiver: oneshot::Receiver<T>,
     task: Arc<GuestTask>,
 }
@@ -73,7 +73,7 @@ pub(crate) struct GuestHandle<T> {
 impl FairThreadPool {
     pub(crate) fn start(threads: usize) -> std::io::Result<Self> {
         let shared = Arc::new(PoolState { queue: Mutex::default(), queue_changed: Condvar::new() });
-        let pool = Self { shared: Arc::clone(&shared) };
+        let pool = Self { pool_state: Arc::clone(&shared) };
         for n in 0..threads {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name(format!("orbweave-guest-{n}")).spawn(move || {
@@ -92,7 +92,7 @@ impl FairThreadPool {
         &self,
         usage: &Arc<CpuUsage>,
         guest: Pin<Box<dyn Future<Output = T> + Send>>,
-    ) -> GuestHandle<T> {
+    ) -> GuestTaskHandle<T> {
         let (sender, result) = oneshot::channel();
         let task = Arc::new(GuestTask {
             future: Mutex::new(Some(Box::pin(async move {
@@ -102,21 +102,21 @@ impl FairThreadPool {
             is_cancelled: AtomicBool::new(false),
             service_cpu_usage: Arc::clone(usage),
             tokio_runtime: tokio::runtime::Handle::current(),
-            pool: Arc::clone(&self.shared),
+            pool: Arc::clone(&self.pool_state),
         });
         GuestTask::schedule(&task);
-        GuestHandle { result_receiver: result, task }
+        GuestTaskHandle { result_receiver: result, task }
     }
 }
 
 impl Drop for FairThreadPool {
     fn drop(&mut self) {
         let queued = {
-            let mut queue = lock(&self.shared.queue);
+            let mut queue = lock(&self.pool_state.queue);
             queue.is_stopping = true;
             std::mem::take(&mut queue.ready_tasks)
         };
-        self.shared.queue_changed.notify_all();
+        self.pool_state.queue_changed.notify_all();
         drop(queued);
     }
 }
@@ -221,7 +221,7 @@ impl Wake for GuestTask {
     }
 }
 
-impl<T> Future for GuestHandle<T> {
+impl<T> Future for GuestTaskHandle<T> {
     /// The guest's result, or `None` if the pool was dropped before the guest finished.
     type Output = Option<T>;
 
@@ -230,7 +230,7 @@ impl<T> Future for GuestHandle<T> {
     }
 }
 
-impl<T> Drop for GuestHandle<T> {
+impl<T> Drop for GuestTaskHandle<T> {
     fn drop(&mut self) {
         self.task.is_cancelled.store(true, SeqCst);
         self.task.drop_future_unless_running();

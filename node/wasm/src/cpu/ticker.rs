@@ -14,7 +14,7 @@ const IDLE_TICKS_BEFORE_PARKING: u32 = 200;
 
 /// A background thread that advances wasmtime's epoch while any guest is running.
 pub(crate) struct EpochTicker {
-    shared: Arc<TickerState>,
+    ticker_state: Arc<TickerState>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -49,29 +49,29 @@ impl EpochTicker {
                 }
             }
         })?;
-        Ok(Self { shared, thread: Some(thread) })
+        Ok(Self { ticker_state: shared, thread: Some(thread) })
     }
 
     /// Registers another engine whose epoch the ticker advances.
     pub(crate) fn add_engine(&self, engine: &Engine) {
-        self.shared.engines.lock().unwrap_or_else(PoisonError::into_inner).push(engine.weak());
+        self.ticker_state.engines.lock().unwrap_or_else(PoisonError::into_inner).push(engine.weak());
     }
 
     /// Records that a guest started. The epoch advances until it exits.
     pub(crate) fn record_guest_start(&self) {
-        self.shared.running_guest_count.fetch_add(1, SeqCst);
-        if self.shared.is_parked.load(SeqCst) {
+        self.ticker_state.running_guest_count.fetch_add(1, SeqCst);
+        if self.ticker_state.is_parked.load(SeqCst) {
             self.wake();
         }
     }
 
     /// Records that a guest exited.
     pub(crate) fn record_guest_exit(&self) {
-        self.shared.running_guest_count.fetch_sub(1, SeqCst);
+        self.ticker_state.running_guest_count.fetch_sub(1, SeqCst);
     }
 
     fn wake(&self) {
-        self.shared.is_parked.store(false, SeqCst);
+        self.ticker_state.is_parked.store(false, SeqCst);
         if let Some(thread) = &self.thread {
             thread.thread().unpark();
         }
@@ -103,7 +103,7 @@ impl TickerState {
 
 impl Drop for EpochTicker {
     fn drop(&mut self) {
-        self.shared.is_stopping.store(true, SeqCst);
+        self.ticker_state.is_stopping.store(true, SeqCst);
         self.wake();
         if let Some(thread) = self.thread.take() {
             // This cannot be a self-join, because the ticker thread holds no reference to the runtime.

@@ -10,7 +10,7 @@ use wasmtime_wasi::{FsPerms, OpenMode};
 /// A tracker that limits the number of open files, either of all guests on the node or of one group of
 /// guests. A file stops counting when its last reference is dropped.
 pub(crate) struct OpenFileTracker {
-    files: Mutex<Vec<Weak<File>>>,
+    tracked_files: Mutex<Vec<Weak<File>>>,
     files_max: usize,
     /// The parent tracker, whose limit also applies.
     parent: Option<Arc<OpenFileTracker>>,
@@ -18,14 +18,14 @@ pub(crate) struct OpenFileTracker {
 
 impl OpenFileTracker {
     pub(super) fn new(max: usize) -> Self {
-        Self { files: Mutex::default(), files_max: max, parent: None }
+        Self { tracked_files: Mutex::default(), files_max: max, parent: None }
     }
 
     /// Creates a child tracker that may use at most a quarter of the parent's limit, so that other guests get
     /// their share.
     pub(super) fn with_parent(parent: &Arc<Self>) -> Self {
         Self {
-            files: Mutex::default(),
+            tracked_files: Mutex::default(),
             files_max: parent.files_max.div_ceil(4),
             parent: Some(Arc::clone(parent)),
         }
@@ -33,7 +33,7 @@ impl OpenFileTracker {
 
     /// Starts tracking `file`. Returns `false` if this tracker or its parent is at its limit.
     pub(crate) fn try_track(&self, file: &Arc<File>) -> bool {
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.tracked_files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.len() >= self.files_max {
             files.retain(|file| file.strong_count() > 0);
         }
@@ -47,7 +47,7 @@ impl OpenFileTracker {
 
     /// Returns the tracked files that are still open.
     pub(super) fn open_files(&self) -> Vec<Arc<File>> {
-        let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.tracked_files.lock().unwrap_or_else(PoisonError::into_inner);
         files.iter().filter_map(Weak::upgrade).collect()
     }
 }

@@ -24,7 +24,7 @@ use wasmtime_wasi::FsPerms;
 use wasmtime_wasi::filesystem::Dir;
 
 /// Allocation unit of a disk, and the minimum space that a non-empty file uses.
-const BLOCK_BYTES: u64 = 4096;
+const DISK_BLOCK_BYTES: u64 = 4096;
 /// The unit of `st_blocks`.
 const SECTOR_BYTES: u64 = 512;
 /// Timeout for acquiring the exclusive lock for recounting the disk usage of scratch directories. A guest can
@@ -34,7 +34,7 @@ const USAGE_RECOUNT_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The scratch directories of one replica, or of one run of a program.
 pub(crate) struct ScratchDirs {
-    space: Arc<FileSpace>,
+    file_space: Arc<FileSpace>,
     /// The host directory that contains the scratch directories. Guests are given only its subdirectories, so
     /// they cannot redirect the paths that the host uses.
     root: BackgroundDeletedTempDir,
@@ -62,7 +62,7 @@ impl ScratchDirs {
     /// Creates an empty scratch space. `open` tracks its open files.
     pub(super) fn new(space: &Arc<FileSpace>, open: &Arc<OpenFileTracker>) -> io::Result<Self> {
         Ok(Self {
-            space: Arc::clone(space),
+            file_space: Arc::clone(space),
             root: space.create_dir("scratch-")?,
             dirs_by_guest_path: Mutex::default(),
             usage: Mutex::default(),
@@ -162,7 +162,7 @@ impl ScratchDirs {
         let adds = bytes > 0 || entries > 0;
         let fits = updated.estimated_used_bytes <= updated.bytes_max
             && updated.entry_count <= limit::SCRATCH_FILES_MAX;
-        if adds && !(fits && self.space.try_reserve_scratch_space(bytes)) {
+        if adds && !(fits && self.file_space.try_reserve_scratch_space(bytes)) {
             return false;
         }
         *used = updated;
@@ -177,7 +177,7 @@ impl ScratchDirs {
             if metadata.is_dir() || seen_inodes.insert(metadata.ino()) {
                 // Use the smaller of length and allocated size: files may be sparse, and some file systems
                 // preallocate past the end.
-                let written = metadata.len().next_multiple_of(BLOCK_BYTES);
+                let written = metadata.len().next_multiple_of(DISK_BLOCK_BYTES);
                 bytes += written.min(metadata.blocks().saturating_mul(SECTOR_BYTES));
             }
         };
@@ -198,7 +198,7 @@ impl ScratchDirs {
             }
         }
         let mut used = self.lock_usage();
-        self.space.correct_scratch_usage(used.estimated_used_bytes, bytes);
+        self.file_space.correct_scratch_usage(used.estimated_used_bytes, bytes);
         (used.estimated_used_bytes, used.entry_count) = (bytes, entries);
     }
 
@@ -209,14 +209,14 @@ impl ScratchDirs {
 
 impl Drop for ScratchDirs {
     fn drop(&mut self) {
-        self.space.correct_scratch_usage(self.lock_usage().estimated_used_bytes, 0);
+        self.file_space.correct_scratch_usage(self.lock_usage().estimated_used_bytes, 0);
     }
 }
 
 /// Returns the most disk space that writing `len` bytes can use, at `offset` or at an unknown end of file.
 fn worst_case_disk_bytes(offset: Option<u64>, len: usize) -> u64 {
-    let before = offset.map_or(BLOCK_BYTES - 1, |offset| offset % BLOCK_BYTES);
-    (before + len as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES
+    let before = offset.map_or(DISK_BLOCK_BYTES - 1, |offset| offset % DISK_BLOCK_BYTES);
+    (before + len as u64).div_ceil(DISK_BLOCK_BYTES) * DISK_BLOCK_BYTES
 }
 
 /// Appends `bytes` to a file, even if other writers append concurrently.
@@ -308,7 +308,7 @@ mod tests {
         let file = Arc::new(File::create_new(dir.join("a")).unwrap());
         assert!(is_full(write(&scratch, &file, None, 600_000).await));
         write(&scratch, &file, None, 400_000).await.unwrap();
-        let space = Arc::clone(&scratch.space);
+        let space = Arc::clone(&scratch.file_space);
         drop(scratch);
         assert!(
             space.try_reserve_scratch_space(SIZE_LIMIT / 2),

@@ -7,7 +7,7 @@
 
 use super::linker;
 use crate::compile::engine;
-use crate::compile::pool_size::PoolSize;
+use crate::compile::pool_size::InstancePoolSize;
 use crate::cpu::ticker::EpochTicker;
 use crate::instance::state::InstanceState;
 use std::sync::OnceLock;
@@ -15,7 +15,7 @@ use wasmtime::Engine;
 use wasmtime::component::Linker;
 
 /// A node's two wasmtime engines: one with and one without support for concurrent component tasks.
-pub(crate) struct Engines {
+pub(crate) struct WasmtimeEngines {
     non_concurrent_engine: EngineWithLinker,
     concurrent_engine: OnceLock<Result<EngineWithLinker, String>>,
 }
@@ -26,13 +26,16 @@ pub(crate) struct EngineWithLinker {
     pub(crate) linker: Linker<InstanceState>,
     /// Hash of the engine settings that compiled code must match to be loaded.
     pub(crate) compatibility_hash: [u8; 32],
-    pub(crate) pool_size: PoolSize,
+    pub(crate) pool_size: InstancePoolSize,
 }
 
-impl Engines {
+impl WasmtimeEngines {
     pub(crate) fn new(instances_max: u32) -> wasmtime::Result<Self> {
         Ok(Self {
-            non_concurrent_engine: EngineWithLinker::new(PoolSize::for_this_process(instances_max), false)?,
+            non_concurrent_engine: EngineWithLinker::new(
+                InstancePoolSize::for_this_process(instances_max),
+                false,
+            )?,
             concurrent_engine: OnceLock::new(),
         })
     }
@@ -63,17 +66,18 @@ impl Engines {
 
 impl EngineWithLinker {
     /// Creates the engine with a pool of the given size, or with a smaller one if that cannot be reserved.
-    fn new(mut pool_size: PoolSize, concurrent: bool) -> wasmtime::Result<Self> {
+    fn new(mut pool_size: InstancePoolSize, concurrent: bool) -> wasmtime::Result<Self> {
         let engine = loop {
             match engine::create_execution_engine(pool_size, concurrent) {
                 Ok(engine) => break engine,
                 Err(error) => {
                     let advice =
                         "cannot reserve the address space for instances: raise `ulimit -v` to 64 GiB";
-                    pool_size = pool_size.halved().ok_or_else(|| error.context(advice))?;
+                    pool_size = pool_size.with_half_the_memories().ok_or_else(|| error.context(advice))?;
                     tracing::warn!(
-                        "address space is short: trying a pool of {} instances",
-                        pool_size.instances
+                        "cannot reserve enough virtual memory (see `ulimit -v`): trying a smaller pool of \
+                         {} instances",
+                        pool_size.instance_count
                     );
                 }
             }

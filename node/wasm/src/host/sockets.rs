@@ -76,7 +76,7 @@ impl InstanceState {
             _ if is_at_limit => None,
             Some(network) => network.socket(),
             None => {
-                let file = Arc::clone(&service.runtime.socket_permits).try_acquire_owned();
+                let file = Arc::clone(&service.runtime_resources.socket_permits).try_acquire_owned();
                 file.ok().map(|file| Box::new(file) as SocketPlace)
             }
         };

@@ -32,11 +32,12 @@ impl OutstandingCallGuard {
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
         let service = &self.service;
         let service_permit = acquire_before_deadline(&service.call_permits, deadline).await?;
-        let pool_permit = acquire_before_deadline(&service.runtime.instance_permits, deadline).await?;
+        let pool_permit =
+            acquire_before_deadline(&service.runtime_resources.instance_permits, deadline).await?;
         // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
         service_permit.forget();
         pool_permit.forget();
-        service.runtime.epoch_ticker.record_guest_start();
+        service.runtime_resources.epoch_ticker.record_guest_start();
         Ok(InstancePermit { outstanding_call: self })
     }
 }
@@ -59,8 +60,8 @@ async fn acquire_before_deadline(
 impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
-        service.runtime.epoch_ticker.record_guest_exit();
-        service.runtime.instance_permits.add_permits(1);
+        service.runtime_resources.epoch_ticker.record_guest_exit();
+        service.runtime_resources.instance_permits.add_permits(1);
         service.call_permits.add_permits(1);
     }
 }

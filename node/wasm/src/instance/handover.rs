@@ -27,7 +27,7 @@ pub(crate) struct PendingResponse(Arc<PendingResponseState>);
 struct PendingResponseState {
     response_deadline: Instant,
     is_head_request: bool,
-    prebuffering: Mutex<BodyPrebufferState>,
+    prebuffer_state: Mutex<BodyPrebufferState>,
 }
 
 struct BodyPrebufferState {
@@ -66,19 +66,19 @@ impl PendingResponse {
         Self(Arc::new(PendingResponseState {
             response_deadline: deadline,
             is_head_request: head_request,
-            prebuffering: Mutex::new(reader),
+            prebuffer_state: Mutex::new(reader),
         }))
     }
 
     /// Returns the deadline for the response, or `None` once the response is set.
     pub(crate) fn response_deadline(&self) -> Option<Instant> {
-        lock(&self.0.prebuffering).is_awaiting_response.then_some(self.0.response_deadline)
+        lock(&self.0.prebuffer_state).is_awaiting_response.then_some(self.0.response_deadline)
     }
 
     /// Records that the guest has called `response-outparam.set`, and stops buffering the body. The receiver
     /// of the response reads the rest of the body.
     pub(crate) fn mark_response_set(&self) {
-        let mut reader = lock(&self.0.prebuffering);
+        let mut reader = lock(&self.0.prebuffer_state);
         (reader.is_awaiting_response, reader.body) = (false, None);
     }
 
@@ -102,7 +102,7 @@ impl PendingResponse {
         &self,
         cx: &mut Context<'_>,
     ) -> std::result::Result<(), PrebufferedBodyTooLarge> {
-        let mut reader = lock(&self.0.prebuffering);
+        let mut reader = lock(&self.0.prebuffer_state);
         let BodyPrebufferState { body: Some(body), remaining_buffer_bytes: remaining_bytes, .. } =
             &mut *reader
         else {
@@ -117,7 +117,7 @@ impl PendingResponse {
     }
 
     pub(crate) fn start_buffering(&self, response: &mut HostOutgoingResponse) {
-        let mut reader = lock(&self.0.prebuffering);
+        let mut reader = lock(&self.0.prebuffer_state);
         if let Some(rest) = response.body.take_if(|_| reader.is_awaiting_response) {
             let early = Arc::new(Mutex::new(BufferedBody {
                 buffer: BytesMut::new(),

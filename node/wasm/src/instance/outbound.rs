@@ -1,7 +1,7 @@
 //! Sends guests' outgoing HTTP requests, made through `wasi:http` 0.2 and 0.3. The node supplies the client
 //! ([`HttpClient`]). Without a client, every request is denied.
 
-use crate::providers::http::{Caller, HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
+use crate::providers::http::{CallingInstance, HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
 use crate::stdio::log::ServiceLog;
 use http::{HeaderName, Request, Response};
 use std::future::{Future, ready};
@@ -11,11 +11,11 @@ use wasmtime_wasi_http::{DEFAULT_FORBIDDEN_HEADERS, RequestOptions, WasiHttpHook
 
 /// The `wasi:http` hooks that send one instance's outgoing requests.
 #[derive(Default)]
-pub(crate) struct OutboundHttp {
+pub(crate) struct OutboundHttpHooks {
     pub(super) http_access: Option<OutboundHttpAccess>,
     /// The request extension that identifies this instance to the HTTP client. Created when the instance
     /// sends its first request.
-    caller_identity: Option<Caller>,
+    caller_identity: Option<CallingInstance>,
 }
 
 pub(super) struct OutboundHttpAccess {
@@ -33,7 +33,7 @@ type SendResult = wasmtime_wasi_http::Result<(
     Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
 )>;
 
-impl WasiHttpHooks for OutboundHttp {
+impl WasiHttpHooks for OutboundHttpHooks {
     /// Returns whether guests may not set the header `name`. Equivalent to the default implementation, but
     /// without an allocation per header.
     fn is_forbidden_header(&mut self, name: &HeaderName) -> bool {

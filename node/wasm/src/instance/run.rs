@@ -2,7 +2,7 @@
 //! and on the pool afterwards. A guest never runs past its deadline or after its service has stopped.
 
 use super::shared::ServiceState;
-use crate::cpu::fair::GuestHandle;
+use crate::cpu::fair::GuestTaskHandle;
 use crate::cpu::slice::{SLICE_END, SLICE_USED_UP, thread_cpu_time};
 use crate::limit;
 use std::future::{Future, poll_fn};
@@ -19,7 +19,7 @@ pub(crate) enum GuestToTerminate<T> {
     /// The guest was waiting on the caller's thread.
     OnCallerThread(#[expect(dead_code, reason = "held to be dropped")] GuestFuture<T>),
     /// The guest was running on the pool.
-    OnPool(#[expect(dead_code, reason = "held to be dropped")] GuestHandle<T>),
+    OnThreadPool(#[expect(dead_code, reason = "held to be dropped")] GuestTaskHandle<T>),
 }
 
 /// Total CPU time that a guest may use on the caller's thread before it moves to the fair thread pool.
@@ -92,12 +92,12 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
     deadline: Instant,
     guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
-    let mut placed = shared.runtime.guest_thread_pool.spawn(&shared.cpu_usage, guest);
+    let mut placed = shared.runtime_resources.guest_thread_pool.spawn(&shared.cpu_usage, guest);
     let output = tokio::select! {
         biased;
         output = tokio::time::timeout_at(deadline.into(), &mut placed) => output.ok().flatten(),
         () = shared.wait_for_stop() => None,
     };
     // The pool stops only together with the runtime, which also ends all calls.
-    output.ok_or(GuestToTerminate::OnPool(placed))
+    output.ok_or(GuestToTerminate::OnThreadPool(placed))
 }

@@ -29,7 +29,7 @@ pub(crate) struct RuntimeResources {
 
 /// State shared by all calls of one service.
 pub(crate) struct ServiceState {
-    pub(crate) runtime: Arc<RuntimeResources>,
+    pub(crate) runtime_resources: Arc<RuntimeResources>,
     pub(crate) release_name: String,
     pub(crate) instance_pre: InstancePre<InstanceState>,
     pub(crate) export_table: ExportTable,

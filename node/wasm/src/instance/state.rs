@@ -2,7 +2,7 @@
 
 use super::files::InstanceFiles;
 use super::handover::PendingResponse;
-use super::outbound::{OutboundHttp, OutboundHttpAccess};
+use super::outbound::{OutboundHttpAccess, OutboundHttpHooks};
 use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
 use super::sockets::{self, SocketPermits};
@@ -28,7 +28,7 @@ const TIME_SLICE_EPOCH_TICKS: u64 = 2;
 /// small.
 pub(crate) struct InstanceState {
     service: Arc<ServiceState>,
-    deadline: Instant,
+    call_deadline: Instant,
     memory_budget: MemoryBudget,
     host_state: Option<Box<HostState>>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct InstanceState {
 /// Host-side state of a guest's imports, created on first use.
 #[derive(Default)]
 struct HostState {
-    table: ResourceTable,
+    resource_table: ResourceTable,
     socket_permits: SocketPermits,
     /// The instance's mounted directories and file streams. Created when the guest first requests its
     /// directories, if it has any.
@@ -46,7 +46,7 @@ struct HostState {
     /// The limits shared by the instance's object uploads. Created when the guest writes its first object.
     upload_budget: Option<Arc<UploadBudget>>,
     // Created on first use, because most calls of a custom interface never use WASI.
-    wasi: Option<Box<WasiCtx>>,
+    wasi_ctx: Option<Box<WasiCtx>>,
     /// A program's standard streams, which replace the service's log.
     program_streams: Option<Box<ProgramStreams>>,
     /// The standard error stream, if the guest is a program.
@@ -57,16 +57,16 @@ struct HostState {
     /// ID of the message, if the call handles one.
     message_id: Option<String>,
     /// A semaphore that limits how many message bodies the host buffers concurrently.
-    message_permits: Option<Arc<Semaphore>>,
-    http: Option<WasiHttpCtx>,
-    outbound_http: OutboundHttp,
+    message_buffer_permits: Option<Arc<Semaphore>>,
+    http_ctx: Option<WasiHttpCtx>,
+    outbound_http: OutboundHttpHooks,
 }
 
 impl HostState {
     fn get_or_init(host: &mut Option<Box<HostState>>) -> &mut HostState {
         host.get_or_insert_with(|| {
             let mut host = Box::<HostState>::default();
-            host.table.set_max_capacity(limit::RESOURCES_MAX);
+            host.resource_table.set_max_capacity(limit::RESOURCES_MAX);
             host
         })
     }
@@ -84,7 +84,7 @@ impl InstanceState {
         self.host_state.as_ref()?.program_stderr.as_ref()
     }
 
-    pub(crate) fn outbound_http(&mut self) -> &mut OutboundHttp {
+    pub(crate) fn outbound_http(&mut self) -> &mut OutboundHttpHooks {
         &mut self.host_state().outbound_http
     }
 
@@ -118,7 +118,7 @@ impl InstanceState {
     /// Returns the instance's resource table and file state.
     pub(crate) fn table_and_files(&mut self) -> (&mut ResourceTable, &mut Option<Box<InstanceFiles>>) {
         let host = self.host_state();
-        (&mut host.table, &mut host.files)
+        (&mut host.resource_table, &mut host.files)
     }
 
     pub(crate) fn socket_permits(&mut self) -> &mut SocketPermits {
@@ -136,18 +136,18 @@ impl InstanceState {
         &mut self.host_state().compare_and_swap_memory
     }
 
-    pub(crate) fn message_permits(&mut self) -> &mut Option<Arc<Semaphore>> {
-        &mut self.host_state().message_permits
+    pub(crate) fn message_buffer_permits(&mut self) -> &mut Option<Arc<Semaphore>> {
+        &mut self.host_state().message_buffer_permits
     }
 
     pub(crate) fn resource_table(&mut self) -> &mut ResourceTable {
-        &mut self.host_state().table
+        &mut self.host_state().resource_table
     }
 
     /// Returns the time until the response is due or, if no response is pending, until the call's deadline.
     pub(crate) fn time_until_next_deadline(&self) -> Duration {
         let due = self.pending_response().and_then(PendingResponse::response_deadline);
-        due.unwrap_or(self.deadline).saturating_duration_since(Instant::now())
+        due.unwrap_or(self.call_deadline).saturating_duration_since(Instant::now())
     }
 
     fn host_state(&mut self) -> &mut HostState {
@@ -161,15 +161,15 @@ impl InstanceState {
 
     /// Returns the time until the deadline of the whole call, which includes streaming the response body.
     pub(crate) fn time_until_call_deadline(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        self.call_deadline.saturating_duration_since(Instant::now())
     }
 }
 
 /// Creates a wasmtime store for one call. The guest yields after each CPU time slice.
-pub(crate) fn new_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
+pub(crate) fn new_wasmtime_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let mut store = new_single_slice_store(service, deadline);
     store.epoch_deadline_callback(|store| {
-        if Instant::now() >= store.data().deadline {
+        if Instant::now() >= store.data().call_deadline {
             return Err(DeadlinePassedError.into());
         }
         Ok(if slice::should_yield() {
@@ -185,8 +185,12 @@ pub(crate) fn new_store(service: &Arc<ServiceState>, deadline: Instant) -> Store
 pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let limit = usize::try_from(service.limits.memory_bytes).unwrap_or(usize::MAX);
     let budget = MemoryBudget { limit_bytes: limit, used_bytes: 0, was_memory_growth_denied: false };
-    let state =
-        InstanceState { service: Arc::clone(service), deadline, memory_budget: budget, host_state: None };
+    let state = InstanceState {
+        service: Arc::clone(service),
+        call_deadline: deadline,
+        memory_budget: budget,
+        host_state: None,
+    };
     let mut store = Store::new(service.engine(), state);
     store.limiter(|state| &mut state.memory_budget);
     store.set_hostcall_fuel(limit::HOST_CALL_BYTES_MAX);
@@ -266,7 +270,7 @@ impl ResourceLimiter for MemoryBudget {
 impl WasiView for InstanceState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         let (service, host) = (&self.service, HostState::get_or_init(&mut self.host_state));
-        let ctx = host.wasi.get_or_insert_with(|| {
+        let ctx = host.wasi_ctx.get_or_insert_with(|| {
             let mut wasi = WasiCtx::builder();
             wasi.envs(&service.env);
             match host.program_streams.take() {
@@ -287,7 +291,7 @@ impl WasiView for InstanceState {
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
         });
-        WasiCtxView { ctx, table: &mut host.table }
+        WasiCtxView { ctx, table: &mut host.resource_table }
     }
 }
 
@@ -295,12 +299,12 @@ impl WasiHttpView for InstanceState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
         self.refresh_outbound_http_access();
         let host = self.host_state();
-        let ctx = host.http.get_or_insert_with(|| {
+        let ctx = host.http_ctx.get_or_insert_with(|| {
             let mut http = WasiHttpCtx::new();
             http.set_field_size_limit(limit::HEADER_BYTES_MAX);
             http
         });
-        WasiHttpCtxView { hooks: &mut host.outbound_http, table: &mut host.table, ctx }
+        WasiHttpCtxView { hooks: &mut host.outbound_http, table: &mut host.resource_table, ctx }
     }
 }
 

@@ -23,7 +23,7 @@ pub trait Data: Send + Sync {
 /// Adapts [`Data`] to the `Store` trait. There are no other writers, so compare-and-swap needs only a local
 /// lock.
 pub(crate) struct SlotStoreAdapter {
-    data: Arc<dyn Data>,
+    slot_store: Arc<dyn Data>,
     /// A lock that makes compare-and-swap atomic. Held exclusively for a compare-and-swap, and shared for all
     /// other writes.
     compare_and_swap_lock: Arc<RwLock<()>>,
@@ -31,7 +31,7 @@ pub(crate) struct SlotStoreAdapter {
 
 impl SlotStoreAdapter {
     pub(crate) fn new(data: &Arc<dyn Data>, swap_lock: &Arc<RwLock<()>>) -> Self {
-        Self { data: Arc::clone(data), compare_and_swap_lock: Arc::clone(swap_lock) }
+        Self { slot_store: Arc::clone(data), compare_and_swap_lock: Arc::clone(swap_lock) }
     }
 }
 
@@ -39,11 +39,11 @@ impl SlotStoreAdapter {
 /// deadline.
 impl Store for SlotStoreAdapter {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.data.get(keys)
+        self.slot_store.get(keys)
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.slot_store), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let _shared_guard = swap_lock.read().await;
             data.set(changes).await
@@ -52,7 +52,7 @@ impl Store for SlotStoreAdapter {
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.slot_store), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let delta = u64::try_from(delta).map_err(
                 |_| "negative increments are not supported for exclusive work; use compare-and-swap",
@@ -66,7 +66,7 @@ impl Store for SlotStoreAdapter {
     }
 
     fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Later<bool> {
-        let (data, swap_lock) = (Arc::clone(&self.data), Arc::clone(&self.compare_and_swap_lock));
+        let (data, swap_lock) = (Arc::clone(&self.slot_store), Arc::clone(&self.compare_and_swap_lock));
         async move {
             let _exclusive_guard = swap_lock.write().await;
             if data.get(vec![key.clone()]).await?.pop().flatten() != expected {
@@ -80,7 +80,7 @@ impl Store for SlotStoreAdapter {
 
     fn keys(&self, _: Option<u64>, _: Duration) -> Later<KeyPage> {
         // All keys fit in one page.
-        let keys = self.data.keys();
+        let keys = self.slot_store.keys();
         async move { Ok((keys.await?, None)) }.boxed()
     }
 }

@@ -57,9 +57,9 @@ pub trait HttpClient: Send + Sync {
 /// An HTTP request extension that identifies the sending instance. Its semaphore has one permit, which
 /// reserves one connection exclusively for that instance.
 #[derive(Debug, Clone)]
-pub struct Caller(pub Arc<Semaphore>);
+pub struct CallingInstance(pub Arc<Semaphore>);
 
-impl Default for Caller {
+impl Default for CallingInstance {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }

@@ -99,7 +99,7 @@ async fn call_in_fresh_instance(
 ) -> Result<CallOutput, CallError> {
     let _permit = permit;
     let (_, function) = shared.export_table.get_callable_function(function)?;
-    let mut store = state::new_store(&shared, deadline);
+    let mut store = state::new_wasmtime_store(&shared, deadline);
     let result = instantiate_and_call(&shared, &mut store, function, arguments).await;
     result.map_err(|error| state::classify_error(store.data(), &error))
 }

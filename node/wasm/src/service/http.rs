@@ -169,7 +169,7 @@ async fn handle_request_in_fresh_instance(
     let _permit = permit;
     let HttpExchange { request, response_sender: respond, pending_response: handover, termination: ending } =
         exchange;
-    let mut instance = HttpInstance::new(state::new_store(&shared, deadline), ending);
+    let mut instance = HttpInstance::new(state::new_wasmtime_store(&shared, deadline), ending);
     let store = &mut instance.store;
     store.data_mut().set_pending_response(handover.clone());
     let handed_over = handover.clone();
@@ -290,7 +290,7 @@ impl Body {
             let mut body =
                 Self { inner: Some(inner), guest_task: guest, termination: ending, remaining_bytes };
             if head_only {
-                body.discard();
+                body.discard_in_background();
             } else if remaining_bytes == Some(0) {
                 body.mark_complete();
             }
@@ -310,7 +310,7 @@ impl Body {
 
     /// Reads and discards the response body in the background. This is used for a body that will not be sent,
     /// so that the guest's writes still succeed.
-    fn discard(&mut self) {
+    fn discard_in_background(&mut self) {
         let inner = self.inner.take();
         if let (Some(guest), Some(mut inner)) = (self.guest_task.take(), inner) {
             guest.detach();

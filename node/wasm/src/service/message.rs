@@ -77,7 +77,7 @@ async fn deliver_in_fresh_instance(
     deadline: Instant,
 ) -> std::result::Result<(), CallError> {
     let _permit = permit;
-    let mut store = state::new_store(&shared, deadline);
+    let mut store = state::new_wasmtime_store(&shared, deadline);
     store.data_mut().set_message_id(id);
     let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);
     match handler.handle(&mut store, message).await {

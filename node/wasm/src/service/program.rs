@@ -100,7 +100,7 @@ async fn run_program_in_fresh_instance(
     deadline: Instant,
 ) -> Result<i32, CallError> {
     let _permit = permit;
-    let mut store = state::new_store(&shared, deadline);
+    let mut store = state::new_wasmtime_store(&shared, deadline);
     store.data_mut().set_program_streams(streams);
     match command.run(&mut store).await {
         Ok(result) => Ok(i32::from(result.is_err())),

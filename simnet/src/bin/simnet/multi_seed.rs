@@ -33,7 +33,7 @@ pub fn run(file: &Path, seeds: &Range<u64>, jobs: Option<usize>, json: bool) -> 
     let bar = ProgressBar::new(seeds.end - seeds.start);
     let all = Mutex::new(Vec::new());
     threads::for_each_parallel(jobs, seeds.clone(), |seed| {
-        let report = wall_clock::execute_with_resource_usage(Run::of_scenario(scenario.clone(), seed));
+        let report = wall_clock::execute_with_resource_usage(Run::from_scenario(scenario.clone(), seed));
         let text =
             if json { single_seed::format_json(&report) } else { Ok(single_seed::format_report(&report)) };
         bar.suspend(|| println!("{}", text.unwrap_or_else(|error| error)));

@@ -15,7 +15,7 @@ pub fn run(file: &Path, seed: Option<u64>, out: &Path) -> Result<bool, String> {
     let bar = ProgressBar::new_spinner().with_message(format!("{} with seed {seed}", schedule.name));
     bar.set_style(ProgressStyle::default_spinner());
     bar.enable_steady_tick(Duration::from_millis(100));
-    let story = plot::execute_and_plot(Run::of_scenario(scenario, seed));
+    let story = plot::execute_and_plot(Run::from_scenario(scenario, seed));
     bar.finish_and_clear();
     fs::write(out, &story.svg).map_err(|e| format!("cannot write {}: {e}", out.display()))?;
     for violation in &story.report.violations {

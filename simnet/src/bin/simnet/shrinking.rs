@@ -9,13 +9,13 @@ use orbweave_simnet::{Run, Schedule, shrink};
 pub fn run(seed: u64, source: &ScenarioGenerator) -> Result<bool, String> {
     let mut tables = source.generate(seed);
     let mut schedule = tables.schedule.clone();
-    let first = Run::of_scenario(tables.clone(), seed).execute();
+    let first = Run::from_scenario(tables.clone(), seed).execute();
     let (Some(failure), Some(symptom)) = (first.failure(), first.symptom()) else {
         eprintln!("seed {seed} does not fail: there is nothing to shrink");
         return Ok(true);
     };
     let fails = |schedule: &Schedule, tables: &Scenario| {
-        let report = Run::of_scenario(build_scenario(schedule, tables), seed).until_broken().execute();
+        let report = Run::from_scenario(build_scenario(schedule, tables), seed).until_broken().execute();
         report.symptom().as_ref() == Some(&symptom)
     };
     for k in (0..tables.paths.as_ref().map_or(0, |plan| plan.events.len())).rev() {
@@ -57,7 +57,7 @@ pub fn run(seed: u64, source: &ScenarioGenerator) -> Result<bool, String> {
     // The zero convergence timeout was only needed to speed up the search.
     small.converge_within_s = None;
     small.name = format!("seed-{seed}-{failure}");
-    let report = Run::of_scenario(build_scenario(&small, &tables), seed).execute();
+    let report = Run::from_scenario(build_scenario(&small, &tables), seed).execute();
     small.compact();
     println!("# Shrunk from seed {seed} in {runs} runs; {failure}:");
     for violation in report.violations.iter().take(3) {

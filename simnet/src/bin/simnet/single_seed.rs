@@ -16,7 +16,7 @@ pub fn run(file: &Path, seed: Option<u64>, json: bool, trace: Option<&Path>) -> 
     let bar = ProgressBar::new_spinner().with_message(format!("{} with seed {seed}", schedule.name));
     bar.set_style(ProgressStyle::default_spinner());
     bar.enable_steady_tick(Duration::from_millis(100));
-    let run = Run::of_scenario(scenario, seed);
+    let run = Run::from_scenario(scenario, seed);
     let report =
         wall_clock::execute_with_resource_usage(if trace.is_some() { run.telling_all() } else { run });
     bar.finish_and_clear();

@@ -61,9 +61,9 @@ struct SwarmResults {
     convergence_times_ms: Vec<u64>,
     recovery_p99_ms: Vec<u64>,
     /// The longest recovery, and its seed.
-    slowest_recovery: Option<(Recovery, u64)>,
+    slowest_recovery_with_seed: Option<(Recovery, u64)>,
     /// The longest time to converge, and its seed.
-    slowest_convergence: Option<(Duration, u64)>,
+    slowest_convergence_with_seed: Option<(Duration, u64)>,
     bytes_per_node_per_second: Vec<u64>,
     /// Total seconds for which the check for surplus replicas was active (first element) and inactive (second
     /// element). Only runs that simulate network paths contribute.
@@ -81,7 +81,7 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
     let results = Mutex::new(SwarmResults::default());
     threads::for_each_parallel(swarm.thread_count, swarm.seeds.clone(), |seed| {
         let report =
-            wall_clock::execute_with_resource_usage(Run::of_scenario(swarm.generator.generate(seed), seed));
+            wall_clock::execute_with_resource_usage(Run::from_scenario(swarm.generator.generate(seed), seed));
         if let Some(failure) = report.failure() {
             bar.suspend(|| eprintln!("seed {seed}: {failure}: {}", format_failure(&report)));
         }
@@ -161,11 +161,11 @@ impl SwarmResults {
             self.seed_count_by_coverage_item.entry(item).or_default();
         }
         self.convergence_times_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
-        self.slowest_convergence =
-            self.slowest_convergence.max(report.converged_after.map(|took| (took, seed)));
+        self.slowest_convergence_with_seed =
+            self.slowest_convergence_with_seed.max(report.converged_after.map(|took| (took, seed)));
         self.recovery_p99_ms.extend(report.recovery_ms.p99);
         let slowest = report.recoveries.iter().max().cloned().map(|recovery| (recovery, seed));
-        self.slowest_recovery = self.slowest_recovery.take().max(slowest);
+        self.slowest_recovery_with_seed = self.slowest_recovery_with_seed.take().max(slowest);
         for (sum, name) in self
             .replica_check_active_and_inactive_seconds
             .iter_mut()
@@ -195,11 +195,11 @@ impl SwarmResults {
             println!("{item}: {} {unit} (median), {} (p99), {} (max)", at(50), at(99), at(100));
         };
         print_quantiles("time to converge after healing", &mut self.convergence_times_ms, "ms");
-        if let Some((_, seed)) = self.slowest_convergence {
+        if let Some((_, seed)) = self.slowest_convergence_with_seed {
             println!("the slowest to converge: seed {seed}");
         }
         print_quantiles("p99 recovery time per seed", &mut self.recovery_p99_ms, "ms");
-        if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest_recovery {
+        if let Some((Recovery { ms, slot, at_ms }, seed)) = &self.slowest_recovery_with_seed {
             println!("the slowest recovery: {slot} in seed {seed}, {ms} ms starting at {at_ms} ms");
         }
         print_quantiles("traffic per node per second", &mut self.bytes_per_node_per_second, "bytes");

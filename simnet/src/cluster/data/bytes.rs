@@ -71,7 +71,7 @@ impl Cluster {
                     StorageClientStep::DownloadFinished {
                         workload: workload.clone(),
                         upload_number: upload,
-                        source: from,
+                        source_host_and_incarnation: from,
                         fetch_id: fetch,
                     },
                 );
@@ -100,9 +100,9 @@ impl Cluster {
         let has_arrived = self.hosts[source].life == incarnation && self.can_transfer_objects(i, source);
         let host = &mut self.hosts[i];
         if has_arrived && source != i && !host.disk_full {
-            host.disk.objects.insert(object.clone());
+            host.disk.stored_uploads.insert(object.clone());
         }
-        let is_stored = host.disk.objects.contains(&object);
+        let is_stored = host.disk.stored_uploads.contains(&object);
         if let Some(id) = fetch {
             self.storage_clients.iter_mut().for_each(|data| {
                 data.increment_counter(if is_stored { "fetches" } else { "failed-fetches" })
@@ -141,7 +141,7 @@ impl Cluster {
                 };
                 self.hosts[i]
                     .disk
-                    .objects
+                    .stored_uploads
                     .retain(|(owner, upload)| *owner != workload || !is_acknowledged(upload));
             }
         }
@@ -157,7 +157,7 @@ impl Cluster {
             return;
         }
         *next = self.time + OBJECT_REPAIR_INTERVAL;
-        let here = self.hosts[i].disk.objects.iter().filter(|(owner, _)| owner == workload);
+        let here = self.hosts[i].disk.stored_uploads.iter().filter(|(owner, _)| owner == workload);
         let uploads: Vec<u64> = here.map(|(_, upload)| *upload).collect();
         let mut items: BTreeSet<StoredItem> =
             uploads.iter().filter_map(|upload| Some(data.object_by_upload.get(upload)?.0)).collect();
@@ -172,7 +172,7 @@ impl Cluster {
             i,
             (workload, object::index_of(CONTAINER_NAME)),
             get,
-            Some(PendingOperation::ReadIndexForRepair { items, uploads }),
+            Some(PendingOperation::ReadIndexForRepair { items, upload_numbers: uploads }),
         );
     }
 

@@ -101,9 +101,9 @@ pub(crate) struct StorageClients {
     pub exclusive_workloads: BTreeSet<WorkloadName>,
     /// Counters of storage operations and operator actions, by their name in the run's report.
     pub report_counters: BTreeMap<&'static str, u64>,
-    pending_operations: BTreeMap<u64, (WorkloadName, PendingOperation)>,
+    pending_operations_by_command: BTreeMap<u64, (WorkloadName, PendingOperation)>,
     /// Uploads in progress, by number.
-    uploads: BTreeMap<u64, Upload>,
+    uploads_by_number: BTreeMap<u64, Upload>,
     /// The target object of every upload, and whether the upload was acknowledged, by upload number.
     object_by_upload: BTreeMap<u64, (StoredItem, bool)>,
     /// The time at which each host next compares a workload's objects on its disk with the container's index.
@@ -122,18 +122,18 @@ enum PendingOperation {
     /// A read of several items. For a repeatedly overwritten object, the second tuple element is the index of
     /// this read in the object's call history.
     Read {
-        items: Vec<(StoredItem, Option<usize>)>,
+        items_with_call_index: Vec<(StoredItem, Option<usize>)>,
         is_audit: bool,
     },
     Delete {
         item: StoredItem,
-        call_index: usize,
+        history_index: usize,
     },
     BeginUpload(u64),
     FinishUpload(u64),
     ReadIndexForRepair {
         items: Vec<StoredItem>,
-        uploads: Vec<u64>,
+        upload_numbers: Vec<u64>,
     },
 }
 
@@ -192,7 +192,7 @@ impl StorageClients {
         Some(calls.len() - 1)
     }
 
-    fn call_mut(
+    fn recorded_call_mut(
         &mut self,
         workload: &WorkloadName,
         item: StoredItem,
@@ -209,7 +209,7 @@ impl StorageClients {
         response: &StoreResult,
     ) {
         let is_auditing = self.is_auditing;
-        if let Some(call) = self.call_mut(workload, item, call) {
+        if let Some(call) = self.recorded_call_mut(workload, item, call) {
             match response {
                 Ok(_) => call.end = Some(now.0),
                 Err(StoreError::Indeterminate(_)) => {}
@@ -232,8 +232,8 @@ impl Cluster {
             written_by_workload: BTreeMap::new(),
             exclusive_workloads: BTreeSet::new(),
             report_counters: BTreeMap::new(),
-            pending_operations: BTreeMap::new(),
-            uploads: BTreeMap::new(),
+            pending_operations_by_command: BTreeMap::new(),
+            uploads_by_number: BTreeMap::new(),
             object_by_upload: BTreeMap::new(),
             next_repair_at: BTreeMap::new(),
             is_auditing: false,
@@ -266,18 +266,18 @@ impl Cluster {
             StorageClientStep::UploadTransferFinished {
                 upload_number: upload,
                 target_host: to,
-                incarnation,
+                target_incarnation: incarnation,
             } => self.on_upload_transfer_finished(i, upload, to, incarnation),
             StorageClientStep::CommitUpload(upload) => self.commit_upload(i, upload),
             StorageClientStep::DownloadFinished {
                 workload,
                 upload_number: upload,
-                source: from,
+                source_host_and_incarnation: from,
                 fetch_id: fetch,
             } => self.on_download_finished(i, (workload, upload), from, fetch),
             StorageClientStep::ReportFetchOutcome(id, outcome) => self.report_object_fetch(i, id, outcome),
             StorageClientStep::DiscardUpload(workload, upload) => {
-                self.hosts[i].disk.objects.remove(&(workload, upload));
+                self.hosts[i].disk.stored_uploads.remove(&(workload, upload));
             }
         }
     }
@@ -285,7 +285,11 @@ impl Cluster {
     /// Queues a node's response to a storage operation. The storage client handles the response in a separate
     /// step.
     pub(crate) fn queue_storage_response(&mut self, i: usize, id: CommandId, response: StoreResult) {
-        if self.storage_clients.as_ref().is_some_and(|data| data.pending_operations.contains_key(&id.0)) {
+        if self
+            .storage_clients
+            .as_ref()
+            .is_some_and(|data| data.pending_operations_by_command.contains_key(&id.0))
+        {
             self.schedule_storage_client_step(
                 i,
                 Duration::ZERO,
@@ -303,7 +307,7 @@ impl Cluster {
     ) -> (CommandId, StoreRequest) {
         self.last_command_id += 1;
         if let Some((data, pending)) = self.storage_clients.as_mut().zip(pending) {
-            data.pending_operations.insert(self.last_command_id, (workload.clone(), pending));
+            data.pending_operations_by_command.insert(self.last_command_id, (workload.clone(), pending));
         }
         (
             CommandId(self.last_command_id),
@@ -372,7 +376,7 @@ impl Cluster {
                     i,
                     (workload, reused.store_name()),
                     delete,
-                    Some(PendingOperation::Delete { item: reused, call_index: call }),
+                    Some(PendingOperation::Delete { item: reused, history_index: call }),
                 );
             }
             7..12 => self.read_items(i, workload, vec![reused], false),
@@ -424,17 +428,22 @@ impl Cluster {
         let call =
             |item| (item, data.record_call_start(workload, item, self.time, RegisterOperation::Read(None)));
         let items = items.into_iter().map(call).collect();
-        self.send_store_request(i, (workload, store), get, Some(PendingOperation::Read { items, is_audit }));
+        self.send_store_request(
+            i,
+            (workload, store),
+            get,
+            Some(PendingOperation::Read { items_with_call_index: items, is_audit }),
+        );
     }
 
     fn handle_storage_response(&mut self, i: usize, id: u64, response: StoreResult) {
         let Some(data) = self.storage_clients.as_mut() else { return };
-        let Some((workload, pending)) = data.pending_operations.remove(&id) else { return };
+        let Some((workload, pending)) = data.pending_operations_by_command.remove(&id) else { return };
         match (pending, response) {
             (PendingOperation::Write { item, started_at: since }, response) => {
                 self.on_write_response(i, (&workload, item), since, &response)
             }
-            (PendingOperation::Delete { item, call_index: call }, response) => {
+            (PendingOperation::Delete { item, history_index: call }, response) => {
                 data.record_call_end((&workload, item, Some(call)), self.time, &response)
             }
             (PendingOperation::BeginUpload(upload), response) => {
@@ -443,7 +452,10 @@ impl Cluster {
             (PendingOperation::FinishUpload(upload), response) => {
                 self.on_commit_response(i, upload, response)
             }
-            (PendingOperation::Read { items, is_audit }, Ok(StoreOutcome::Values(values))) => {
+            (
+                PendingOperation::Read { items_with_call_index: items, is_audit },
+                Ok(StoreOutcome::Values(values)),
+            ) => {
                 for (read, value) in items.into_iter().zip(values) {
                     if let Err(why) = self.check_read_value(i, &workload, (read, is_audit), value) {
                         self.report_violation(
@@ -454,7 +466,10 @@ impl Cluster {
                     }
                 }
             }
-            (PendingOperation::ReadIndexForRepair { items, uploads }, Ok(StoreOutcome::Values(values))) => {
+            (
+                PendingOperation::ReadIndexForRepair { items, upload_numbers: uploads },
+                Ok(StoreOutcome::Values(values)),
+            ) => {
                 self.repair_objects_from_index(
                     i,
                     &workload,
@@ -521,7 +536,7 @@ impl Cluster {
         let is_stored = |upload: &u64| self.hosts.iter().any(|host| host.disk.has_object(workload, *upload));
         let is_lost = upload.is_some_and(|upload| !is_stored(&upload));
         let Some(data) = self.storage_clients.as_mut() else { return Ok(()) };
-        if let Some(call) = data.call_mut(workload, item, call) {
+        if let Some(call) = data.recorded_call_mut(workload, item, call) {
             (call.end, call.op) = (Some(self.time.0), RegisterOperation::Read(upload));
         }
         let written = data.written_data_mut(workload);

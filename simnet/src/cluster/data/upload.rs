@@ -20,10 +20,10 @@ const COMMIT_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct Upload {
     workload: WorkloadName,
     item: StoredItem,
-    call_index: Option<usize>,
+    history_index: Option<usize>,
     quorum: UploadQuorum,
     /// The nodes on which the upload is durable.
-    holders: Vec<NodeId>,
+    durable_holders: Vec<NodeId>,
     /// Number of transfers in progress.
     active_transfer_count: usize,
     /// Whether the upload is currently sending its contents to other nodes, rather than waiting for its
@@ -40,7 +40,7 @@ pub(super) fn size_of_upload(number: u64) -> u64 {
 
 impl Cluster {
     fn upload_mut(&mut self, number: u64) -> Option<&mut Upload> {
-        self.storage_clients.as_mut()?.uploads.get_mut(&number)
+        self.storage_clients.as_mut()?.uploads_by_number.get_mut(&number)
     }
 
     pub(super) fn begin_upload(&mut self, i: usize, workload: &WorkloadName, item: StoredItem, number: u64) {
@@ -49,19 +49,19 @@ impl Cluster {
         let upload = Upload {
             workload: workload.clone(),
             item,
-            call_index: data.record_call_start(
+            history_index: data.record_call_start(
                 workload,
                 item,
                 self.time,
                 RegisterOperation::Write(Some(number)),
             ),
             quorum,
-            holders: Vec::new(),
+            durable_holders: Vec::new(),
             active_transfer_count: 0,
             is_sending_contents: false,
             commit_deadline: None,
         };
-        data.uploads.insert(number, upload);
+        data.uploads_by_number.insert(number, upload);
         data.object_by_upload.insert(number, (item, false));
         let begin = StoreOperation::Change(vec![(item.name(), ObjectChange::Begin(upload_id(number)))]);
         self.send_store_request(
@@ -83,7 +83,7 @@ impl Cluster {
     fn send_upload(&mut self, i: usize, number: u64) {
         let Some(upload) = self.upload_mut(number) else { return };
         let targets: Vec<NodeId> =
-            upload.quorum.targets().filter(|node| !upload.holders.contains(node)).collect();
+            upload.quorum.targets().filter(|node| !upload.durable_holders.contains(node)).collect();
         (upload.active_transfer_count, upload.is_sending_contents) =
             (upload.active_transfer_count + targets.len(), true);
         let workload = upload.workload.clone();
@@ -101,7 +101,7 @@ impl Cluster {
                 StorageClientStep::UploadTransferFinished {
                     upload_number: number,
                     target_host: to,
-                    incarnation,
+                    target_incarnation: incarnation,
                 },
             );
         }
@@ -118,20 +118,21 @@ impl Cluster {
             && self.can_transfer_objects(i, to)
             && !self.hosts[to].disk_full;
         let (node, now) = (self.hosts[to].id, self.time);
-        let Some(upload) = self.storage_clients.as_mut().and_then(|data| data.uploads.get_mut(&number))
+        let Some(upload) =
+            self.storage_clients.as_mut().and_then(|data| data.uploads_by_number.get_mut(&number))
         else {
             return;
         };
         upload.active_transfer_count -= 1;
         if is_stored {
-            self.hosts[to].disk.objects.insert((upload.workload.clone(), number));
-            upload.holders.extend((!upload.holders.contains(&node)).then_some(node));
+            self.hosts[to].disk.stored_uploads.insert((upload.workload.clone(), number));
+            upload.durable_holders.extend((!upload.durable_holders.contains(&node)).then_some(node));
         }
         if !upload.is_sending_contents {
             // Transfers to the slower nodes continue after the commit.
             return self.remove_upload_if_finished(number);
         }
-        if upload.quorum.is_met_by(&upload.holders) {
+        if upload.quorum.is_met_by(&upload.durable_holders) {
             (upload.is_sending_contents, upload.commit_deadline) =
                 (false, Some(now + STORAGE_OPERATION_TIMEOUT));
             self.commit_upload(i, number);
@@ -142,7 +143,9 @@ impl Cluster {
     }
 
     pub(super) fn commit_upload(&mut self, i: usize, number: u64) {
-        let Some(Upload { workload, item, holders, .. }) = self.upload_mut(number) else { return };
+        let Some(Upload { workload, item, durable_holders: holders, .. }) = self.upload_mut(number) else {
+            return;
+        };
         let (workload, item, holders) = (workload.clone(), *item, holders.clone());
         let finish =
             ObjectChange::Finish(upload_id(number), size_of_upload(number), Hash::of(&number.to_be_bytes()));
@@ -163,12 +166,13 @@ impl Cluster {
         let Err(error @ StoreError::NotApplied(_)) = response else {
             return self.end_upload(i, number, &response);
         };
-        let Some(upload) = self.storage_clients.as_mut().and_then(|data| data.uploads.get_mut(&number))
+        let Some(upload) =
+            self.storage_clients.as_mut().and_then(|data| data.uploads_by_number.get_mut(&number))
         else {
             return;
         };
         let quorum = self.hosts[i].up().and_then(|node| node.upload_quorum(&upload.workload));
-        match quorum.filter(|quorum| !quorum.is_met_by(&upload.holders)) {
+        match quorum.filter(|quorum| !quorum.is_met_by(&upload.durable_holders)) {
             Some(quorum) => {
                 upload.quorum = quorum;
                 self.storage_clients.iter_mut().for_each(|data| data.increment_counter("uploads-sent-again"));
@@ -192,7 +196,9 @@ impl Cluster {
     }
 
     fn end_upload(&mut self, i: usize, number: u64, response: &StoreResult) {
-        let Some(Upload { workload, item, call_index: call, .. }) = self.upload_mut(number) else { return };
+        let Some(Upload { workload, item, history_index: call, .. }) = self.upload_mut(number) else {
+            return;
+        };
         let (workload, item, call) = (workload.clone(), *item, *call);
         let Some(data) = self.storage_clients.as_mut() else { return };
         data.record_call_end((&workload, item, call), self.time, response);
@@ -201,7 +207,7 @@ impl Cluster {
             self.record_acknowledged_write(i, &workload, item);
             self.remove_upload_if_finished(number);
         } else {
-            data.uploads.remove(&number);
+            data.uploads_by_number.remove(&number);
             let abandon =
                 StoreOperation::Change(vec![(item.name(), ObjectChange::Abandon(upload_id(number)))]);
             self.send_store_request(i, (&workload, item.store_name()), abandon, None);
@@ -212,9 +218,9 @@ impl Cluster {
     fn remove_upload_if_finished(&mut self, number: u64) {
         if let Some(data) = self.storage_clients.as_mut()
             && data.object_by_upload.get(&number).is_some_and(|(_, is_acknowledged)| *is_acknowledged)
-            && data.uploads.get(&number).is_some_and(|upload| upload.active_transfer_count == 0)
+            && data.uploads_by_number.get(&number).is_some_and(|upload| upload.active_transfer_count == 0)
         {
-            data.uploads.remove(&number);
+            data.uploads_by_number.remove(&number);
         }
     }
 }

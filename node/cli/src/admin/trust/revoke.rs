@@ -71,8 +71,11 @@ pub async fn revoke(
     let report = match fetch_key_report(client, key).await? {
         Some(report) => report,
         None if flags.dry_run || flags.resign => {
-            return Err(Failure::new("this node is too old to list the records that depend on a key")
-                .fix("upgrade the node, or run the command on a node of this version"));
+            return Err(Failure::new(
+                "this node's version of Orbweave is too old to list the workloads and secrets that depend \
+                 on a key",
+            )
+            .fix("upgrade the node, or run the command on a node of this version"));
         }
         None => {
             output::warn(

@@ -84,11 +84,15 @@ impl<'a> RecordReplacer<'a> {
             if keys.contains(&key.public()) {
                 return Ok(key);
             }
-            Err(Failure::new(format!("the key {} may not {role} after the revocation", key.public().short()))
-                .fix(format!(
-                    "create a new key with `orbweave grant --role {role} --key-file FILE`, and pass {flag} \
+            Err(Failure::new(format!(
+                "the key {} may not {role} after the revocation, so it cannot sign the replacement \
+                 workloads or releases",
+                key.public().short()
+            ))
+            .fix(format!(
+                "create a new key with `orbweave grant --role {role} --key-file FILE`, and pass {flag} \
                      FILE"
-                )))
+            )))
         };
         let operator = signing::load_operator_key(dir, flags.operator_key.as_deref());
         let operator = valid(operator, &report.operators, Roles::OPERATE, "--operator-key");
@@ -121,8 +125,9 @@ impl<'a> RecordReplacer<'a> {
                     self.root_keys.iter().copied().filter(|root| root.public() != self.revoked_key).collect();
                 if roots.is_empty() {
                     return Err(Failure::new(format!(
-                        "no key may {role} after the revocation, and no other root key was given to grant \
-                         that role"
+                        "none of your keys will have the role `{role}` after the revocation: pass \
+                         --root-key with a root key that is not being revoked, so that the role can be \
+                         granted to a temporary key"
                     )));
                 }
                 let key = SecretKey::from_bytes(random_bytes().map_err(Failure::new)?);
@@ -200,8 +205,8 @@ impl<'a> RecordReplacer<'a> {
             current.ok_or_else(|| Failure::new(format!("the node no longer has a record of {name}")))?;
         if current.generation > PLAUSIBLE_GENERATION_MAX && dependent.as_author {
             return Err(Failure::new(format!(
-                "the workload's generation {} is implausibly high, and may have been forged with the key \
-                 being revoked",
+                "the workload's generation (the version number of its specification) is {}, which is \
+                 implausibly high: it may have been forged with the key being revoked",
                 current.generation
             )));
         }

@@ -100,7 +100,7 @@ async fn export_to_writer(
     let writer = Writer::new(out).map_err(|e| backup_write_error(&args.file, e))?;
     let mut export = Exporter { writer, progress_bar: bar, args };
     let source = SharedStoreName::format_workload_or_store_name(&args.name.owner_workload);
-    export.write_record(&Record::Origin { created_ms: output::now_ms(), source })?;
+    export.write_record(&Record::Header { created_ms: output::now_ms(), workload_name: source })?;
     let mut exported = Vec::new();
     for store in stores {
         export.progress_bar.set_message(store.to_string());
@@ -197,7 +197,7 @@ impl Exporter<'_> {
                 {
                     total.bytes += chunk.len() as u64;
                     self.advance_progress(chunk.len() as u64);
-                    self.write_record(&Record::Data(chunk.into()))?;
+                    self.write_record(&Record::ObjectChunk(chunk.into()))?;
                 }
             }
             after = page.next;

@@ -37,7 +37,7 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
                 .fix("add --replace to replace its contents with those of the file"));
         }
     }
-    let (source, created) = (&backup.source, output::moment(backup.created_ms));
+    let (source, created) = (&backup.workload_name, output::moment(backup.created_ms));
     output::note(&format!("The backup of {source} from {created} is intact."));
     let bar = new_progress_bar(
         "importing",
@@ -83,7 +83,7 @@ fn verify_backup(path: &Path) -> Result<Summary, Failure> {
         let name = if is_stdin { "standard input".into() } else { path.display().to_string() };
         let failure = Failure::new(format!("cannot import {name}: {error}. Nothing was changed"));
         match error {
-            ArchiveError::Truncated(_) | ArchiveError::Damaged { .. } => {
+            ArchiveError::TruncatedAt(_) | ArchiveError::Damaged { .. } => {
                 failure.fix("copy the file again, or use another backup")
             }
             ArchiveError::UnsupportedVersion(_) => {
@@ -256,7 +256,7 @@ fn stream_object_from_backup(
     bar: ProgressBar,
 ) -> impl futures::Stream<Item = io::Result<Bytes>> {
     let chunks = std::iter::from_fn(move || match reader.read_record() {
-        Ok(Record::Data(bytes)) => {
+        Ok(Record::ObjectChunk(bytes)) => {
             bar.inc(bytes.len() as u64);
             Some(Ok(bytes.into()))
         }

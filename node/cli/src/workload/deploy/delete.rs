@@ -206,7 +206,7 @@ pub async fn delete_workload(
         options.uses = Some(uses.into_storage_kept_after_deletion()).filter(|uses| !uses.is_empty());
     }
     options.stores = before.stores;
-    options.across_zones = before.across_zones.filter(|_| !with_data);
+    options.spread_voters_across_zones = before.spread_voters_across_zones.filter(|_| !with_data);
     options.drops_stores = with_data.then_some(true);
     submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await
 }
@@ -234,7 +234,10 @@ pub fn ensure_name_available_in_namespace(
         "cannot deploy {name} in the namespace {wanted}: the name belongs to {what} in the namespace {holder}"
     ));
     if is_exclusive {
-        return Err(failure.fix("choose another name: the name of exclusive work is never freed"));
+        return Err(failure.fix(
+            "choose another name: the name of an exclusive workload stays reserved, even after the workload \
+             is deleted",
+        ));
     }
     let data = if has_data { " --data" } else { "" };
     Err(failure.fix(format!("choose another name, or free this one with `orbweave delete {name}{data}`")))

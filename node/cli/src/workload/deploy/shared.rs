@@ -66,7 +66,7 @@ fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<Stri
             "blobstore",
             uses.and_then(|uses| uses.containers.get(SHARED_STORE_ENTRY_NAME)).map(format_container_provider),
         ),
-        ("acrossZones", options.across_zones.map(|across| across.to_string())),
+        ("acrossZones", options.spread_voters_across_zones.map(|across| across.to_string())),
     ]
 }
 
@@ -119,7 +119,7 @@ pub async fn prepare_shared_stores(
     workloads: &[PreparedWorkload],
     dropped: &[WorkloadName],
 ) -> Result<Vec<SharedStoreRecord>, Failure> {
-    let all = || workloads.iter().flat_map(|prepared| prepared.file.shared_stores());
+    let all = || workloads.iter().flat_map(|prepared| prepared.manifest.shared_stores());
     let own: Vec<&WorkloadName> = workloads.iter().map(PreparedWorkload::name).chain(dropped).collect();
     let mut owners = Vec::new();
     for name in all().map(|used| &used.name).collect::<BTreeSet<_>>() {
@@ -127,8 +127,8 @@ pub async fn prepare_shared_stores(
         if record.as_ref().is_some_and(|record| !record.deleted) {
             let owner = name.owner_workload();
             return Err(Failure::new(format!(
-                "the shared store {name} needs the workload name {owner} for its record, but a workload \
-                 already uses that name"
+                "cannot create the shared store {name}: it reserves the workload name {owner}, which an \
+                 existing workload already uses"
             ))
             .fix("choose another name for the store"));
         }
@@ -141,7 +141,7 @@ pub async fn prepare_shared_stores(
 
         // Voters retain a replaced object for the longest call that may be reading it.
         let readers = workloads.iter().filter(|prepared| {
-            prepared.file.shared_stores().iter().any(|used| used.name == *name && used.is_container)
+            prepared.manifest.shared_stores().iter().any(|used| used.name == *name && used.is_container)
         });
         let known_call_ms = record.as_ref().map_or(0, |record| record.call_time_ms);
         let spec = WorkloadSpec {
@@ -212,13 +212,17 @@ fn merge_store_settings(
         let container = uses.containers.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
         container.mesh = size(bytes_max, container.mesh).or(Some(CONTAINER_BYTES));
     }
-    let across_zones =
-        consistent_setting_value(name, "acrossZones", specified.iter().map(|used| used.across_zones))?;
+    let across_zones = consistent_setting_value(
+        name,
+        "acrossZones",
+        specified.iter().map(|used| used.spreads_across_zones),
+    )?;
     let may_reset =
         is_sole_user && (across_zones.is_some() || specified.iter().any(|used| used.bytes_max.is_some()));
-    let is_across = across_zones == Some(true) || (current.across_zones == Some(true) && !may_reset);
+    let is_across =
+        across_zones == Some(true) || (current.spread_voters_across_zones == Some(true) && !may_reset);
     let mut options = WorkloadOptions::default();
-    (options.uses, options.across_zones) = (Some(uses), is_across.then_some(true));
+    (options.uses, options.spread_voters_across_zones) = (Some(uses), is_across.then_some(true));
     Ok(options)
 }
 

@@ -21,7 +21,10 @@ impl Target {
     /// Parses the `KIND[.NAME]=PROVIDER` argument of `provider set`. Error messages omit the provider,
     /// because it may contain a password.
     pub fn parse_argument(text: &str, secret: Option<String>, uses: &Uses) -> Result<Self, Failure> {
-        let unknown = || Failure::new("invalid provider for a store or container").fix(PROVIDER_SYNTAX_HINT);
+        let unknown = || {
+            Failure::new("cannot parse the provider argument: expected KIND[.NAME]=PROVIDER")
+                .fix(PROVIDER_SYNTAX_HINT)
+        };
         let (selector, provider) = text.split_once('=').ok_or_else(unknown)?;
         let (kind, name) =
             selector.split_once('.').map_or((selector, None), |(kind, name)| (kind, Some(name)));
@@ -78,7 +81,7 @@ impl Target {
 fn ensure_not_shared(kind: &str, name: &str, shared: Option<SharedStoreName>) -> Result<(), Failure> {
     let Some(shared) = shared else { return Ok(()) };
     Err(Failure::new(format!(
-        "{kind}.{name} is {shared}, and the provider of a shared store cannot be swapped"
+        "{kind}.{name} refers to {shared}, and the provider of a shared store cannot be swapped"
     ))
     .fix("change the manifests that use the shared store, and deploy them"))
 }

@@ -5,7 +5,7 @@ use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQu
 use crate::agent::{Agent, AgentChanges, OfferDecision, SlotAction};
 use crate::catalogue::{self, Catalogue};
 use crate::claim::{Claim, ClaimRange};
-use crate::context::{AfterCommit, Context};
+use crate::context::{AfterCommitAction, Context};
 use crate::cordon::{Cordon, Service};
 use crate::io::{ExecutorEvent, Output};
 use crate::message::Offer;
@@ -216,7 +216,7 @@ impl Bench {
             record_store: store,
             authority,
             is_multi_zone: false,
-            names: &ShortIdNames,
+            node_names: &ShortIdNames,
         };
         self.catalogue.resolve_cordon(&mut self.ctx, &view, self.mock.me);
         self.catalogue.resolve_quota(&mut self.ctx, &view, &self.papers.spec(1).namespace());
@@ -330,12 +330,12 @@ impl Bench {
         }
     }
 
-    fn on_durable(&mut self, after: AfterCommit) {
+    fn on_durable(&mut self, after: AfterCommitAction) {
         match after {
-            AfterCommit::StartClaimedSlots { workload, slots } => {
+            AfterCommitAction::StartClaimedSlots { workload, slots } => {
                 self.agent.on_claim_durable(&mut self.ctx, &workload, slots);
             }
-            AfterCommit::AcceptOffer { workload, slot, .. }
+            AfterCommitAction::AcceptOffer { workload, slot, .. }
                 if self.agent.holds_slot(&(workload.clone(), slot)) =>
             {
                 self.accepted.push(slot);

@@ -2,7 +2,7 @@
 
 use super::bench::{Bench, shop};
 use crate::agent::PendingClaim;
-use crate::context::AfterCommit;
+use crate::context::AfterCommitAction;
 use orbweave_model::InstanceId;
 use orbweave_scheduler::contract::{Contract, Replace};
 use orbweave_scheduler::rivals::Phase;
@@ -15,7 +15,8 @@ fn a_slot_runs_once_its_claim_is_durable() {
     bench.run_until_idle();
     assert_eq!((bench.started, bench.slots()), (0, vec![(0, false)]));
     let [(_, PendingClaim { after_commit_actions: after, .. })] = &claims[..] else { panic!("{claims:?}") };
-    let [AfterCommit::StartClaimedSlots { slots, .. }, AfterCommit::AcceptOffer { slot: 0, .. }] = after[..]
+    let [AfterCommitAction::StartClaimedSlots { slots, .. }, AfterCommitAction::AcceptOffer { slot: 0, .. }] =
+        after[..]
     else {
         panic!("{after:?}")
     };

@@ -92,7 +92,7 @@ pub struct Reader {
     tasks_left: u64,
     task_fields_left: u64,
     /// Bit set of the keys read so far for the current task.
-    seen_fields: u8,
+    seen_field_bits: u8,
     has_seen_task_list: bool,
     current_task: TaskOutput,
     failure_reason_bytes: Option<Vec<u8>>,
@@ -108,11 +108,11 @@ enum ExpectedItem {
     Task,
     TaskFieldKey,
     TaskFieldValue(TaskField),
-    /// The value of an unknown key, which the reader skips. `items_left_to_skip` counts CBOR items. `in_task`
+    /// The value of an unknown key, which the reader skips. `items_left_to_skip` counts CBOR items. `is_inside_task`
     /// is true if the key is inside a task, and false if it is at the top level.
     UnknownValue {
         items_left_to_skip: u64,
-        in_task: bool,
+        is_inside_task: bool,
     },
     End,
 }
@@ -226,7 +226,7 @@ impl Reader {
     }
 
     fn end_task(&mut self) -> Result<TaskOutput, WireError> {
-        if std::mem::take(&mut self.seen_fields) & REQUIRED_FIELDS != REQUIRED_FIELDS {
+        if std::mem::take(&mut self.seen_field_bits) & REQUIRED_FIELDS != REQUIRED_FIELDS {
             return Err(malformed_pack_error("a task lacks a required field"));
         }
         let mut task = std::mem::take(&mut self.current_task);
@@ -265,7 +265,7 @@ impl Reader {
                 return Err(malformed_pack_error("it has two task lists"));
             }
             (ExpectedItem::TopLevelKey, MAJOR_UNSIGNED) => {
-                ExpectedItem::UnknownValue { items_left_to_skip: 1, in_task: false }
+                ExpectedItem::UnknownValue { items_left_to_skip: 1, is_inside_task: false }
             }
             (ExpectedItem::TaskList, MAJOR_ARRAY) => {
                 self.tasks_left = value;
@@ -276,7 +276,7 @@ impl Reader {
                 ExpectedItem::TaskFieldKey
             }
             (ExpectedItem::TaskFieldKey, MAJOR_UNSIGNED)
-                if value < 5 && self.seen_fields >> value & 1 == 1 =>
+                if value < 5 && self.seen_field_bits >> value & 1 == 1 =>
             {
                 return Err(malformed_pack_error("a task has a duplicate field"));
             }
@@ -286,14 +286,14 @@ impl Reader {
                 2 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stdout)),
                 3 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stderr)),
                 4 => ExpectedItem::TaskFieldValue(TaskField::RunCount),
-                _ => ExpectedItem::UnknownValue { items_left_to_skip: 1, in_task: true },
+                _ => ExpectedItem::UnknownValue { items_left_to_skip: 1, is_inside_task: true },
             },
             (ExpectedItem::TaskFieldValue(field), _) => {
-                self.seen_fields |= field.seen_fields_mask();
+                self.seen_field_bits |= field.seen_fields_mask();
                 self.handle_field_value(field, major, value)?;
                 self.finish_task_field()
             }
-            (ExpectedItem::UnknownValue { items_left_to_skip: items, in_task }, _) => {
+            (ExpectedItem::UnknownValue { items_left_to_skip: items, is_inside_task: in_task }, _) => {
                 self.skip_unknown(items, in_task, major, value)?
             }
             _ => return Err(malformed_pack_error("it does not have the structure of a pack")),
@@ -351,7 +351,7 @@ impl Reader {
         Ok(match (items, in_task) {
             (0, true) => self.finish_task_field(),
             (0, false) => self.finish_top_level_entry(),
-            _ => ExpectedItem::UnknownValue { items_left_to_skip: items, in_task },
+            _ => ExpectedItem::UnknownValue { items_left_to_skip: items, is_inside_task: in_task },
         })
     }
 }

@@ -28,11 +28,11 @@ enum JobAdmissionError {
     FinishedAndEvicted { name: WorkloadName },
     #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
     TooManyUnfinishedJobs { node: NodeId },
-    #[error("node {} cannot accept another job: it has reached its limit of remembered finished jobs; try again \
-         when some have expired", .node.short())]
+    #[error("node {} cannot accept another job, because it already keeps the maximum number of finished jobs on \
+         record: try again when some have expired", .node.short())]
     TooManyTombstones { node: NodeId },
     #[error(transparent)]
-    Ticket(#[from] TicketError),
+    InvalidTicket(#[from] TicketError),
 }
 
 impl Jobs {
@@ -72,7 +72,7 @@ impl Jobs {
         spec: Arc<JobSpec>,
     ) -> Result<bool, JobAdmissionError> {
         if let Some(known) = self.coordinated_jobs.get_mut(name) {
-            if known.identity != spec.identity(&ticket.id().author) {
+            if known.identity_hash != spec.identity(&ticket.id().author) {
                 known.has_name_conflict = true;
                 if known.missing_blobs.is_empty() || !known.has_failed_blob_fetch {
                     return Err(JobAdmissionError::NameTaken { name: name.clone() });

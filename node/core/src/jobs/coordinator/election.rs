@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Time without a message from the leader after which the next coordinator in order takes over. Each further
 /// coordinator waits this much longer.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The shorter leader timeout that applies during a job name conflict. The first coordinator may then hold a
 /// different job with the same name, and so may never lead this job.
 const NAME_CONFLICT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,9 +120,9 @@ impl Jobs {
             let first = if coordinator.may_lack_leader_due_to_name_conflict() {
                 NAME_CONFLICT_LEADER_TIMEOUT
             } else {
-                LEADER_TIMEOUT
+                LEADER_SILENCE_TIMEOUT
             };
-            let timeout = first + LEADER_TIMEOUT * coordinator.takeover_rank(me);
+            let timeout = first + LEADER_SILENCE_TIMEOUT * coordinator.takeover_rank(me);
             if !is_idle && now >= coordinator.leader_last_seen + timeout {
                 silent.push(name.clone());
             }
@@ -137,7 +137,7 @@ impl Jobs {
         let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
         let ballot = coordinator.next_ballot(me);
         coordinator.leader_last_seen = now;
-        coordinator.leadership = Some(Leadership::candidate(ballot, now));
+        coordinator.leadership = Some(Leadership::new_candidate(ballot, now));
         // The other coordinators are contacted once this node's own promise is durable.
         self.send_to_coordinator(ctx, me, name, StewardMessage::Prepare(ballot));
     }

@@ -44,7 +44,7 @@ impl Jobs {
             return;
         }
         let identity = spec.identity(&ticket.id().author);
-        let other = self.coordinated_jobs.get(&name).filter(|known| known.identity != identity);
+        let other = self.coordinated_jobs.get(&name).filter(|known| known.identity_hash != identity);
         let is_superseded = other.is_some_and(|other| {
             !other.is_accepted_by_majority && have_same_coordinators(&other.spec, &spec)
         });
@@ -52,7 +52,7 @@ impl Jobs {
             self.remove_job(ctx, view, &name);
         }
         self.on_admit_request(ctx, view, from, bytes);
-        let held = self.coordinated_jobs.get_mut(&name).filter(|known| known.identity == identity);
+        let held = self.coordinated_jobs.get_mut(&name).filter(|known| known.identity_hash == identity);
         if let Some(coordinator) = held {
             // The job already has a leader, possibly under a later ballot.
             coordinator.may_use_first_ballot = false;
@@ -125,7 +125,7 @@ impl Jobs {
             .iter()
             .map(|(node, (identity, _))| (*identity, *node));
         let mut holders: BTreeMap<Hash, NodeId> = conflicts.collect();
-        holders.insert(coordinator.identity, ctx.me);
+        holders.insert(coordinator.identity_hash, ctx.me);
         if holders.len() < coordinator.spec.stewards.len() {
             // Either some coordinators have not responded, or a majority has the same job. That job is then
             // accepted, and its leader will announce it.

@@ -33,7 +33,7 @@ pub(crate) enum CoordinatorRecovery {
     /// reporting an incarnation that is missing from its database.
     DetectingStateLoss(Mono),
     /// The node is requesting the state of the other coordinators.
-    Querying {
+    QueryingCoordinators {
         last_request_at: Option<Mono>,
         /// The coordinators that responded, and whether the state of each is complete.
         has_complete_state_by_coordinator: BTreeMap<NodeId, bool>,
@@ -41,8 +41,11 @@ pub(crate) enum CoordinatorRecovery {
 }
 
 impl CoordinatorRecovery {
-    fn querying() -> Self {
-        Self::Querying { last_request_at: None, has_complete_state_by_coordinator: BTreeMap::new() }
+    fn start_querying() -> Self {
+        Self::QueryingCoordinators {
+            last_request_at: None,
+            has_complete_state_by_coordinator: BTreeMap::new(),
+        }
     }
 }
 
@@ -82,7 +85,7 @@ impl Jobs {
     ) -> Option<CoordinatorRecovery> {
         view.database_loss_detected_at
             .filter(|at| ticket.hlc().wall <= *at)
-            .map(|_| CoordinatorRecovery::querying())
+            .map(|_| CoordinatorRecovery::start_querying())
     }
 
     /// Returns the initial recovery state of a job that was restored from disk.
@@ -100,7 +103,8 @@ impl Jobs {
     /// incarnation that is missing from its database.
     pub fn start_recovery(&mut self) {
         for coordinator in self.coordinated_jobs.values_mut() {
-            (coordinator.recovery, coordinator.leadership) = (Some(CoordinatorRecovery::querying()), None);
+            (coordinator.recovery, coordinator.leadership) =
+                (Some(CoordinatorRecovery::start_querying()), None);
         }
     }
 
@@ -137,10 +141,10 @@ impl Jobs {
                 Some(CoordinatorRecovery::DetectingStateLoss(until)) if now >= *until => {
                     coordinator.recovery = None
                 }
-                Some(CoordinatorRecovery::Querying { .. }) if others.is_empty() => {
+                Some(CoordinatorRecovery::QueryingCoordinators { .. }) if others.is_empty() => {
                     coordinator.recovery = None
                 }
-                Some(CoordinatorRecovery::Querying {
+                Some(CoordinatorRecovery::QueryingCoordinators {
                     last_request_at: last_request,
                     has_complete_state_by_coordinator: responses,
                 }) if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) => {
@@ -196,7 +200,7 @@ impl Jobs {
         if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
             return;
         }
-        let Some(CoordinatorRecovery::Querying {
+        let Some(CoordinatorRecovery::QueryingCoordinators {
             last_request_at: last_request,
             has_complete_state_by_coordinator: mut responses,
         }) = coordinator.recovery.take()
@@ -219,7 +223,7 @@ impl Jobs {
         if coordinator.has_enough_recovery_responses(&responses) {
             coordinator.leader_last_seen = now;
         } else {
-            coordinator.recovery = Some(CoordinatorRecovery::Querying {
+            coordinator.recovery = Some(CoordinatorRecovery::QueryingCoordinators {
                 last_request_at: last_request,
                 has_complete_state_by_coordinator: responses,
             });

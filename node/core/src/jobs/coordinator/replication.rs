@@ -17,14 +17,14 @@ use std::time::Duration;
 /// offers are never accepted: a coordinator may have evicted the job, or the job's operator key may be
 /// revoked.
 const FINISHED_JOB_OFFER_BACKOFF: Backoff =
-    Backoff { initial: Duration::from_secs(10), max: Duration::from_secs(3_600) };
+    Backoff { initial_delay: Duration::from_secs(10), max_delay: Duration::from_secs(3_600) };
 
 /// Tracks which other coordinators are known to have a job.
 #[derive(Debug, Default)]
 pub(crate) struct JobReplication {
     pub coordinators_with_job: BTreeSet<NodeId>,
     /// Number of times that the job was offered to the other coordinators.
-    offer_count: u32,
+    offer_attempt_count: u32,
     next_offer_at: Mono,
 }
 
@@ -33,7 +33,7 @@ impl JobReplication {
     /// backoff.
     pub fn on_coordinator_database_lost(&mut self, coordinator: NodeId) {
         self.coordinators_with_job.remove(&coordinator);
-        (self.offer_count, self.next_offer_at) = (0, Mono(0));
+        (self.offer_attempt_count, self.next_offer_at) = (0, Mono(0));
     }
 }
 
@@ -43,7 +43,7 @@ impl JobCoordinator {
         let mut others = self.other_coordinators(me);
         others.retain(|other| {
             !self.replication.coordinators_with_job.contains(other)
-                && view.mesh.member_state(*other) == MemberState::Alive
+                && view.mesh_queries.member_state(*other) == MemberState::Alive
         });
         others
     }
@@ -69,8 +69,8 @@ impl Jobs {
         for to in coordinator.coordinators_lacking_job(me, view) {
             ctx.send(to, JobMessage::Held(coordinator.ticket.bytes().to_vec().into()));
         }
-        coordinator.replication.next_offer_at =
-            now + FINISHED_JOB_OFFER_BACKOFF.delay_after_failures(coordinator.replication.offer_count);
-        coordinator.replication.offer_count += 1;
+        coordinator.replication.next_offer_at = now
+            + FINISHED_JOB_OFFER_BACKOFF.delay_after_failures(coordinator.replication.offer_attempt_count);
+        coordinator.replication.offer_attempt_count += 1;
     }
 }

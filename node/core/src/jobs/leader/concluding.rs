@@ -2,7 +2,7 @@
 //! records it.
 
 use super::{
-    LAGGING_COORDINATOR_RETRY_DELAY, PROPOSAL_TIMEOUT, Proposal, REQUEST_RETRY_DELAY,
+    ConclusionProposal, LAGGING_COORDINATOR_RETRY_DELAY, PROPOSAL_TIMEOUT, REQUEST_RETRY_DELAY,
     WORKER_WINDOW_INITIAL_AND_MAX,
 };
 use crate::context::Context;
@@ -28,18 +28,18 @@ impl Jobs {
     ) {
         let now = ctx.now.mono;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
-        if leadership.proposals.contains_key(&batch) {
+        if leadership.proposals_by_batch.contains_key(&batch) {
             return;
         }
         leadership.batches_ready_to_dispatch.remove(&batch);
         leadership.batches_awaiting_input.remove(&batch);
-        let proposal = Proposal {
+        let proposal = ConclusionProposal {
             conclusion: conclusion.clone(),
-            recorded_by: BTreeSet::new(),
+            recording_coordinators: BTreeSet::new(),
             proposed_at: now,
             last_request_at: now,
         };
-        leadership.proposals.insert(batch, proposal);
+        leadership.proposals_by_batch.insert(batch, proposal);
         let message = StewardMessage::Record(LotReport { lot: batch, ballot: leadership.ballot, conclusion });
         for coordinator in spec.stewards.clone() {
             self.send_to_coordinator(ctx, coordinator, name, message.clone());
@@ -72,9 +72,11 @@ impl Jobs {
         if leadership.ballot != ballot || !spec.stewards.contains(&from) {
             return;
         }
-        let Some(proposal) = leadership.proposals.get_mut(&batch) else { return };
-        proposal.recorded_by.insert(from);
-        if proposal.recorded_by.len() < spec.majority() || !leadership.concluded_batches.insert(batch) {
+        let Some(proposal) = leadership.proposals_by_batch.get_mut(&batch) else { return };
+        proposal.recording_coordinators.insert(from);
+        if proposal.recording_coordinators.len() < spec.majority()
+            || !leadership.concluded_batches.insert(batch)
+        {
             return;
         }
         let worker = leadership.unassign_batch(batch);
@@ -119,10 +121,11 @@ impl Jobs {
         if leadership.concluded_batches.contains(&batch) {
             return ctx.send(worker, JobMessage::Over(name.clone(), batch));
         }
-        if !leadership.proposals.contains_key(&batch)
+        if !leadership.proposals_by_batch.contains_key(&batch)
             && leadership.output_fetches_in_progress.insert((batch, worker))
         {
-            let incoming = PendingConclusion::Propose { job: name.clone(), batch, worker, receipt: bytes };
+            let incoming =
+                PendingConclusion::ProposeReceipt { job: name.clone(), batch, worker, receipt: bytes };
             if !self.fetch_output_and_defer_conclusion(ctx, name, worker, receipt.output, incoming)
                 && let Some((leadership, _)) = self.leadership_mut(name)
             {
@@ -172,34 +175,36 @@ impl Jobs {
         let Some(leadership) = &mut coordinator.leadership else { return };
         let ballot = leadership.ballot;
         let mut again = Vec::new();
-        for (batch, proposal) in &mut leadership.proposals {
+        for (batch, proposal) in &mut leadership.proposals_by_batch {
             let retry_after = if leadership.concluded_batches.contains(batch) {
                 LAGGING_COORDINATOR_RETRY_DELAY
             } else {
                 REQUEST_RETRY_DELAY
             };
-            if proposal.recorded_by.len() == coordinators.len()
+            if proposal.recording_coordinators.len() == coordinators.len()
                 || now < proposal.last_request_at + retry_after
             {
                 continue;
             }
             proposal.last_request_at = now;
-            let missing =
-                coordinators.iter().filter(|coordinator| !proposal.recorded_by.contains(coordinator));
+            let missing = coordinators
+                .iter()
+                .filter(|coordinator| !proposal.recording_coordinators.contains(coordinator));
             let report = LotReport { lot: *batch, ballot, conclusion: proposal.conclusion.clone() };
             again.extend(missing.map(|coordinator| (*coordinator, report.clone())));
         }
         // The coordinators cannot record the conclusion, perhaps because the output is lost. Step down: under
         // the next ballot they report their state, and the batch may run again.
-        let is_stuck = |(batch, proposal): (&u32, &Proposal)| {
+        let is_stuck = |(batch, proposal): (&u32, &ConclusionProposal)| {
             !leadership.concluded_batches.contains(batch) && now >= proposal.proposed_at + PROPOSAL_TIMEOUT
         };
-        if leadership.proposals.iter().any(is_stuck) {
+        if leadership.proposals_by_batch.iter().any(is_stuck) {
             (coordinator.leadership, coordinator.leader_last_seen) = (None, now);
             return;
         }
-        let has_all = |proposal: &Proposal| proposal.recorded_by.len() == coordinators.len();
-        if coordinator.is_finished && leadership.proposals.values().all(has_all) {
+        let has_all =
+            |proposal: &ConclusionProposal| proposal.recording_coordinators.len() == coordinators.len();
+        if coordinator.is_finished && leadership.proposals_by_batch.values().all(has_all) {
             coordinator.replication.coordinators_with_job.extend(coordinators);
             coordinator.leadership = None;
         }

@@ -93,7 +93,7 @@ impl Jobs {
     fn cancel_batches(&mut self, ctx: &mut Context, name: &WorkloadName) {
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         let running = leadership.dispatched_batches.clone();
-        let batches = (0..spec.lots()).filter(|batch| !leadership.proposals.contains_key(batch));
+        let batches = (0..spec.lots()).filter(|batch| !leadership.proposals_by_batch.contains_key(batch));
         for batch in batches.collect::<Vec<_>>() {
             self.propose_conclusion(ctx, name, batch, Conclusion::Cancelled);
             if let Some(run) = running.get(&batch) {
@@ -156,8 +156,8 @@ impl Jobs {
     ) -> Vec<NodeId> {
         let Some(leadership) = &coordinator.leadership else { return Vec::new() };
         let is_available = |node: &NodeId| {
-            view.mesh.member_state(*node) == MemberState::Alive
-                && view.mesh.cordon_state(*node) == Service::Open
+            view.mesh_queries.member_state(*node) == MemberState::Alive
+                && view.mesh_queries.cordon_state(*node) == Service::Open
                 && leadership
                     .refusing_workers_skipped_until
                     .get(node)

@@ -99,7 +99,7 @@ fn view<'a>(
         nodes: &zone.nodes,
         gateways: &[],
         is_gateway: false,
-        mesh: zone,
+        mesh_queries: zone,
     }
 }
 

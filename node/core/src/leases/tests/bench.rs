@@ -1,7 +1,7 @@
 //! Test harness that runs only the lease logic of several nodes. Messages are delivered and writes are
 //! persisted immediately.
 
-use crate::context::{AfterCommit, Context, RecordDraft};
+use crate::context::{AfterCommitAction, Context, RecordDraft};
 use crate::exclusive::Exclusive;
 use crate::io::{CommandId, Output};
 use crate::leases::view::{LeaseQueries, LeasesView};
@@ -202,10 +202,10 @@ impl Bench {
             self.zone.votes.insert(me, Votes::decode(&body).unwrap());
             for after in after {
                 match after {
-                    AfterCommit::SendLeaseGrant { to, request } => {
+                    AfterCommitAction::SendLeaseGrant { requester: to, request } => {
                         leases.on_grant_persisted(ctx, to, &request)
                     }
-                    AfterCommit::StartGrantingInheritedLeases { workload, votes } => {
+                    AfterCommitAction::StartGrantingInheritedLeases { workload, votes } => {
                         leases.on_takeover_persisted(&workload, &votes)
                     }
                     other => panic!("{other:?}"),

@@ -3,7 +3,7 @@
 use super::bench::{Bench, name, topics};
 use crate::messages::{BODY_BYTES_MAX, MessageOptions, Publication, PublishError, Quota};
 use crate::messaging::custody::{CustodyMessage, Reply, Share, Transfer};
-use crate::messaging::{Address, Message};
+use crate::messaging::{Message, MessageAddress};
 use orbweave_model::{MeshId, Wall};
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn messages_without_subscribers_are_dropped_when_the_queue_is_full() {
 
 fn transfer(bench: &Bench, n: u64, topic: &str) -> Transfer {
     let publication = Publication::new(name("shop"), topic, vec![7; 1_000]);
-    let to = Address::parse(topic).unwrap();
+    let to = MessageAddress::parse(topic).unwrap();
     let ids = (MeshId([1; 32]), bench.world.ids[1]);
     let message = Message::from_publication(ids, &publication, to, (Wall(1_800_000_000_000), n)).unwrap();
     let share = Share { subscribers: vec![name("stock")], all_but: None };

@@ -3,7 +3,7 @@
 use super::members::{WorkloadVoterView, sources};
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    FetchOutcome, GroupReport, NodeStopRisk, StoreEvent, StoreUsage, TARGET_COPY_COUNT, UploadQuorum,
+    FetchOutcome, NodeStopRisk, StoreEvent, StoreUsage, TARGET_COPY_COUNT, UploadQuorum, VoterGroupReport,
 };
 use crate::exclusive::Exclusive;
 use crate::io::CommandId;
@@ -35,7 +35,7 @@ impl Node {
     pub fn upload_quorum(&self, workload: &WorkloadName) -> Option<UploadQuorum> {
         let voters = self.store_voters(workload)?.lenders().to_vec();
         let mut learners: Vec<NodeId> =
-            self.with_voter_group(workload, |group| group.invited_nodes().collect())?;
+            self.with_voter_group(workload, |group| group.proposed_voters().collect())?;
         learners
             .retain(|node| !voters.contains(node) && (*node == self.ctx.me || self.links.is_linked(*node)));
         learners.sort_unstable();
@@ -60,7 +60,7 @@ impl Node {
     pub fn holds_objects(&self, workload: &WorkloadName) -> bool {
         let is_voter = |voters: &Exclusive| voters.lenders().contains(&self.ctx.me);
         self.store_voters(workload)
-            .is_some_and(|voters| is_voter(voters) || self.voters.must_hold_data(workload))
+            .is_some_and(|voters| is_voter(voters) || self.voter_manager.must_hold_data(workload))
     }
 
     /// Returns whether a node is drained with its data kept in place.
@@ -70,19 +70,19 @@ impl Node {
 
     /// Sets how long a voter may be dead before this node proposes its replacement.
     pub fn set_voter_replacement_delay(&mut self, delay: Duration) {
-        self.voters.set_replacement_delay(delay);
+        self.voter_manager.set_replacement_delay(delay);
     }
 
     /// Returns the current voters of a workload's stores or exclusive work. Each deployment copies them into
     /// the workload's specification.
     pub fn current_voters(&self, workload: &WorkloadName) -> Option<&Exclusive> {
-        self.leases.voters(workload)
+        self.leases.effective_voters_of(workload)
     }
 
     /// Chooses the initial voters for new stores. `across_zones` is the setting from the manifest.
     pub fn choose_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
         let members = WorkloadVoterView::new(sources!(self), workload);
-        let mut candidates = members.candidates();
+        let mut candidates = members.voter_candidates();
         if candidates.len() < TARGET_COPY_COUNT {
             // Nodes of older releases vote only within their zone.
             let mut local = candidates.clone();
@@ -102,17 +102,18 @@ impl Node {
 
     /// Returns a report on the voters of every workload that has any, except workloads whose data was
     /// deleted.
-    pub fn voter_group_reports(&self) -> Vec<GroupReport> {
+    pub fn voter_group_reports(&self) -> Vec<VoterGroupReport> {
         self.leases.voter_groups().filter_map(|(name, _)| self.voter_group_report(name)).collect()
     }
 
     /// Returns the report on one workload's voters, or `None` if it has none or its data was deleted.
-    pub fn voter_group_report(&self, workload: &WorkloadName) -> Option<GroupReport> {
+    pub fn voter_group_report(&self, workload: &WorkloadName) -> Option<VoterGroupReport> {
         let spec = &self.catalogue.workloads().get(workload)?.spec;
         let report = |group: &VoterGroup<'_>| {
             let owner = (spec.namespace(), spec.deleted);
-            (!group.is_data_deleted)
-                .then(|| self.voters.group_report(self.ctx.now.mono, group, owner, self.store_usage(group)))
+            (!group.is_data_deleted).then(|| {
+                self.voter_manager.group_report(self.ctx.now.mono, group, owner, self.store_usage(group))
+            })
         };
         self.with_voter_group(workload, report)?
     }
@@ -120,7 +121,9 @@ impl Node {
     /// Returns the risks to stores and exclusive work if `node` were stopped now.
     pub fn risks_of_stopping(&self, node: NodeId) -> Vec<NodeStopRisk> {
         let risk = |group: &VoterGroup<'_>| {
-            self.voters.risk_of_stopping(self.ctx.now.mono, group, node).filter(|_| !group.is_data_deleted)
+            self.voter_manager
+                .risk_of_stopping(self.ctx.now.mono, group, node)
+                .filter(|_| !group.is_data_deleted)
         };
         self.leases.voter_groups().filter_map(|(name, _)| self.with_voter_group(name, risk)?).collect()
     }
@@ -138,7 +141,8 @@ impl Node {
     /// Returns the key and byte counts of a workload's stores and containers: those that its manifest names,
     /// and any others that hold data.
     fn store_usage(&self, group: &VoterGroup<'_>) -> Vec<StoreUsage> {
-        let Some((since, desired)) = group.stores_created_at.zip(self.catalogue.workloads().get(group.name))
+        let Some((since, desired)) =
+            group.stores_created_at.zip(self.catalogue.workloads().get(group.workload))
         else {
             return Vec::new();
         };
@@ -149,17 +153,25 @@ impl Node {
                 false => uses.mesh_store(name).map(|store| store.bytes_max.unwrap_or(STORE_BYTES)),
             };
             if bytes_max.is_some() || keys > 0 {
-                let usage =
-                    StoreUsage { name: name.to_owned(), is_container, key_count: keys, bytes, bytes_max };
+                let usage = StoreUsage {
+                    name: name.to_owned(),
+                    is_container,
+                    key_count: keys,
+                    size_bytes: bytes,
+                    bytes_max,
+                };
                 all.insert((is_container, name.to_owned()), usage);
             }
         };
         uses.stores.keys().for_each(|name| add(name, false, (0, 0)));
         uses.containers.keys().for_each(|name| add(name, true, (0, 0)));
-        let is_voter = self.votes_on_stores(group.name);
-        let held =
-            if is_voter { self.registers.usage_by_store(group.name, since) } else { group.published_usage() };
-        for RosterStoreUsage { store, key_count: keys, bytes } in
+        let is_voter = self.votes_on_stores(group.workload);
+        let held = if is_voter {
+            self.registers.usage_by_store(group.workload, since)
+        } else {
+            group.published_usage()
+        };
+        for RosterStoreUsage { store, key_count: keys, size_bytes: bytes } in
             held.iter().filter(|usage| usage.store != migration::LEDGERS)
         {
             let container = object::container_of(store);

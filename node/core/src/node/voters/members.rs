@@ -65,7 +65,7 @@ pub(in crate::node) use sources;
 pub(in crate::node) struct WorkloadVoterView<'a> {
     selection_inputs: VoterSelectionInputs<'a>,
     workload: &'a WorkloadName,
-    records: PublishedVoterRecords,
+    voter_records: PublishedVoterRecords,
 }
 
 impl<'a> WorkloadVoterView<'a> {
@@ -73,7 +73,11 @@ impl<'a> WorkloadVoterView<'a> {
         Self {
             selection_inputs: inputs,
             workload: name,
-            records: voter_records(inputs.record_store, name, inputs.leases.exclusive_voters(name).is_none()),
+            voter_records: voter_records(
+                inputs.record_store,
+                name,
+                inputs.leases.exclusive_voters(name).is_none(),
+            ),
         }
     }
 
@@ -83,12 +87,12 @@ impl<'a> WorkloadVoterView<'a> {
             self.selection_inputs;
         let desired = catalogue.workloads().get(self.workload)?;
         let stores = desired.store_voters.as_ref().filter(|_| desired.spec.exclusive.is_none());
-        let voters = leases.voters(self.workload)?;
+        let voters = leases.effective_voters_of(self.workload)?;
         let first = desired.spec.exclusive.as_ref().or(stores.map(|stores| &stores.voters))?;
         let is_sealed =
             || effective_voters(first.clone(), &voter_records(store, self.workload, false).votes) == *voters;
         Some(VoterGroup {
-            name: self.workload,
+            workload: self.workload,
             voters,
             are_voters_known_to_legacy_nodes: self.selection_inputs.nodes_without_roster_support.is_empty()
                 || first == voters
@@ -96,10 +100,10 @@ impl<'a> WorkloadVoterView<'a> {
             stores_created_at: stores.map(|stores| stores.since),
             is_data_deleted: desired.deletes_stores_with_workload && stores.is_some(),
             manifest_requests_cross_zone_voters: desired.spreads_voters_across_zones,
-            rosters: self.records.rosters.clone(),
-            votes: self.records.votes.iter().cloned().collect(),
+            rosters: self.voter_records.rosters.clone(),
+            votes: self.voter_records.votes.iter().cloned().collect(),
             operator_voter_request: latest_operator_voter_request(store, self.workload),
-            me,
+            own_node_id: me,
             own_status: leases.voter_status((me, now), self.workload),
             nodes: self,
         })
@@ -128,7 +132,7 @@ impl<'a> WorkloadVoterView<'a> {
         if node == me || nodes.contains_key(&node) {
             return Some(&info.zone);
         }
-        zones.zone_of(node).or_else(|| Some(&self.records.rosters.get(&node)?.zone))
+        zones.zone_of(node).or_else(|| Some(&self.voter_records.rosters.get(&node)?.zone))
     }
 
     /// Returns whether a node in another zone is presumed alive, given that this node does not probe it. That
@@ -140,12 +144,15 @@ impl<'a> WorkloadVoterView<'a> {
                 self.zone_of(node).is_some_and(|zone| self.selection_inputs.zones.may_be_alive(zone, node))
             }
         };
-        let voters =
-            self.selection_inputs.leases.voters(self.workload).map_or(&[][..], |voters| voters.lenders());
+        let voters = self
+            .selection_inputs
+            .leases
+            .effective_voters_of(self.workload)
+            .map_or(&[][..], |voters| voters.lenders());
         let reports_missing = |voter: NodeId, other: NodeId| {
             is_alive(voter)
                 && self
-                    .records
+                    .voter_records
                     .rosters
                     .get(&voter)
                     .is_some_and(|roster| roster.unreachable_voters.contains(&other))
@@ -195,7 +202,7 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
         }
     }
 
-    fn candidates(&self) -> Vec<NodeId> {
+    fn voter_candidates(&self) -> Vec<NodeId> {
         let VoterSelectionInputs {
             me,
             own_node_info: info,
@@ -224,7 +231,7 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
 
     fn node_name(&self, node: NodeId) -> String {
         let VoterSelectionInputs { authority, certificates, .. } = self.selection_inputs;
-        let published = self.records.rosters.get(&node).filter(|_| !certificates.contains_key(&node));
+        let published = self.voter_records.rosters.get(&node).filter(|_| !certificates.contains_key(&node));
         // The record was verified when it arrived. Only the name is needed, so any time will do.
         let read = |bytes: &[u8]| {
             Certificate::verify_for_renewal(bytes, authority, Wall(u64::MAX / 2), &orbweave_trust::Strict)

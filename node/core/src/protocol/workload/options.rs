@@ -32,7 +32,7 @@ pub struct WorkloadOptions {
     /// Whether the voters of the workload's stores should be in different zones, even if one zone has enough
     /// nodes.
     #[n(25)]
-    pub across_zones: Option<bool>,
+    pub spread_voters_across_zones: Option<bool>,
 }
 
 impl WorkloadOptions {
@@ -81,7 +81,7 @@ impl WorkloadOptions {
             } = rest.unwrap_or_default();
             let topics = topics.filter(|topics| topics.beyond().is_none());
             let stores = stores.filter(|stores| stores.voters.exceeded_limit(0).is_none());
-            Self { topics, uses: None, stores, drops_stores, across_zones }
+            Self { topics, uses: None, stores, drops_stores, spread_voters_across_zones: across_zones }
         })
     }
 }

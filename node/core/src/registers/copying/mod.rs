@@ -25,7 +25,7 @@ use crate::register::{Ballot, RegisterEntry, STORE_BYTES_MAX};
 use crate::replica::objects::ObjectCopy;
 use crate::replica::plan::{CopyGoal, CopyPlan, UnmergedRegisters};
 use crate::replica::source::CopySource;
-use crate::replica::{Key, Replica, register_size};
+use crate::replica::{RegisterKey, Replica, register_size};
 use orbweave_model::plant::HandoverDefect;
 use orbweave_model::uses::STORES_MAX;
 use orbweave_model::{Mono, NodeId};
@@ -68,7 +68,7 @@ impl IncomingStoreCopy {
     /// Returns whether this node already has the register `key` with `ballot` or a newer ballot. A newer
     /// ballot from before this copy does not count, because it may come from voters excluded by the
     /// `store recover` command.
-    fn has_up_to_date_register(&self, replica: &Replica, key: &Key, ballot: Ballot) -> bool {
+    fn has_up_to_date_register(&self, replica: &Replica, key: &RegisterKey, ballot: Ballot) -> bool {
         let own = self.newest_ballot(replica, key);
         own == ballot
             || (own > ballot && (self.plan.keeps_local_replica || replica.is_listed_by_any_source(key)))
@@ -76,9 +76,9 @@ impl IncomingStoreCopy {
 
     /// Returns the newest ballot that this node has for a register, in either the local replica or the copied
     /// registers that are kept separately.
-    fn newest_ballot(&self, replica: &Replica, key: &Key) -> Ballot {
+    fn newest_ballot(&self, replica: &Replica, key: &RegisterKey) -> Ballot {
         replica
-            .ballot(key)
+            .accepted_ballot(key)
             .max(self.unmerged_registers.get(key).map_or(Ballot::default(), |(ballot, ..)| *ballot))
     }
 
@@ -121,7 +121,7 @@ impl IncomingStoreCopy {
         &mut self,
         ctx: &mut Context,
         replica: &mut Replica,
-        (key, ballot): (&Key, Ballot),
+        (key, ballot): (&RegisterKey, Ballot),
         bit: u16,
     ) -> bool {
         let Some((_, _, bits)) =
@@ -137,7 +137,7 @@ impl IncomingStoreCopy {
         };
         let bytes = register_size(key, &content);
         self.unmerged_register_bytes -= bytes;
-        let is_newer = ballot > replica.ballot(key);
+        let is_newer = ballot > replica.accepted_ballot(key);
         if is_newer {
             self.unpersisted_bytes_by_batch.push_back((ctx.next_batch_id(), bytes));
             replica.store_copied_register(key.clone(), ballot, content, ctx.next_batch_id());

@@ -8,7 +8,7 @@ use crate::io::BatchId;
 use crate::registers::Registers;
 use crate::registers::view::RegistersView;
 use crate::registers::voting::build_register_entry;
-use crate::replica::{Key, Replica};
+use crate::replica::{RegisterKey, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +36,8 @@ struct CopySession {
     has_data_to_serve: bool,
     /// Position of the initial scan over all keys: `Some(None)` at the start, then the last key listed, and
     /// `None` once the scan is complete.
-    scan_cursor: Option<Option<Key>>,
-    keys_written_during_copy: BTreeSet<Key>,
+    scan_cursor: Option<Option<RegisterKey>>,
+    keys_written_during_copy: BTreeSet<RegisterKey>,
     /// The most recent page of keys, and the batch of disk writes that must be durable before the page is
     /// sent. A repeated request gets the same page.
     current_page: (KeyListingPage, BatchId),
@@ -51,7 +51,7 @@ impl CopySessions {
         self.0.contains_key(workload)
     }
 
-    pub fn mark_key_written(&mut self, workload: &WorkloadName, key: &Key) {
+    pub fn mark_key_written(&mut self, workload: &WorkloadName, key: &RegisterKey) {
         for session in self.0.get_mut(workload).into_iter().flat_map(BTreeMap::values_mut) {
             let is_listed = session.scan_cursor.as_ref().is_none_or(|cursor| Some(key) <= cursor.as_ref());
             if is_listed && session.has_data_to_serve {
@@ -60,7 +60,7 @@ impl CopySessions {
         }
     }
 
-    pub fn close_all(&mut self, workload: &WorkloadName) {
+    pub fn close_workload_sessions(&mut self, workload: &WorkloadName) {
         self.0.remove(workload);
     }
 
@@ -73,7 +73,7 @@ impl CopySessions {
         }
     }
 
-    pub fn expire(&mut self, now: Mono) {
+    pub fn close_idle_sessions(&mut self, now: Mono) {
         self.0.retain(|_, sessions| {
             sessions.retain(|_, session| now < session.last_used_at + SESSION_IDLE_TIMEOUT);
             !sessions.is_empty()
@@ -93,7 +93,7 @@ impl CopySession {
         source_state: CopySourceVoterState,
     ) {
         let (mut keys, mut bytes) = (Vec::new(), 0);
-        let mut add_key = |key: Key| {
+        let mut add_key = |key: RegisterKey| {
             bytes += key.0.len() + key.1.len() + LISTED_KEY_OVERHEAD_BYTES;
             keys.push(key);
             bytes < KEY_PAGE_BYTES_MAX
@@ -146,7 +146,7 @@ impl Registers {
         let Some((standing, has_data)) = view.store_lookup.copy_source_status(workload, *from, base) else {
             return;
         };
-        let started = self.started_at;
+        let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         if number == 0 && self.served_copy_sessions.get_mut(&id).is_none() {
             let page =
@@ -191,7 +191,7 @@ impl Registers {
         ctx: &Context,
         view: &RegistersView<'_>,
         id: (NodeId, WorkloadName, u64),
-        keys: &[Key],
+        keys: &[RegisterKey],
     ) {
         let (from, workload, _) = &id;
         let Some((session, replica)) =
@@ -225,12 +225,12 @@ impl Registers {
         &mut self,
         view: &RegistersView<'_>,
         (to, round): (NodeId, u64),
-        (workload, after): (WorkloadName, Option<Key>),
+        (workload, after): (WorkloadName, Option<RegisterKey>),
     ) {
         if !view.store_lookup.may_serve_copy_to_older_release(&workload, to) {
             return;
         }
-        let started = self.started_at;
+        let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         let page = replica.registers_page_for_copy(after.as_ref(), |key, ballot, held| {
             build_register_entry(&workload, key, ballot, held)

@@ -15,9 +15,9 @@ use crate::registers::Registers;
 use crate::registers::view::RegistersView;
 use crate::registers::voting::{promise_limit_disk_write, register_disk_key, register_disk_write};
 use crate::replica::objects::{self, ObjectCopy};
-use crate::replica::plan::{CopyGoal, CopyPlan, CopyResult};
+use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
-use crate::replica::{Key, Replica};
+use crate::replica::{RegisterKey, Replica};
 use orbweave_model::plant::HandoverDefect;
 use orbweave_model::{NodeId, WorkloadName};
 use rand::RngExt;
@@ -43,7 +43,7 @@ impl Registers {
             }
             return;
         }
-        let started = self.started_at;
+        let started = self.process_started_at;
         self.replicas
             .entry(workload.clone())
             .or_insert_with(|| Replica::new(started))
@@ -271,7 +271,7 @@ impl Registers {
             });
         }
         let now = ctx.now.mono;
-        let mut requested: BTreeSet<Key> =
+        let mut requested: BTreeSet<RegisterKey> =
             sources.values().flat_map(|source| source.keys_in_flight(now)).cloned().collect();
         copying.next_step_at = now + source::POLL_INTERVAL;
         for (node, source) in &mut sources {
@@ -314,7 +314,7 @@ impl Registers {
         if !copying.is_nearly_complete && (objects.is_nearly_complete() || skips) {
             copying.is_nearly_complete = true;
             if copying.plan.goal == CopyGoal::PrepareForVoterChange {
-                self.unreported_copy_results.push((workload.clone(), CopyResult::NearlyComplete));
+                self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::NearlyComplete));
             }
         }
         copying.completed_source_mask.is_some() && (copying.object_copy.is_complete() || skips)
@@ -344,10 +344,10 @@ impl Registers {
                     None,
                 );
             }
-            return self.unreported_copy_results.push((workload.clone(), CopyResult::CaughtUp));
+            return self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::CaughtUp));
         }
         let (base, voters) = &plan.source_voter_set;
-        let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.ballot(key));
+        let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.accepted_ballot(key));
         let mut unconfirmed: Vec<_> =
             newer.map(|(key, (ballot, content, _))| (key, (ballot, content))).collect();
         if !plan.keeps_local_replica {
@@ -373,6 +373,6 @@ impl Registers {
             replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
         ));
         let change = if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { *base };
-        self.unreported_copy_results.push((workload.clone(), CopyResult::ReadyToVote(change)));
+        self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::ReadyToVote(change)));
     }
 }

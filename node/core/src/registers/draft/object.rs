@@ -17,15 +17,15 @@ impl RegisterDraft<'_> {
         let after = value.as_deref().map_or(0, |value| object::counted(self.key, value));
         // Size of the container without this object.
         let other_bytes = self.store_size_bytes.saturating_sub(before);
-        if after > before && other_bytes.saturating_add(after) > self.limits.bytes_max {
-            return Err(Refused(object::full(self.limits.bytes_max)));
+        if after > before && other_bytes.saturating_add(after) > self.limits.total_bytes_max {
+            return Err(Refused(object::full(self.limits.total_bytes_max)));
         }
         self.is_modified = true;
         // If no object has been committed yet, the register expires together with its uploads.
         self.content.expires = entry.current.is_none().then(|| self.now + UPLOAD_TIME_MAX);
         self.content.value = value.map(Into::into);
         let ObjectChange::Begin(_) = change else { return Ok(Piece::Done) };
-        let free_bytes = self.limits.bytes_max.saturating_sub(other_bytes);
+        let free_bytes = self.limits.total_bytes_max.saturating_sub(other_bytes);
         Ok(Piece::Number(i64::try_from(free_bytes).unwrap_or(i64::MAX)))
     }
 }

@@ -38,7 +38,8 @@ impl Registers {
             .ballot_state_by_workload
             .get(&register.0)
             .map_or(Duration::ZERO, |b| b.average_write_time);
-        let pause = Backoff { initial: CONFLICT_BACKOFF.initial.max(write_time), ..CONFLICT_BACKOFF };
+        let pause =
+            Backoff { initial_delay: CONFLICT_BACKOFF.initial_delay.max(write_time), ..CONFLICT_BACKOFF };
         let longest = pause.delay_after_failures(failures);
         // The nodes are not voting yet, or do not yet recognise this node as a client. This is not a
         // conflict.
@@ -51,7 +52,7 @@ impl Registers {
         self.proposer_state.enter_stage(ctx, register, RoundStage::BackingOff, until);
         // A single refusal may come from a voter that has just started.
         if refused > 0 && failures > 1 {
-            self.write_coordinator_selector.mark_busy(ctx.now.mono, &register.0);
+            self.write_coordinator_selector.mark_stores_contended(ctx.now.mono, &register.0);
         }
         if refused > 0 {
             let ballots = self.proposer_state.ballot_state_by_workload.entry(register.0.clone()).or_default();
@@ -86,7 +87,7 @@ impl Registers {
             let voters = view.store_lookup.voters(&register.0).filter(|voters| *voters != round.voters);
             let (is_paused, is_refused) =
                 (matches!(round.stage, RoundStage::BackingOff), round.has_refusals());
-            if let RoundStage::Forwarded(coordinator) = round.stage {
+            if let RoundStage::AwaitingCoordinator(coordinator) = round.stage {
                 self.on_forward_failed(ctx, &register, coordinator);
                 continue;
             }

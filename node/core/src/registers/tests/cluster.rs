@@ -123,7 +123,7 @@ impl TestCluster {
             members: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             voter_count: voters,
-            limits: StoreLimits { bytes_max: 1 << 20, ttl: None },
+            limits: StoreLimits { total_bytes_max: 1 << 20, value_ttl: None },
             loss_percent: 0,
             delay_max_ms: 10,
             concurrency_max: 6,
@@ -255,8 +255,8 @@ impl TestCluster {
                 RegisterOperation::Read(parse_number(values[0].as_ref()))
             }
             (RegisterOperation::Write(value), StoreOutcome::Done) => RegisterOperation::Write(value),
-            (RegisterOperation::Swap(expected, new, _), StoreOutcome::Swapped(done)) => {
-                RegisterOperation::Swap(expected, new, done)
+            (RegisterOperation::CompareAndSwap(expected, new, _), StoreOutcome::Swapped(done)) => {
+                RegisterOperation::CompareAndSwap(expected, new, done)
             }
             (RegisterOperation::Add(delta, _), StoreOutcome::Number(sum)) => {
                 RegisterOperation::Add(delta, sum as u64)
@@ -280,7 +280,7 @@ impl TestCluster {
         let operation = match op {
             RegisterOperation::Read(_) => StoreOperation::Get(vec![key]),
             RegisterOperation::Write(value) => StoreOperation::Set(vec![(key, value.map(digits))]),
-            RegisterOperation::Swap(expected, new, _) => {
+            RegisterOperation::CompareAndSwap(expected, new, _) => {
                 StoreOperation::Swap(key, expected.map(digits), digits(new))
             }
             RegisterOperation::Add(delta, _) => StoreOperation::Add(key, delta as i64),

@@ -30,9 +30,9 @@ fn a_write_on_one_node_is_visible_on_another() {
     cluster.submit(0, "a", RegisterOperation::Read(None));
     cluster.advance_ms(100);
     assert_eq!(last_read(&cluster, "a"), Some(7));
-    cluster.submit(1, "a", RegisterOperation::Swap(Some(7), 8, false));
+    cluster.submit(1, "a", RegisterOperation::CompareAndSwap(Some(7), 8, false));
     cluster.advance_ms(100);
-    cluster.submit(2, "a", RegisterOperation::Swap(Some(7), 9, false));
+    cluster.submit(2, "a", RegisterOperation::CompareAndSwap(Some(7), 9, false));
     cluster.advance_ms(100);
     cluster.submit(3, "a", RegisterOperation::Read(None));
     cluster.advance_ms(100);
@@ -78,7 +78,7 @@ fn deleted_and_expired_values_are_removed_from_all_disks() {
     cluster.advance_ms(400_000);
     let entries = |cluster: &TestCluster| (0..3).map(|i| cluster.disk_entry_count(i)).collect::<Vec<_>>();
     assert_eq!(entries(&cluster), [1, 1, 1]);
-    cluster.limits.ttl = Some(Duration::from_secs(10));
+    cluster.limits.value_ttl = Some(Duration::from_secs(10));
     cluster.submit(1, "b", RegisterOperation::Write(Some(3)));
     cluster.advance_ms(9_000);
     cluster.submit(0, "b", RegisterOperation::Read(None));
@@ -142,7 +142,7 @@ fn run_with_faults(seed: u64) -> TestCluster {
             let op = match (key, cluster.rng.random_range(0..5)) {
                 (_, 0 | 1) => RegisterOperation::Read(None),
                 ("c", _) => RegisterOperation::Add(1, 0),
-                (_, 2) => RegisterOperation::Swap(last, fresh, false),
+                (_, 2) => RegisterOperation::CompareAndSwap(last, fresh, false),
                 (_, 3) if cluster.rng.random_range(0..4) == 0 => RegisterOperation::Write(None),
                 _ => RegisterOperation::Write(Some(fresh)),
             };
@@ -192,7 +192,7 @@ fn a_busy_store_stays_linearizable_when_its_coordinator_crashes() {
                 let fresh = cluster.unique_value();
                 let op = match cluster.rng.random_range(0..4) {
                     0 => RegisterOperation::Read(None),
-                    1 => RegisterOperation::Swap(None, fresh, false),
+                    1 => RegisterOperation::CompareAndSwap(None, fresh, false),
                     _ => RegisterOperation::Write(Some(fresh)),
                 };
                 cluster.submit(i, key, op);

@@ -36,7 +36,7 @@ fn list_objects(cluster: &mut TestCluster) -> Vec<String> {
 #[test]
 fn a_container_lists_only_committed_objects_and_enforces_its_size_limit() {
     let mut cluster = TestCluster::new(3, 3, 1);
-    cluster.limits.bytes_max = 10 * MIB;
+    cluster.limits.total_bytes_max = 10 * MIB;
     let free_bytes = |outcome| match outcome {
         Ok(StoreOutcome::Number(free_bytes)) => free_bytes as u64,
         other => panic!("{other:?}"),
@@ -90,7 +90,7 @@ type Collector = (usize, &'static str, UploadId, CollectStage);
 fn run_with_faults(seed: u64) -> (usize, usize) {
     let (mut cluster, store) = (TestCluster::new(5, 3, seed), object::index_of("images"));
     (cluster.loss_percent, cluster.delay_max_ms) = ([0, 2, 20][seed as usize % 3], 2_000);
-    cluster.limits.bytes_max = 1_000 * MIB;
+    cluster.limits.total_bytes_max = 1_000 * MIB;
     let (mut uploads, mut collectors): (Vec<Uploader>, Vec<Collector>) = Default::default();
     let mut held: Vec<BTreeMap<UploadId, &'static str>> = vec![BTreeMap::new(); 3];
     let (mut deleted, mut finished, mut count) = (BTreeSet::new(), 0, 0);

@@ -23,7 +23,7 @@ impl Zones {
     /// Publishes the zone's summary if it has changed or is due for a refresh.
     pub fn publish_summary(&mut self, ctx: &mut Context, view: &LocalNodeView<'_>) {
         let now = ctx.now.mono;
-        let Some(gate) = &self.own_gateway else { return };
+        let Some(gate) = &self.own_gateway_state else { return };
         let (leads, generation, is_contradicted) =
             (gate.is_leader, gate.generation, gate.has_conflicting_summary);
         let mut looked = false;
@@ -48,7 +48,7 @@ impl Zones {
                 now.since(*at) >= wait
             }
         };
-        if let Some(gate) = self.own_gateway.as_mut().filter(|_| looked) {
+        if let Some(gate) = self.own_gateway_state.as_mut().filter(|_| looked) {
             gate.capacity_checked_at = now;
         }
         if due {
@@ -59,7 +59,7 @@ impl Zones {
             } else {
                 ctx.publish_record(RecordKind::SUMMARY, &key, body, Vec::new());
             }
-            if let Some(gate) = &mut self.own_gateway {
+            if let Some(gate) = &mut self.own_gateway_state {
                 (gate.last_summary, gate.has_conflicting_summary) = (Some((summary, now)), false);
             }
         }
@@ -72,7 +72,7 @@ impl Zones {
         generation: u64,
         with_capacity: bool,
     ) -> Summary {
-        let gate = self.own_gateway.as_ref();
+        let gate = self.own_gateway_state.as_ref();
         let named = |list: fn(&GatewayState) -> &BTreeSet<NodeId>| {
             gate.map(|gate| list(gate).iter().copied().collect()).unwrap_or_default()
         };

@@ -88,7 +88,7 @@ pub struct DrainReport {
     secrets_at_risk: Vec<(String, u32, bool)>,
     /// The workload components that the reporting node stores.
     #[n(7)]
-    components: Vec<Hash>,
+    stored_components: Vec<Hash>,
     /// A subset of the live members of the reporting node's zone. The querying node uses it to detect newly
     /// joined members that are missing from its own view.
     #[n(8)]
@@ -143,7 +143,7 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
         handle.actor.query_node(Node::components).await?.into_iter().take(REPORTED_COMPONENTS_MAX)
     {
         if handle.net.has_blob(component).await.unwrap_or(false) {
-            report.components.push(component);
+            report.stored_components.push(component);
         }
     }
     Some(report)
@@ -168,7 +168,7 @@ fn job_needing_this_node(
     job: &JobReport,
     alive: &[NodeId],
 ) -> Option<(WorkloadName, bool)> {
-    let ticket = Record::open(&job.ticket, handle.actor.mesh(), &Strict).ok()?;
+    let ticket = Record::open(&job.ticket, handle.actor.mesh_id(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok()?;
     let others = spec.stewards.iter().filter(|node| **node != handle.actor.id() && alive.contains(node));
     let is_finished = spec.cancelled || job.lots.len() >= spec.lots() as usize;
@@ -282,7 +282,7 @@ async fn get_drain_status(
     // If a node could not be queried, it may have any component.
     if facts.schedulable_nodes.len() <= QUERIED_PEERS_MAX {
         let lists = stores.into_iter().map(|reply| match reply {
-            Reply::Report(report) => Some(report.components),
+            Reply::Report(report) => Some(report.stored_components),
             Reply::UnsupportedVersion | Reply::NotRunning | Reply::Unresponsive => None,
         });
         facts.components_on_other_nodes = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());

@@ -8,7 +8,7 @@ mod voters;
 
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
-use crate::peers::tickets::Tickets;
+use crate::peers::tickets::TicketService;
 use crate::queries::{ProviderQueries, outages};
 use crate::view;
 use axum::Json;
@@ -30,7 +30,7 @@ pub fn of(
     providers: &ProviderQueries,
     stores: &StoreDriver,
     clock: &MeshClock,
-    tickets: Option<Arc<Tickets>>,
+    tickets: Option<Arc<TicketService>>,
 ) -> Routes {
     let actor = &drain.actor;
     let mut reading = voters::read_routes()

@@ -106,9 +106,11 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
             .iter_mut()
             .find(|store| store.name == usage.name && store.container == usage.is_container)
         {
-            Some(store) => store.bytes = usage.bytes,
-            None => stores
-                .push(StoreInfo { bytes: usage.bytes, ..info(&usage.name, usage.is_container, None, None) }),
+            Some(store) => store.bytes = usage.size_bytes,
+            None => stores.push(StoreInfo {
+                bytes: usage.size_bytes,
+                ..info(&usage.name, usage.is_container, None, None)
+            }),
         }
     }
     if stores.is_empty() {

@@ -62,7 +62,7 @@ impl<'a> RevocationAnalysis<'a> {
     }
 
     fn build_key_report(&self, now: Wall) -> KeyReport {
-        let records = self.node.winning_records().into_iter();
+        let records = self.node.effective_records().into_iter();
         let mut dependents: Vec<Dependent> =
             records.filter_map(|record| self.describe_affected_record(record)).collect();
         dependents.sort_by_key(|dependent| dependent.kind);

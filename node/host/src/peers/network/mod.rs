@@ -88,7 +88,7 @@ pub struct Network {
     pub(crate) started_at: Instant,
     records_changed: Notify,
     /// The relay's count of dropped packets, and the time at which the count last grew.
-    relay_drops: Mutex<(u64, Option<Instant>)>,
+    relay_dropped_packets: Mutex<(u64, Option<Instant>)>,
 }
 
 impl Network {
@@ -117,7 +117,7 @@ impl Network {
             unresolved_peers: Mutex::new(pending),
             started_at: Instant::now(),
             records_changed: Notify::new(),
-            relay_drops: Mutex::default(),
+            relay_dropped_packets: Mutex::default(),
         }
     }
 
@@ -150,7 +150,7 @@ impl Network {
 
     /// Returns whether the relay's count of dropped packets, currently `count`, has grown recently.
     pub(crate) fn has_relay_dropped_recently(&self, count: u64) -> bool {
-        let mut drops = self.relay_drops.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut drops = self.relay_dropped_packets.lock().unwrap_or_else(PoisonError::into_inner);
         if count > drops.0 {
             *drops = (count, Some(Instant::now()));
         }

@@ -30,7 +30,7 @@ static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_LOOKUPS_MAX);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnAddresses {
     /// Each address given with `--advertise`, with the result of resolving it.
-    pub advertised: Vec<AdvertisedAddress>,
+    pub advertised_addresses: Vec<AdvertisedAddress>,
     /// The state of the port mapping, or `None` without `--port-mapping`.
     pub port_mapping: Option<PortMappingState>,
 }
@@ -38,7 +38,7 @@ pub struct OwnAddresses {
 /// An advertised address and the result of resolving it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdvertisedAddress {
-    pub target: HostPort,
+    pub configured_address: HostPort,
     /// The addresses from the last successful lookup. A DNS outage does not withdraw them.
     pub addresses: Vec<SocketAddr>,
     /// The error of the last DNS lookup, or `None` if that lookup did not fail.
@@ -48,19 +48,20 @@ pub struct AdvertisedAddress {
 impl OwnAddresses {
     pub(super) fn new(options: &NetworkOptions) -> Self {
         let unresolved = |target: &HostPort| AdvertisedAddress {
-            target: target.clone(),
+            configured_address: target.clone(),
             addresses: target.socket_addr().into_iter().collect(),
             error: None,
         };
         Self {
-            advertised: options.advertised_addresses.iter().map(unresolved).collect(),
+            advertised_addresses: options.advertised_addresses.iter().map(unresolved).collect(),
             port_mapping: options.port_mapping.then_some(PortMappingState::Pending),
         }
     }
 
     /// Returns this node's advertised addresses, followed by the addresses that the router has mapped.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        let advertised = self.advertised.iter().flat_map(|resolution| resolution.addresses.iter().copied());
+        let advertised =
+            self.advertised_addresses.iter().flat_map(|resolution| resolution.addresses.iter().copied());
         let mut all = Vec::new();
         for address in advertised.chain(self.port_mapping.iter().flat_map(PortMappingState::addresses)) {
             if !all.contains(&address) {
@@ -73,7 +74,7 @@ impl OwnAddresses {
     /// Returns whether every DNS lookup and the port mapping have succeeded or failed at least once.
     pub(super) fn is_initial_discovery_complete(&self) -> bool {
         self.port_mapping != Some(PortMappingState::Pending)
-            && self.advertised.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
+            && self.advertised_addresses.iter().all(|name| !name.addresses.is_empty() || name.error.is_some())
     }
 }
 
@@ -119,7 +120,7 @@ pub(super) async fn publish_address_changes(handle: NetworkHandle) {
         }
         tokio::select! {
             changed = addresses.changed() => if changed.is_err() { return },
-            () = handle.actor.stopped() => return,
+            () = handle.actor.wait_until_stopped() => return,
         }
     }
 }
@@ -132,7 +133,7 @@ pub(super) async fn resolve_advertised_names_periodically(handle: NetworkHandle,
             let result = resolve_host_port(target).await.and_then(|found| without_loopback(found, listen));
             let pause = if result.is_ok() { LOOKUP_REFRESH_INTERVAL } else { LOOKUP_RETRY_INTERVAL };
             update_own_addresses(&handle, |own| {
-                let Some(resolution) = own.advertised.get_mut(index) else { return };
+                let Some(resolution) = own.advertised_addresses.get_mut(index) else { return };
                 resolution.error = result.as_ref().err().map(ToString::to_string);
                 if let Ok(addresses) = result {
                     resolution.addresses = addresses;
@@ -143,7 +144,7 @@ pub(super) async fn resolve_advertised_names_periodically(handle: NetworkHandle,
     };
     tokio::select! {
         _ = join_all(targets.iter().enumerate().map(|(index, target)| follow(index, target))) => {}
-        () = handle.actor.stopped() => {}
+        () = handle.actor.wait_until_stopped() => {}
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn track_addresses(handle: NetworkHandle) {
             network.records_changed.notified().await;
         };
         let updates = tokio::select! {
-            () = handle.actor.stopped() => return,
+            () = handle.actor.wait_until_stopped() => return,
             () = records_changed => {
                 let Some(members) = handle.actor.query_node(member_addresses).await else { return };
                 next_read = tokio::time::Instant::now() + RECORD_SCAN_INTERVAL_MIN;
@@ -82,8 +82,12 @@ fn member_addresses(node: &Node) -> BTreeMap<NodeId, Member> {
 /// Returns the peers that have a working link. Peers that were declared down are excluded, because a link
 /// stays open for a while after its path has failed.
 async fn reachable_peers(handle: &NetworkHandle) -> BTreeSet<NodeId> {
-    let paths =
-        handle.net.path_report().peer_paths.into_iter().filter(|path| !matches!(path.path, PathKind::None));
+    let paths = handle
+        .net
+        .path_report()
+        .peer_paths
+        .into_iter()
+        .filter(|path| !matches!(path.path, PathKind::NoDataPath));
     let mut peers: BTreeSet<NodeId> = paths.map(|path| path.peer).collect();
     peers.retain(|peer| handle.net.is_up(*peer));
     let alive = handle.actor.query_node(move |node| {

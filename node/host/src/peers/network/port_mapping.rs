@@ -56,7 +56,7 @@ pub(super) async fn maintain_port_mapping(handle: NetworkHandle, listen: SocketA
         [Protocol::Udp, Protocol::Tcp].map(|protocol| Client::new(Config { protocol, ..Config::default() }));
     tokio::select! {
         () = track_mappings(&handle, &udp, &tcp, port) => {}
-        () = handle.actor.stopped() => {}
+        () = handle.actor.wait_until_stopped() => {}
     }
     let _ = timeout(MAPPING_RELEASE_TIMEOUT, async {
         tokio::join!(release_mapping(&udp), release_mapping(&tcp))

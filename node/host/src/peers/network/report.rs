@@ -13,7 +13,7 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
     let report = handle.net.path_report();
     let (network, found) = (&handle.state, report.peer_paths);
     let own = network.own_addresses();
-    let unresolved = own.advertised.iter().filter(|name| name.addresses.is_empty());
+    let unresolved = own.advertised_addresses.iter().filter(|name| name.addresses.is_empty());
     let view = NetworkView {
         addresses: node_record_addresses(
             &network.options.advertised_addresses,
@@ -23,7 +23,7 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
         observed: report.observed_addresses,
         nat: match report.nat_type {
             traversal::NatType::Unknown => Nat::Unknown,
-            traversal::NatType::None => Nat::None,
+            traversal::NatType::NoNat => Nat::None,
             traversal::NatType::ConsistentMapping => Nat::Consistent,
             traversal::NatType::PresentButUnclassified => Nat::Undetermined,
             traversal::NatType::Symmetric => Nat::Symmetric,
@@ -32,7 +32,7 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
         fallback_port: network.options.fallback_port,
         mapped: own.port_mapping.as_ref().map(|mapping| mapping.addresses()),
         proxy: traversal::configured_proxy_url(),
-        unresolved: unresolved.map(|name| name.target.to_string()).collect(),
+        unresolved: unresolved.map(|name| name.configured_address.to_string()).collect(),
     };
     let peers = handle.actor.query_node(move |node| peer_paths(node, &found)).await.unwrap_or_default();
     Paths { network: view, peers }
@@ -41,8 +41,12 @@ pub async fn report_paths(handle: &NetworkHandle) -> Paths {
 /// Returns the linked peers that have a working path. This excludes some linked peers, because a link whose
 /// path has failed stays open until it times out.
 pub fn peers_with_working_path(handle: &NetworkHandle) -> Vec<NodeId> {
-    let lost =
-        handle.net.path_report().peer_paths.into_iter().filter(|path| path.path == traversal::PathKind::None);
+    let lost = handle
+        .net
+        .path_report()
+        .peer_paths
+        .into_iter()
+        .filter(|path| path.path == traversal::PathKind::NoDataPath);
     let lost: BTreeSet<NodeId> = lost.map(|path| path.peer).collect();
     handle.net.peers().into_iter().filter(|peer| !lost.contains(peer)).collect()
 }
@@ -71,7 +75,7 @@ fn peer_paths(node: &Node, found: &[PeerPath]) -> Vec<PeerPathView> {
 }
 
 fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
-    let (reason, why) = match &path.reason {
+    let (reason, why) = match &path.selection_reason {
         Reason::UdpDialSucceeded => (PathReason::Dialled, "UDP worked when the link was opened".to_owned()),
         Reason::FoundByProbing => {
             (PathReason::Upgraded, "found by hole punching or at a new address".to_owned())
@@ -84,7 +88,7 @@ fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
         Reason::NoResponse => (PathReason::Silent, "no response on any path".to_owned()),
     };
     let mut view = PathView::new(PathKind::None, reason, &why);
-    if let Reason::RelayingDisabledOnPath { first_relay: by } = &path.reason {
+    if let Reason::RelayingDisabledOnPath { first_relay: by } = &path.selection_reason {
         view.refused_by = Some(name(*by));
     }
     match &path.path {
@@ -92,11 +96,11 @@ fn path_view(path: &PeerPath, name: impl Fn(NodeId) -> String) -> PathView {
             (view.kind, view.address) = (PathKind::Direct, Some(*address))
         }
         traversal::PathKind::Tcp => view.kind = PathKind::Tcp,
-        traversal::PathKind::Relayed { via, relay_count: hops } => {
+        traversal::PathKind::Relayed { first_relay: via, relay_count: hops } => {
             (view.kind, view.hops) = (PathKind::Relayed, Some(*hops));
             (view.via, view.via_name) = (Some(*via), Some(name(*via)));
         }
-        traversal::PathKind::None => {}
+        traversal::PathKind::NoDataPath => {}
     }
     view
 }

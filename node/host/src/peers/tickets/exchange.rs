@@ -1,7 +1,7 @@
 //! Keeps this node's ledger equal to those of the other admitting nodes.
 
-use super::transport::{self, Replies};
-use super::{LedgerError, Tickets};
+use super::transport::{self, OfferReplies};
+use super::{LedgerError, TicketService};
 use orbweave_api::ticket::UnreachedAdmitter;
 use orbweave_dir::random_bytes;
 use orbweave_model::{Hash, NodeId};
@@ -19,14 +19,14 @@ const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
 pub struct LedgerExchange {
     pub started_at: Instant,
     /// This node, and the nodes whose reply was verified.
-    pub confirmed: BTreeSet<NodeId>,
+    pub confirmed_nodes: BTreeSet<NodeId>,
     /// The nodes and zones that were addressed, and did not reply.
-    pub silent: Vec<UnreachedAdmitter>,
+    pub silent_admitters: Vec<UnreachedAdmitter>,
     /// Whether a node replied to a probe that its ledger differs.
-    has_difference: bool,
+    ledgers_differ: bool,
 }
 
-impl Tickets {
+impl TicketService {
     pub(super) async fn exchange_periodically(self: Arc<Self>) {
         let mut interval = EXCHANGE_INTERVAL_MIN;
         loop {
@@ -34,7 +34,7 @@ impl Tickets {
             if let Err(LedgerError::Failed(error)) = self.exchange_if_different(Instant::now()).await {
                 tracing::warn!(%error, "cannot store the tickets of other admitting nodes");
             }
-            interval = match timeout(interval, self.exchange_wanted.notified()).await {
+            interval = match timeout(interval, self.exchange_signal.notified()).await {
                 Ok(()) => EXCHANGE_INTERVAL_MIN,
                 Err(_) => EXCHANGE_INTERVAL_MAX.min(2 * interval),
             };
@@ -42,7 +42,7 @@ impl Tickets {
     }
 
     /// Exchanges ledgers with all other admitting nodes, unless an exchange has started after `since`.
-    pub(super) async fn exchange(
+    pub(super) async fn exchange_ledgers(
         self: &Arc<Self>,
         since: Instant,
     ) -> Result<Arc<LedgerExchange>, LedgerError> {
@@ -50,11 +50,11 @@ impl Tickets {
         if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
             return Ok(Arc::clone(exchange));
         }
-        let exchange = self.send_and_merge(TicketLedger::offer).await?;
+        let exchange = self.send_and_merge(TicketLedger::encode_offer).await?;
         Ok(Arc::clone(last.insert(exchange)))
     }
 
-    /// Like [`Self::exchange`], but sends a probe first, and the ledger only if another node's differs.
+    /// Like [`Self::exchange_ledgers`], but sends a probe first, and the ledger only if another node's differs.
     pub(super) async fn exchange_if_different(
         self: &Arc<Self>,
         since: Instant,
@@ -63,9 +63,9 @@ impl Tickets {
         if let Some(exchange) = last.as_ref().filter(|exchange| exchange.started_at > since) {
             return Ok(Arc::clone(exchange));
         }
-        let mut exchange = self.send_and_merge(TicketLedger::probe).await?;
-        if exchange.has_difference {
-            exchange = self.exchange(Instant::now()).await?;
+        let mut exchange = self.send_and_merge(TicketLedger::encode_probe).await?;
+        if exchange.ledgers_differ {
+            exchange = self.exchange_ledgers(Instant::now()).await?;
         }
         Ok(Arc::clone(last.insert(exchange)))
     }
@@ -76,9 +76,10 @@ impl Tickets {
     ) -> Result<Arc<LedgerExchange>, LedgerError> {
         let started_at = Instant::now();
         let nonce = random_bytes().map_err(|e| LedgerError::Failed(e.to_string()))?;
-        let (offer, tickets) =
-            self.update(move |ledger, me| (create_offer(ledger, me, nonce), ledger.tickets(me))).await?;
-        let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.holders).collect();
+        let (offer, tickets) = self
+            .update_ledger(move |ledger, me| (create_offer(ledger, me, nonce), ledger.tickets(me)))
+            .await?;
+        let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.storing_nodes).collect();
         let net = self.net.clone();
         let routes = self.actor.query_node(move |node| {
             let mut routes = transport::routes_within_zone(node, &net, &holders);
@@ -86,35 +87,41 @@ impl Tickets {
             routes
         });
         let routes = routes.await.ok_or_else(|| LedgerError::Failed("the node is stopping".to_owned()))?;
-        let Replies { signed, unreached } = transport::send_offer(&self.net, routes, &offer).await;
+        let OfferReplies { signed_replies: signed, unreached_recipients: unreached } =
+            transport::send_offer(&self.net, routes, &offer).await;
         let offer = Hash::of(&offer);
         let merge = move |ledger: &mut TicketLedger, me: &Admitter<'_>| {
             signed.iter().map(|reply| ledger.merge_reply(me, offer, reply)).collect::<Vec<_>>()
         };
-        let senders = self.update(merge).await?;
-        let has_difference = senders.contains(&Err(LedgerUpdateError::Differs));
+        let senders = self.update_ledger(merge).await?;
+        let has_difference = senders.contains(&Err(LedgerUpdateError::LedgersDiffer));
         let confirmed = senders.into_iter().flatten().chain([self.actor.id()]).collect();
         let silent =
             unreached.into_iter().map(|u| UnreachedAdmitter { node: u.node, name: u.name }).collect();
-        Ok(Arc::new(LedgerExchange { started_at, confirmed, silent, has_difference }))
+        Ok(Arc::new(LedgerExchange {
+            started_at,
+            confirmed_nodes: confirmed,
+            silent_admitters: silent,
+            ledgers_differ: has_difference,
+        }))
     }
 
     /// Returns the nodes and zones that may have missed an exchange. Each holder of `tickets` counts unless its
     /// signed reply has arrived, so a forwarding node cannot hide it.
-    pub(super) async fn unreached(
+    pub(super) async fn unreached_admitters(
         &self,
         exchange: &LedgerExchange,
         tickets: &[TicketSummary],
     ) -> Vec<UnreachedAdmitter> {
-        let mut unreached = exchange.silent.clone();
-        let holders = tickets.iter().flat_map(|ticket| ticket.holders.iter().copied());
+        let mut unreached = exchange.silent_admitters.clone();
+        let holders = tickets.iter().flat_map(|ticket| ticket.storing_nodes.iter().copied());
         let unlisted: BTreeSet<NodeId> =
             holders.filter(|id| !unreached.iter().any(|u| u.node == Some(*id))).collect();
-        for id in unlisted.difference(&exchange.confirmed).copied() {
+        for id in unlisted.difference(&exchange.confirmed_nodes).copied() {
             let name = self.actor.query_node(move |node| node.name(id)).await.unwrap_or_else(|| id.short());
             unreached.push(UnreachedAdmitter { node: Some(id), name });
         }
-        unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed.contains(&id)));
+        unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed_nodes.contains(&id)));
         unreached.sort();
         unreached.dedup();
         unreached

@@ -1,14 +1,14 @@
 //! Serves join requests: issues a certificate if this node may admit, and otherwise forwards the request.
 
 use super::transport::{self, ForwardedJoin, JOIN_QUERY, JoinVerdict};
-use super::{LedgerError, Tickets};
+use super::{LedgerError, TicketService};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_api::handshake::{
-    JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse, TRY_AGAIN, is_temporary_refusal,
+    JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse, TRY_AGAIN_SUFFIX, is_temporary_refusal,
 };
 use orbweave_model::{Hash, NodeId};
-use orbweave_trust::ledger::{Admitter, TicketClaim, TicketProof, TicketRefusal};
+use orbweave_trust::ledger::{Admitter, TicketCredential, TicketProof, TicketRefusal};
 use orbweave_trust::{Certificate, CertificateError, Strict};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,48 +27,56 @@ const FORWARDING_FAN_OUT: usize = 3;
 
 /// A joining node's evidence that it holds a ticket.
 #[derive(Clone)]
-enum Evidence {
+enum TicketEvidence {
     Token([u8; 32]),
     Proof(TicketProof),
 }
 
-impl Evidence {
-    fn claim(&self) -> TicketClaim<'_> {
+impl TicketEvidence {
+    fn as_ticket_claim(&self) -> TicketCredential<'_> {
         match self {
-            Self::Token(token) => TicketClaim::Token(token),
-            Self::Proof(proof) => TicketClaim::Proof(proof),
+            Self::Token(token) => TicketCredential::Token(token),
+            Self::Proof(proof) => TicketCredential::Proof(proof),
         }
     }
 }
 
 /// The outcome of a join request that this node was able to decide: the response, or the reason for refusing.
-type Verdict = Result<Vec<u8>, String>;
+type JoinDecision = Result<Vec<u8>, String>;
 
-impl Tickets {
+impl TicketService {
     /// Handles the join request of `peer`, whose key the connection has authenticated.
-    pub async fn handle_join(self: &Arc<Self>, peer: NodeId, bytes: &[u8]) -> Verdict {
+    pub async fn handle_join(self: &Arc<Self>, peer: NodeId, bytes: &[u8]) -> JoinDecision {
         let request = JoinRequest::decode(bytes).map_err(|e| e.to_string())?;
         let decided = match (request.certificate, TicketProof::decode(bytes)) {
-            (Some(old), _) => self.as_admitter(move |this, me| this.renew(me, peer, &old)).await,
-            (None, Ok(proof)) => match self.redeem(peer, request.name, Evidence::Proof(proof)).await {
+            (Some(old), _) => {
+                self.run_as_admitter(move |this, me| this.renew_certificate(me, peer, &old)).await
+            }
+            (None, Ok(proof)) => match self.redeem(peer, request.name, TicketEvidence::Proof(proof)).await {
                 Err(LedgerError::MayNotAdmit(_)) => return self.forward_join(peer, bytes).await,
                 decided => decided,
             },
-            (None, Err(_)) => self.redeem(peer, request.name, Evidence::Token(request.token)).await,
+            (None, Err(_)) => self.redeem(peer, request.name, TicketEvidence::Token(request.token)).await,
         };
-        decided.unwrap_or_else(refuse_undecided)
+        decided.unwrap_or_else(refuse_temporarily)
     }
 
     /// Handles a join request that a member has forwarded. Only a proof is accepted, because it names `node`.
-    pub(super) async fn handle_forwarded_join(self: &Arc<Self>, node: NodeId, bytes: &[u8]) -> Verdict {
+    pub(super) async fn handle_forwarded_join(self: &Arc<Self>, node: NodeId, bytes: &[u8]) -> JoinDecision {
         let proof = TicketProof::decode(bytes).map_err(|e| e.to_string())?;
-        self.redeem(node, proof.name.clone(), Evidence::Proof(proof)).await.unwrap_or_else(refuse_undecided)
+        self.redeem(node, proof.node_name.clone(), TicketEvidence::Proof(proof))
+            .await
+            .unwrap_or_else(refuse_temporarily)
     }
 
     /// Replaces the certificate of a member that was offline when it expired.
-    fn renew(&self, me: &Admitter<'_>, node: NodeId, old: &[u8]) -> Verdict {
+    fn renew_certificate(&self, me: &Admitter<'_>, node: NodeId, old: &[u8]) -> JoinDecision {
         let old = Certificate::verify_for_renewal(old, me.authority, me.now, &Strict);
-        self.certify(me, node, old.and_then(|old| old.successor(me.authority, me.key.public(), me.now)))
+        self.issue_certificate(
+            me,
+            node,
+            old.and_then(|old| old.successor(me.authority, me.key.public(), me.now)),
+        )
     }
 
     /// Admits a new node. The response is returned only after the ticket's use is persisted and confirmed.
@@ -76,22 +84,22 @@ impl Tickets {
         self: &Arc<Self>,
         node: NodeId,
         name: String,
-        evidence: Evidence,
-    ) -> Result<Verdict, LedgerError> {
+        evidence: TicketEvidence,
+    ) -> Result<JoinDecision, LedgerError> {
         // Validate the name and the key first, so that an invalid request takes no use.
         let draft = move |this: &Self, me: &Admitter<'_>| {
             let draft =
                 Certificate::draft(me.authority, node, &name, me.key.public(), me.now, None, me.now.0);
-            this.certify(me, node, draft)
+            this.issue_certificate(me, node, draft)
         };
-        let verdict = self.as_admitter(draft).await?;
+        let verdict = self.run_as_admitter(draft).await?;
         if verdict.is_err() {
             return Ok(verdict);
         }
-        let id = evidence.claim().ticket();
+        let id = evidence.as_ticket_claim().ticket_id();
         let reserve = || {
             let evidence = evidence.clone();
-            self.update(move |ledger, me| ledger.reserve(me, evidence.claim(), node))
+            self.update_ledger(move |ledger, me| ledger.reserve_use(me, evidence.as_ticket_claim(), node))
         };
         let mut reserved = reserve().await?;
         if reserved == Err(TicketRefusal::Unknown) {
@@ -99,20 +107,20 @@ impl Tickets {
             let since = now.checked_sub(UNKNOWN_TICKET_CACHE_TIME).unwrap_or(now);
             let exchange = self.exchange_if_different(since).await?;
             reserved = reserve().await?;
-            if reserved == Err(TicketRefusal::Unknown) && !exchange.silent.is_empty() {
+            if reserved == Err(TicketRefusal::Unknown) && !exchange.silent_admitters.is_empty() {
                 return Ok(Err(format!(
-                    "no admitting node that could be reached knows the ticket{TRY_AGAIN}"
+                    "no admitting node that could be reached knows the ticket{TRY_AGAIN_SUFFIX}"
                 )));
             }
         }
         if reserved.is_ok() {
             self.publish_reservation(id).await?;
-            reserved = self.update(move |ledger, me| ledger.confirm(me, &id, node)).await?;
-            self.exchange_wanted.notify_one();
+            reserved = self.update_ledger(move |ledger, me| ledger.confirm_use(me, &id, node)).await?;
+            self.exchange_signal.notify_one();
         }
         Ok(match reserved {
             Ok(()) => verdict,
-            Err(refusal @ TicketRefusal::NeedsToken) => Err(format!("{refusal}{TRY_AGAIN}")),
+            Err(refusal @ TicketRefusal::NeedsToken) => Err(format!("{refusal}{TRY_AGAIN_SUFFIX}")),
             Err(refusal) => Err(refusal.to_string()),
         })
     }
@@ -120,24 +128,28 @@ impl Tickets {
     /// Exchanges ledgers after a reservation. Nodes that cannot be reached are skipped, except during startup.
     async fn publish_reservation(self: &Arc<Self>, id: Hash) -> Result<(), LedgerError> {
         loop {
-            let exchange = self.exchange(Instant::now()).await?;
+            let exchange = self.exchange_ledgers(Instant::now()).await?;
             if exchange.started_at >= self.started_at + STARTUP_GRACE {
                 return Ok(());
             }
-            let tickets = self.find(&id.to_string()).await?;
-            if tickets.iter().flat_map(|ticket| &ticket.holders).all(|id| exchange.confirmed.contains(id)) {
+            let tickets = self.find_by_prefix(&id.to_string()).await?;
+            if tickets
+                .iter()
+                .flat_map(|ticket| &ticket.storing_nodes)
+                .all(|id| exchange.confirmed_nodes.contains(id))
+            {
                 return Ok(());
             }
             sleep(STARTUP_RETRY_INTERVAL).await;
         }
     }
 
-    fn certify(
+    fn issue_certificate(
         &self,
         me: &Admitter<'_>,
         node: NodeId,
         draft: Result<Certificate, CertificateError>,
-    ) -> Verdict {
+    ) -> JoinDecision {
         let certificate = draft.map_err(|e| e.to_string())?;
         if certificate.node != node {
             return Err("the certificate belongs to another node".to_owned());
@@ -152,20 +164,23 @@ impl Tickets {
     }
 
     /// Forwards a request with a proof to admitting nodes of this zone, and returns the first final verdict.
-    async fn forward_join(&self, node: NodeId, request: &[u8]) -> Verdict {
-        let _permit =
-            self.forwarding_permits.try_acquire().map_err(|_| format!("the member is busy{TRY_AGAIN}"))?;
+    async fn forward_join(&self, node: NodeId, request: &[u8]) -> JoinDecision {
+        let _permit = self
+            .forwarding_permits
+            .try_acquire()
+            .map_err(|_| format!("the member is busy{TRY_AGAIN_SUFFIX}"))?;
         let net = self.net.clone();
         let routes =
             self.actor.query_node(move |node| transport::routes_within_zone(node, &net, &BTreeSet::new()));
-        let admitters = routes.await.unwrap_or_default().into_iter().flat_map(|route| route.via);
+        let admitters = routes.await.unwrap_or_default().into_iter().flat_map(|route| route.next_hops);
         let message = ForwardedJoin { node, request: request.to_vec().into() };
         let mut calls = FuturesUnordered::new();
         for admitter in admitters.take(FORWARDING_FAN_OUT) {
             calls.push(transport::call::<JoinVerdict>(&self.net, admitter, JOIN_QUERY, &message));
         }
-        let mut reason =
-            format!("the member may not admit nodes, and reaches none in its zone that may{TRY_AGAIN}");
+        let mut reason = format!(
+            "the member may not admit nodes, and reaches none in its zone that may{TRY_AGAIN_SUFFIX}"
+        );
         while let Some(outcome) = calls.next().await {
             match outcome {
                 Ok(Some(JoinVerdict { refusal: None, response })) => return Ok(response.into()),
@@ -182,12 +197,12 @@ impl Tickets {
 
 /// Refuses a request that another node, or this node later, may accept. The peer is not authenticated, so paths and
 /// other details go only to the log.
-fn refuse_undecided(error: LedgerError) -> Verdict {
+fn refuse_temporarily(error: LedgerError) -> JoinDecision {
     Err(match error {
-        LedgerError::MayNotAdmit(_) => format!("the node has no valid admission key{TRY_AGAIN}"),
+        LedgerError::MayNotAdmit(_) => format!("the node has no valid admission key{TRY_AGAIN_SUFFIX}"),
         LedgerError::Failed(error) => {
             tracing::warn!(%error, "cannot record the use of a ticket");
-            format!("the node cannot record the use of the ticket on its disk{TRY_AGAIN}")
+            format!("the node cannot record the use of the ticket on its disk{TRY_AGAIN_SUFFIX}")
         }
     })
 }

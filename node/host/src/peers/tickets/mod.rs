@@ -34,10 +34,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Instant, timeout};
-use transport::{ForwardedJoin, JoinVerdict, MESSAGE_BYTES_MAX, Offer, Replies, Scope};
+use transport::{ForwardedJoin, JoinVerdict, MESSAGE_BYTES_MAX, Offer, OfferReplies, Scope};
 
 /// Maximum number of offers that are served concurrently, in total and for one peer.
-const OFFERS_MAX: usize = 8;
+const CONCURRENT_OFFERS_MAX: usize = 8;
 const OFFERS_PER_PEER_MAX: usize = 3;
 /// Maximum number of join requests that this node forwards concurrently, and that it serves for one peer.
 const FORWARDED_JOINS_MAX: usize = 32;
@@ -47,20 +47,20 @@ const ADDRESSES_PER_ADMITTER_MAX: usize = 2;
 const ID_DIGITS_MIN: usize = 10;
 
 /// A node's ticket service.
-pub struct Tickets {
+pub struct TicketService {
     dir: StateDir,
     genesis: Vec<u8>,
     authority: Arc<ArcSwap<Authority>>,
     actor: ActorHandle,
     net: Net,
     clock: MeshClock,
-    file: LedgerFile,
+    ledger_file: LedgerFile,
     started_at: Instant,
     /// The latest exchange. It is locked during an exchange, so that concurrent callers share the next one.
     last_exchange: Mutex<Option<Arc<LedgerExchange>>>,
     /// The same for exchanges that start with a probe.
     last_probe: Mutex<Option<Arc<LedgerExchange>>>,
-    exchange_wanted: Notify,
+    exchange_signal: Notify,
     offer_permits: (PeerSemaphores, Semaphore),
     forwarded_join_permits: PeerSemaphores,
     forwarding_permits: Semaphore,
@@ -85,7 +85,7 @@ impl From<LedgerError> for ApiError {
     }
 }
 
-impl Tickets {
+impl TicketService {
     /// Creates the service, and starts its periodic exchanges, which end with the node.
     pub fn start(
         dir: StateDir,
@@ -93,9 +93,9 @@ impl Tickets {
         authority: Arc<ArcSwap<Authority>>,
         (actor, net, clock): (ActorHandle, Net, MeshClock),
     ) -> Arc<Self> {
-        let stopped = actor.stopped();
+        let stopped = actor.wait_until_stopped();
         let tickets = Arc::new(Self {
-            file: LedgerFile::new(dir.clone()),
+            ledger_file: LedgerFile::new(dir.clone()),
             dir,
             genesis,
             authority,
@@ -105,8 +105,8 @@ impl Tickets {
             started_at: Instant::now(),
             last_exchange: Mutex::default(),
             last_probe: Mutex::default(),
-            exchange_wanted: Notify::new(),
-            offer_permits: (PeerSemaphores::new(OFFERS_PER_PEER_MAX), Semaphore::new(OFFERS_MAX)),
+            exchange_signal: Notify::new(),
+            offer_permits: (PeerSemaphores::new(OFFERS_PER_PEER_MAX), Semaphore::new(CONCURRENT_OFFERS_MAX)),
             forwarded_join_permits: PeerSemaphores::new(FORWARDED_JOINS_MAX),
             forwarding_permits: Semaphore::new(FORWARDED_JOINS_MAX),
         });
@@ -122,7 +122,7 @@ impl Tickets {
 
     /// Schedules an exchange, because the new link may lead to an admitting node that has missed changes.
     pub fn handle_new_link(&self) {
-        self.exchange_wanted.notify_one();
+        self.exchange_signal.notify_one();
     }
 
     /// Creates a ticket, and copies it to the admitting nodes that can be reached. The addresses of those in this
@@ -139,22 +139,27 @@ impl Tickets {
             }
         }
         let this = Arc::clone(self);
-        let issued = tokio::task::spawn_blocking(move || this.issue(addresses, uses, ttl)).await;
+        let issued = tokio::task::spawn_blocking(move || this.issue_locally(addresses, uses, ttl)).await;
         let ticket = issued.map_err(|e| ApiError::internal(e.to_string()))??;
         // The ticket already works here, and periodic exchanges make up for a failure.
-        let _ = self.exchange(Instant::now()).await;
+        let _ = self.exchange_ledgers(Instant::now()).await;
         Ok(ticket)
     }
 
     /// Creates a ticket and persists it on this node. Blocks on the disk.
-    pub fn issue(&self, addresses: Vec<SocketAddr>, uses: u32, ttl: Duration) -> Result<Ticket, ApiError> {
+    pub fn issue_locally(
+        &self,
+        addresses: Vec<SocketAddr>,
+        uses: u32,
+        ttl: Duration,
+    ) -> Result<Ticket, ApiError> {
         let token = random_bytes().map_err(|e| ApiError::internal(e.to_string()))?;
         let expires = wall_now() + ttl;
         let issue =
-            |me: &Admitter<'_>| self.file.update(me, |ledger| ledger.issue(me, &token, uses, expires));
+            |me: &Admitter<'_>| self.ledger_file.update(me, |ledger| ledger.issue(me, &token, uses, expires));
         match self.with_admission_key(issue)?.map_err(LedgerError::Failed)? {
             Ok(()) => Ok(Ticket {
-                mesh: self.actor.mesh(),
+                mesh: self.actor.mesh_id(),
                 issuer: self.actor.id(),
                 addresses,
                 token,
@@ -170,9 +175,9 @@ impl Tickets {
     /// Lists the unexpired tickets of all admitting nodes that can be reached.
     pub async fn list(self: &Arc<Self>) -> Result<TicketList, ApiError> {
         let exchange = self.exchange_if_different(Instant::now()).await?;
-        let mut tickets = self.unexpired().await?;
+        let mut tickets = self.unexpired_tickets().await?;
         tickets.sort_by_key(|ticket| ticket.expires);
-        let unreached = self.unreached(&exchange, &tickets).await;
+        let unreached = self.unreached_admitters(&exchange, &tickets).await;
         let views = move |node: &Node| tickets.into_iter().map(|ticket| ticket_view(node, ticket)).collect();
         let tickets = self.actor.query_node(views).await;
         Ok(TicketList {
@@ -184,46 +189,46 @@ impl Tickets {
     /// Removes the ticket whose ID starts with `prefix`, here and on the admitting nodes that can be reached.
     /// Removing a ticket again is not an error.
     pub async fn remove(self: &Arc<Self>, prefix: &str) -> Result<TicketRemoval, ApiError> {
-        const SEE_LIST: &str = "see `orbweave ticket ls`";
+        const LIST_TICKETS_HINT: &str = "see `orbweave ticket ls`";
         if prefix.len() < ID_DIGITS_MIN || !prefix.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             let error = format!("a ticket's ID has at least {ID_DIGITS_MIN} hexadecimal digits");
-            return Err(ApiError::bad_request(error).fix(SEE_LIST));
+            return Err(ApiError::bad_request(error).fix(LIST_TICKETS_HINT));
         }
         let prefix = prefix.to_ascii_lowercase();
-        let mut matching = self.find(&prefix).await?;
+        let mut matching = self.find_by_prefix(&prefix).await?;
         if matching.is_empty() {
-            let exchange = self.exchange(Instant::now()).await?;
-            matching = self.find(&prefix).await?;
-            if matching.is_empty() && !exchange.silent.is_empty() {
+            let exchange = self.exchange_ledgers(Instant::now()).await?;
+            matching = self.find_by_prefix(&prefix).await?;
+            if matching.is_empty() && !exchange.silent_admitters.is_empty() {
                 let error = format!("no admitting node that could be reached knows the ticket {prefix}");
-                return Err(ApiError::unavailable(error).fix(SEE_LIST));
+                return Err(ApiError::unavailable(error).fix(LIST_TICKETS_HINT));
             }
         }
         let id = match matching.as_slice() {
             [ticket] => ticket.id,
             [] => {
-                return Err(
-                    ApiError::not_found(format!("no unexpired ticket has the ID {prefix}")).fix(SEE_LIST)
-                );
+                return Err(ApiError::not_found(format!("no unexpired ticket has the ID {prefix}"))
+                    .fix(LIST_TICKETS_HINT));
             }
             _ => {
                 return Err(ApiError::bad_request(format!("the IDs of several tickets start with {prefix}"))
                     .fix("pass the full ID, from `orbweave ticket ls -o json`"));
             }
         };
-        self.update(move |ledger, _| ledger.remove(&id)).await?;
-        let exchange = self.exchange(Instant::now()).await?;
-        let unreached = self.unreached(&exchange, &self.find(&id.to_string()).await?).await;
+        self.update_ledger(move |ledger, _| ledger.remove(&id)).await?;
+        let exchange = self.exchange_ledgers(Instant::now()).await?;
+        let unreached =
+            self.unreached_admitters(&exchange, &self.find_by_prefix(&id.to_string()).await?).await;
         Ok(TicketRemoval { id, unreached })
     }
 
     /// Returns whether this node may admit, and knows an unexpired ticket with this ID.
-    pub async fn knows(self: &Arc<Self>, id: Hash) -> bool {
-        self.unexpired().await.is_ok_and(|tickets| tickets.iter().any(|ticket| ticket.id == id))
+    pub async fn knows_ticket(self: &Arc<Self>, id: Hash) -> bool {
+        self.unexpired_tickets().await.is_ok_and(|tickets| tickets.iter().any(|ticket| ticket.id == id))
     }
 
     /// Serves a member's query of the kind [`OFFER_QUERY`] or [`JOIN_QUERY`].
-    pub async fn serve(
+    pub async fn serve_query(
         self: &Arc<Self>,
         peer: NodeId,
         kind: u8,
@@ -256,21 +261,25 @@ impl Tickets {
     /// Rejects an offer that is to be passed on unless an admitting node signed it. Otherwise, any member could
     /// have its data copied to every zone.
     async fn check_before_forwarding(&self, offer: Offer) -> io::Result<Offer> {
-        if offer.scope == Scope::Nobody {
+        if offer.forwarding_scope == Scope::RecipientOnly {
             return Ok(offer);
         }
         let (authority, now) = (self.authority.load_full(), self.clock.corrected_wall_time());
-        let check = move || ledger::is_authorised_update(&authority, now, &offer.signed).then_some(offer);
+        let check =
+            move || ledger::is_authorised_update(&authority, now, &offer.signed_update).then_some(offer);
         let checked = tokio::task::spawn_blocking(check).await?;
         checked.ok_or_else(|| io::Error::other(ledger::LedgerUpdateError::Unauthorised))
     }
 
     /// Passes an offer on within its scope, and merges it if this node is an addressee that may admit.
-    async fn handle_offer(self: &Arc<Self>, Offer { scope, signed }: Offer) -> Replies {
+    async fn handle_offer(
+        self: &Arc<Self>,
+        Offer { forwarding_scope: scope, signed_update: signed }: Offer,
+    ) -> OfferReplies {
         let (net, signed) = (self.net.clone(), Arc::new(signed));
         let plan = self.actor.query_node(move |node| {
             let routes = match scope {
-                Scope::Nobody => Vec::new(),
+                Scope::RecipientOnly => Vec::new(),
                 Scope::Zone => transport::routes_within_zone(node, &net, &BTreeSet::new()),
                 Scope::OtherZones => transport::routes_to_other_zones(node, &net, false),
             };
@@ -283,44 +292,48 @@ impl Tickets {
         }
         let offer = Arc::clone(&signed);
         let (mut replies, own) =
-            tokio::join!(forwarding, self.update(move |ledger, me| ledger.reply(me, &offer)));
+            tokio::join!(forwarding, self.update_ledger(move |ledger, me| ledger.merge_offer(me, &offer)));
         match own {
-            Ok(Ok(reply)) => replies.signed.push(reply.into()),
+            Ok(Ok(reply)) => replies.signed_replies.push(reply.into()),
             Err(LedgerError::MayNotAdmit(_)) if !should_admit => {}
             failed => {
                 tracing::debug!(
                     "cannot merge the tickets of another node: {:?}",
                     failed.map(|reply| reply.err())
                 );
-                replies.unreached.push(transport::Unreached { node: Some(self.actor.id()), name });
+                replies
+                    .unreached_recipients
+                    .push(transport::UnreachedRecipient { node: Some(self.actor.id()), name });
             }
         }
         replies
     }
 
-    async fn find(self: &Arc<Self>, prefix: &str) -> Result<Vec<TicketSummary>, LedgerError> {
-        let mut tickets = self.unexpired().await?;
+    async fn find_by_prefix(self: &Arc<Self>, prefix: &str) -> Result<Vec<TicketSummary>, LedgerError> {
+        let mut tickets = self.unexpired_tickets().await?;
         tickets.retain(|ticket| ticket.id.to_string().starts_with(prefix));
         Ok(tickets)
     }
 
-    async fn unexpired(self: &Arc<Self>) -> Result<Vec<TicketSummary>, LedgerError> {
-        self.update(|ledger, me| ledger.tickets(me).into_iter().filter(|t| me.now < t.expires).collect())
-            .await
+    async fn unexpired_tickets(self: &Arc<Self>) -> Result<Vec<TicketSummary>, LedgerError> {
+        self.update_ledger(|ledger, me| {
+            ledger.tickets(me).into_iter().filter(|t| me.now < t.expires).collect()
+        })
+        .await
     }
 
     /// Runs `change` on the ledger and persists the result, if this node may admit.
-    async fn update<T: Send + 'static>(
+    async fn update_ledger<T: Send + 'static>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut TicketLedger, &Admitter<'_>) -> T + Send + 'static,
     ) -> Result<T, LedgerError> {
-        self.as_admitter(|this, me| this.file.update(me, |ledger| change(ledger, me)))
+        self.run_as_admitter(|this, me| this.ledger_file.update(me, |ledger| change(ledger, me)))
             .await?
             .map_err(LedgerError::Failed)
     }
 
     /// Runs `work` on a thread that may block, if this node may admit.
-    async fn as_admitter<T: Send + 'static>(
+    async fn run_as_admitter<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, &Admitter<'_>) -> T + Send + 'static,
     ) -> Result<T, LedgerError> {
@@ -357,7 +370,7 @@ fn other_admitters_addresses(node: &Node) -> Vec<SocketAddr> {
 }
 
 fn ticket_view(node: &Node, ticket: TicketSummary) -> TicketView {
-    let TicketSummary { id, issuer, expires, uses, joined, refusal, .. } = ticket;
+    let TicketSummary { id, issuer, expires, max_uses: uses, joined_nodes: joined, refusal, .. } = ticket;
     let state = match refusal {
         None => TicketState::Valid,
         Some(TicketRefusal::UsedUp(_)) => TicketState::UsedUp,

@@ -31,14 +31,14 @@ const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before an offer also goes to a zone's next gateway. The link to a failed gateway stays up for a while.
 const NEXT_GATEWAY_DELAY: Duration = Duration::from_millis(500);
 /// Maximum number of unreached nodes and zones that are taken from one response.
-const UNREACHED_MAX: usize = 1_024;
+const UNREACHED_RECIPIENTS_MAX: usize = 1_024;
 
 /// The nodes to which the recipient of an offer passes it on. Each step narrows the scope, so offers cannot loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Scope {
     #[n(0)]
-    Nobody,
+    RecipientOnly,
     /// The admitting nodes of the recipient's zone.
     #[n(1)]
     Zone,
@@ -51,25 +51,25 @@ pub enum Scope {
 #[cbor(map)]
 pub struct Offer {
     #[n(0)]
-    pub scope: Scope,
+    pub forwarding_scope: Scope,
     #[n(1)]
-    pub signed: ByteVec,
+    pub signed_update: ByteVec,
 }
 
 /// The response to an [`Offer`].
 #[derive(Default, Encode, Decode)]
 #[cbor(map)]
-pub struct Replies {
+pub struct OfferReplies {
     #[n(0)]
-    pub signed: Vec<ByteVec>,
+    pub signed_replies: Vec<ByteVec>,
     #[n(1)]
-    pub unreached: Vec<Unreached>,
+    pub unreached_recipients: Vec<UnreachedRecipient>,
 }
 
 /// An admitting node, or a zone if `node` is `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub struct Unreached {
+pub struct UnreachedRecipient {
     #[n(0)]
     pub node: Option<NodeId>,
     #[n(1)]
@@ -99,10 +99,10 @@ pub struct JoinVerdict {
 /// One recipient of an offer.
 pub struct Route {
     /// The linked nodes to send to, of which one must respond.
-    pub via: Vec<NodeId>,
-    scope: Scope,
+    pub next_hops: Vec<NodeId>,
+    forwarding_scope: Scope,
     /// The nodes or zones that depend on this route.
-    covers: Vec<Unreached>,
+    final_recipients: Vec<UnreachedRecipient>,
 }
 
 /// Returns the routes to the other admitting nodes of this zone. A node that has received its key since it
@@ -112,9 +112,9 @@ pub fn routes_within_zone(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) ->
     let admits = |id: &NodeId| node.has_admission_key(*id) == Some(true) || holders.contains(id);
     let is_other = |id: &NodeId| *id != node.id() && !node.authority().is_revoked(&(*id).into());
     let route = |id: NodeId| Route {
-        via: (net.is_up(id) && !down.contains(&id)).then_some(id).into_iter().collect(),
-        scope: Scope::Nobody,
-        covers: vec![Unreached { node: Some(id), name: node.name(id) }],
+        next_hops: (net.is_up(id) && !down.contains(&id)).then_some(id).into_iter().collect(),
+        forwarding_scope: Scope::RecipientOnly,
+        final_recipients: vec![UnreachedRecipient { node: Some(id), name: node.name(id) }],
     };
     node.known().filter(admits).filter(is_other).map(route).collect()
 }
@@ -128,40 +128,50 @@ pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<
         gateways.iter().copied().filter(|id| net.is_up(*id) && !down.contains(id)).collect()
     };
     let routes = others.into_iter().map(|zone| Route {
-        via: linked(&zone.gateways),
-        scope: Scope::Zone,
-        covers: vec![Unreached { node: None, name: zone.name }],
+        next_hops: linked(&zone.gateways),
+        forwarding_scope: Scope::Zone,
+        final_recipients: vec![UnreachedRecipient { node: None, name: zone.name }],
     });
     let routes: Vec<Route> = routes.collect();
     let own_gateways = own.first().map_or(&[][..], |zone| &zone.gateways);
     if !may_delegate || routes.is_empty() || own_gateways.contains(&node.id()) {
         return routes;
     }
-    let covers = routes.into_iter().flat_map(|route| route.covers).collect();
-    vec![Route { via: linked(own_gateways), scope: Scope::OtherZones, covers }]
+    let covers = routes.into_iter().flat_map(|route| route.final_recipients).collect();
+    vec![Route {
+        next_hops: linked(own_gateways),
+        forwarding_scope: Scope::OtherZones,
+        final_recipients: covers,
+    }]
 }
 
 /// Sends an offer along all routes concurrently, and collects the replies, which are not verified yet.
-pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> Replies {
-    let send = |Route { via, scope, covers }: Route| async move {
-        let offer = &Offer { scope, signed: signed.to_vec().into() };
+pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> OfferReplies {
+    let send = |Route { next_hops: via, forwarding_scope: scope, final_recipients: covers }: Route| async move {
+        let offer = &Offer { forwarding_scope: scope, signed_update: signed.to_vec().into() };
         let attempt = |(index, peer): (u32, NodeId)| async move {
             sleep(NEXT_GATEWAY_DELAY * index).await;
-            match call::<Replies>(net, peer, OFFER_QUERY, offer).await.ok()? {
-                Some(replies) => (scope != Scope::Nobody || !replies.signed.is_empty()).then_some(replies),
+            match call::<OfferReplies>(net, peer, OFFER_QUERY, offer).await.ok()? {
+                Some(replies) => {
+                    (scope != Scope::RecipientOnly || !replies.signed_replies.is_empty()).then_some(replies)
+                }
                 // An older version accepts only its own tickets, and does not forward.
-                None => (scope == Scope::Nobody).then(Replies::default),
+                None => (scope == Scope::RecipientOnly).then(OfferReplies::default),
             }
         };
         let attempts: FuturesUnordered<_> = (0..).zip(via).map(attempt).collect();
         let mut responses = attempts.filter_map(std::future::ready);
         let first = timeout(REPLY_TIMEOUT + FORWARDING_TIMEOUT * scope as u32, responses.next()).await;
-        first.ok().flatten().unwrap_or(Replies { signed: Vec::new(), unreached: covers })
+        first
+            .ok()
+            .flatten()
+            .unwrap_or(OfferReplies { signed_replies: Vec::new(), unreached_recipients: covers })
     };
-    let mut all = Replies::default();
+    let mut all = OfferReplies::default();
     for replies in join_all(routes.into_iter().map(send)).await {
-        all.signed.extend(replies.signed);
-        all.unreached.extend(replies.unreached.into_iter().take(UNREACHED_MAX));
+        all.signed_replies.extend(replies.signed_replies);
+        all.unreached_recipients
+            .extend(replies.unreached_recipients.into_iter().take(UNREACHED_RECIPIENTS_MAX));
     }
     all
 }
@@ -204,12 +214,13 @@ mod tests {
     #[test]
     fn message_encodings_are_stable() {
         let (node, bytes) = (NodeId([1; 32]), || ByteVec::from(vec![2, 3]));
-        let unreached = [Some(node), None].map(|node| Unreached { node, name: "north".to_owned() }).to_vec();
-        let offers =
-            [Scope::Nobody, Scope::Zone, Scope::OtherZones].map(|scope| Offer { scope, signed: bytes() });
+        let unreached =
+            [Some(node), None].map(|node| UnreachedRecipient { node, name: "north".to_owned() }).to_vec();
+        let offers = [Scope::RecipientOnly, Scope::Zone, Scope::OtherZones]
+            .map(|scope| Offer { forwarding_scope: scope, signed_update: bytes() });
         let messages = (
             offers,
-            Replies { signed: vec![bytes()], unreached },
+            OfferReplies { signed_replies: vec![bytes()], unreached_recipients: unreached },
             ForwardedJoin { node, request: bytes() },
             JoinVerdict { response: bytes(), refusal: Some("no".to_owned()) },
         );

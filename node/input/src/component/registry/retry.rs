@@ -10,7 +10,8 @@ use time::format_description::well_known::Rfc2822;
 const RETRIES_MAX: u32 = 4;
 /// The backoff between retries of a registry request. The delay doubles with each retry, unless the registry
 /// specifies a delay.
-const RETRY_BACKOFF: Backoff = Backoff { initial: Duration::from_millis(500), max: RETRY_DELAY_MAX };
+const RETRY_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: RETRY_DELAY_MAX };
 /// Maximum retry delay. If the registry requests a longer one, the command fails.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 

@@ -11,14 +11,14 @@ pub struct Transfer {
     label: String,
     total_bytes: u64,
     started_at: Instant,
-    bar: Option<ProgressBar>,
+    progress_bar: Option<ProgressBar>,
 }
 
 impl Transfer {
     /// Starts tracking a transfer of `size` bytes. `label` describes it, as in "reading
     /// localhost:5000/app:1".
     pub fn new(label: String, size: u64) -> Self {
-        Self { label, total_bytes: size, started_at: Instant::now(), bar: None }
+        Self { label, total_bytes: size, started_at: Instant::now(), progress_bar: None }
     }
 
     /// Sets the number of bytes transferred so far.
@@ -27,7 +27,7 @@ impl Transfer {
             return;
         }
         let (label, size) = (&self.label, self.total_bytes);
-        let bar = self.bar.get_or_insert_with(|| {
+        let bar = self.progress_bar.get_or_insert_with(|| {
             // Draws to standard error, and only if that is a terminal.
             let bar = ProgressBar::new(size).with_message(label.clone());
             let style = ProgressStyle::with_template("{msg} {wide_bar} {bytes} of {total_bytes} ({eta})");
@@ -39,7 +39,7 @@ impl Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        if let Some(bar) = &self.bar {
+        if let Some(bar) = &self.progress_bar {
             bar.finish_and_clear();
         }
     }

@@ -35,7 +35,7 @@ impl FromStr for TwoLineElementSet {
     fn from_str(text: &str) -> Result<Self, String> {
         if omm::is_omm(text) {
             if !text.trim_start().starts_with(['{', '[']) {
-                return from_omm_messages(&omm::parse_messages(text));
+                return from_omm_messages(&omm::parse_omm_messages(text));
             }
             let tree = tree::parse(text)
                 .map_err(|error| format!("this OMM is not valid JSON: {}", error.message))?;

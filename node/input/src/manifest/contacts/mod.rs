@@ -52,7 +52,7 @@ fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
     if let Some(elements) = elements::orbital_elements_from_tree(&tree) {
         return plan_from_orbital_elements(elements);
     }
-    if tree.text().is_some() {
+    if tree.scalar_text().is_some() {
         return plan_from_orbital_elements(text.parse());
     }
     link_plan_from_tree(&tree)
@@ -131,7 +131,7 @@ struct WalkerConstellationFields {
     #[serde(default)]
     star: bool,
     #[serde(alias = "inclination-deg", deserialize_with = "field::deserialize_from_str")]
-    inclination_deg: Degrees,
+    inclination_deg: Microdegrees,
     #[serde(alias = "altitude-km", deserialize_with = "deserialize_bounded_number")]
     altitude_km: u32,
     #[serde(deserialize_with = "deserialize_bounded_number")]
@@ -173,14 +173,14 @@ impl From<WalkerConstellationFields> for WalkerSlot {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct GroundSiteFields {
     #[serde(deserialize_with = "field::deserialize_from_str")]
-    latitude: Degrees,
+    latitude: Microdegrees,
     #[serde(deserialize_with = "field::deserialize_from_str")]
-    longitude: Degrees,
+    longitude: Microdegrees,
     /// The site's altitude above the Earth's reference ellipsoid, in metres.
     #[serde(default, alias = "altitude-m", deserialize_with = "deserialize_altitude")]
     altitude_m: i32,
     #[serde(alias = "min-elevation-deg", deserialize_with = "field::deserialize_from_str")]
-    min_elevation: Degrees,
+    min_elevation: Microdegrees,
 }
 
 /// Deserializes an altitude, rounded to whole metres because orbits are not known more precisely.
@@ -208,9 +208,9 @@ impl From<GroundSiteFields> for Site {
 
 /// An angle that is parsed from degrees and stored in millionths of a degree.
 #[derive(Debug, Clone, Copy)]
-struct Degrees(i32);
+struct Microdegrees(i32);
 
-impl FromStr for Degrees {
+impl FromStr for Microdegrees {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

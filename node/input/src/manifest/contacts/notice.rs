@@ -22,7 +22,7 @@ pub(super) fn is_catalogue_error_response(text: &str, tree: Option<&YamlNode>) -
 /// Returns whether `tree` may be a contacts file. Also returns `true` for a plain string, which may be a
 /// two-line element set; the TLE parser detects error responses itself.
 fn may_be_contacts_file(tree: &YamlNode) -> bool {
-    tree.text().is_some()
+    tree.scalar_text().is_some()
         || TOP_LEVEL_FIELDS.iter().any(|name| tree.get(name).is_some())
         || elements::orbital_elements_from_tree(tree).is_some()
 }

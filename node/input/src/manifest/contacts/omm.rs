@@ -29,7 +29,7 @@ pub(super) fn is_omm(text: &str) -> bool {
 
 /// Parses orbit mean-elements messages (OMMs) from XML, CSV or `KEY = VALUE` text. For JSON, use
 /// `omm_messages_from_tree`.
-pub(super) fn parse_messages(text: &str) -> Vec<OmmFields> {
+pub(super) fn parse_omm_messages(text: &str) -> Vec<OmmFields> {
     if text.trim_start().starts_with('<') {
         return parse_xml_messages(text);
     }
@@ -45,8 +45,9 @@ pub(super) fn parse_messages(text: &str) -> Vec<OmmFields> {
 pub(super) fn omm_messages_from_tree(tree: &YamlNode) -> Vec<OmmFields> {
     let message = |node: &YamlNode| {
         let YamlValue::Map(entries) = &node.value else { return None };
-        let fields =
-            entries.iter().filter_map(|(key, value)| Some((key.name.clone(), value.text()?.to_owned())));
+        let fields = entries
+            .iter()
+            .filter_map(|(key, value)| Some((key.name.clone(), value.scalar_text()?.to_owned())));
         Some(fields.collect::<OmmFields>()).filter(|message| message.contains_key(MEAN_MOTION_FIELD))
     };
     match &tree.value {

@@ -46,7 +46,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, ManifestError> {
         }
     };
     if let Some((before, _)) = text.split_once('\0') {
-        return Err(ManifestError::at(
+        return Err(ManifestError::at_position(
             end_position(before),
             "found a NUL byte, which is not valid in a text file",
         )
@@ -95,7 +95,7 @@ fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
     let place = end_position(&before);
     // A single trailing byte may instead be a letter in a legacy code page.
     if error.error_len().is_none() && (after.len() > 1 || !before.is_ascii()) {
-        return ManifestError::at(place, "the file ends in the middle of a character")
+        return ManifestError::at_position(place, "the file ends in the middle of a character")
             .help("the file was truncated: copy or save it again");
     }
     let byte = after.first().copied().unwrap_or_default();
@@ -106,14 +106,14 @@ fn invalid_utf8_error(bytes: &[u8], error: &Utf8Error) -> ManifestError {
         > count(|c| c == char::REPLACEMENT_CHARACTER)
     {
         // Converting the whole file would corrupt its valid characters.
-        return ManifestError::at(place, format!("{message}, though the rest of the file is valid"))
+        return ManifestError::at_position(place, format!("{message}, though the rest of the file is valid"))
             .help("retype this character, and save the file as UTF-8");
     }
     let page = code_page::guess_code_page(bytes);
     let line_start =
         bytes[..error.valid_up_to()].iter().rposition(|b| matches!(b, b'\n' | b'\r')).map_or(0, |at| at + 1);
     let line = bytes[line_start..].split(|b| matches!(b, b'\n' | b'\r')).next().unwrap_or_default();
-    ManifestError::at(
+    ManifestError::at_position(
         place,
         format!(
             "{message}: the file is probably in {}, in which this line is {:?}",

@@ -1,7 +1,7 @@
 //! Reads the credentials that sign S3 requests.
 
 use crate::connect::WorkloadEgress;
-use crate::login::{self, LoginCredentials, SecretRef};
+use crate::login::{self, CredentialsRef, LoginCredentials};
 use async_trait::async_trait;
 use object_store::aws::AwsCredential;
 use object_store::{CredentialProvider, Error, Result};
@@ -12,26 +12,30 @@ use std::sync::Arc;
 /// A provider of S3 credentials. It reads the secret for each request, so that rotating keys needs no
 /// restart.
 pub(super) struct S3CredentialProvider {
-    pub secret: SecretRef,
+    pub credentials_ref: CredentialsRef,
     pub server: Server,
     pub egress: Arc<WorkloadEgress>,
 }
 
 impl fmt::Debug for S3CredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credentials({})", self.secret.1)
+        write!(f, "Credentials({})", self.credentials_ref.1)
     }
 }
 
 impl S3CredentialProvider {
-    pub async fn read(&self) -> std::result::Result<AwsCredential, String> {
+    pub async fn read_credentials(&self) -> std::result::Result<AwsCredential, String> {
         let keys = parse_aws_credential(
-            &login::read_credentials(&self.secret, std::slice::from_ref(&self.server), &self.egress).await?,
+            &login::read_credentials(&self.credentials_ref, std::slice::from_ref(&self.server), &self.egress)
+                .await?,
         );
         // The signer puts these values into headers, so they must be printable.
         let is_printable = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
         if keys.key_id.is_empty() || ![&keys.key_id].into_iter().chain(&keys.token).all(is_printable) {
-            return Err(format!("the secret {} contains no access key: write KEY:SECRET", self.secret.1));
+            return Err(format!(
+                "the secret {} contains no access key: write KEY:SECRET",
+                self.credentials_ref.1
+            ));
         }
         Ok(keys)
     }
@@ -42,7 +46,7 @@ impl CredentialProvider for S3CredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> Result<Arc<AwsCredential>> {
-        self.read()
+        self.read_credentials()
             .await
             .map(Arc::new)
             .map_err(|reason| Error::Generic { store: "S3", source: reason.into() })

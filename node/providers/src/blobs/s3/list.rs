@@ -87,7 +87,7 @@ impl BucketClient {
             url.push('/');
         }
         url.push_str(&format!("?list-type=2&encoding-type=url&max-keys={count}"));
-        let prefix = Some(shared.address.prefix.as_str()).filter(|prefix| !prefix.is_empty());
+        let prefix = Some(shared.address.key_prefix.as_str()).filter(|prefix| !prefix.is_empty());
         for (name, value) in [("prefix", prefix), ("continuation-token", token)] {
             url.extend(
                 value.map(|value| format!("&{name}={}", utf8_percent_encode(value, QUERY_ESCAPE_SET))),
@@ -97,7 +97,7 @@ impl BucketClient {
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.uri_mut() = url.parse().map_err(|error| other(&error))?;
         if let Some(credentials) = &shared.credentials {
-            let keys = credentials.read().await.map_err(ListError::Other)?;
+            let keys = credentials.read_credentials().await.map_err(ListError::Other)?;
             let signed = AwsAuthorizer::new(&keys, "s3", &shared.region).try_authorize(&mut request, None);
             signed.map_err(|error| other(&error))?;
         }

@@ -6,7 +6,7 @@
 
 use super::connection::{Connection, Dialer};
 use crate::limit;
-use crate::stores::link::{AccessKind, ReconnectingStoreClient, StoreFault};
+use crate::stores::link::{AccessKind, ReconnectingStoreClient, StoreRequestError};
 use crate::stores::{SizeLimitError, check_key_lengths};
 use async_nats::{HeaderMap, StatusCode};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ const OPERATION_HEADER: &str = "KV-Operation";
 const CONCURRENT_READS_MAX: usize = 32;
 
 /// A handle for one operation on a bucket, with the operation's deadline.
-pub(super) struct Bucket {
+pub(super) struct BucketOperation {
     pub client: Arc<ReconnectingStoreClient<Dialer>>,
     pub deadline: Instant,
 }
@@ -46,8 +46,8 @@ pub(super) struct KeyEntry {
     revision: u64,
 }
 
-impl Bucket {
-    pub async fn get(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
+impl BucketOperation {
+    pub async fn get_values(&self, keys: &[String]) -> Result<Vec<Option<Vec<u8>>>, String> {
         keys.iter().try_for_each(|key| self.validate_key(key))?;
         let (mut entries, mut values, mut bytes) = (std::pin::pin!(self.read_entries(keys)), Vec::new(), 0);
         while let Some(KeyEntry { value, .. }) = entries.try_next().await? {
@@ -61,7 +61,7 @@ impl Bucket {
     }
 
     /// Applies the changes one by one. If one fails, the earlier ones remain applied.
-    pub async fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
+    pub async fn apply_changes(&self, changes: Vec<(String, Option<Vec<u8>>)>) -> Result<(), String> {
         changes.iter().try_for_each(|(key, _)| self.validate_key(key))?;
         for (done, (key, value)) in changes.into_iter().enumerate() {
             let earlier = if done > 0 { "; earlier keys have been written" } else { "" };
@@ -175,7 +175,7 @@ impl Bucket {
     }
 
     /// Fails if this server's version cannot safely perform conditional writes on the bucket.
-    async fn check_server_version(&self, connection: &Connection) -> Result<(), StoreFault> {
+    async fn check_server_version(&self, connection: &Connection) -> Result<(), StoreRequestError> {
         let numbers = connection
             .server_version
             .split(['.', '-', '+'])
@@ -188,14 +188,14 @@ impl Bucket {
             let info = self
                 .call_stream_api(connection, "INFO", &json!({}), &[])
                 .await
-                .map_err(StoreFault::into_unsent_write_fault)?;
+                .map_err(StoreRequestError::into_unsent_write_fault)?;
             let replicas = info.ok().and_then(|info| info["config"]["num_replicas"].as_u64());
             let _ = connection.is_bucket_replicated.set(replicas.ok_or_else(malformed_response_fault)? > 1);
         }
         if connection.is_bucket_replicated.get() == Some(&false) {
             return Ok(());
         }
-        Err(StoreFault::ServerUnusable(format!(
+        Err(StoreRequestError::ServerUnusable(format!(
             "nats-server {} can lose increments and compare-and-swaps on a bucket with replicas: upgrade to 2.9.21 \
              or later, or use a bucket with one replica",
             connection.server_version
@@ -209,8 +209,8 @@ impl Bucket {
         action: &str,
         query: &Value,
         expected: &[u64],
-    ) -> Result<Result<Value, u64>, StoreFault> {
-        let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.client.dialer.bucket);
+    ) -> Result<Result<Value, u64>, StoreRequestError> {
+        let subject = format!("$JS.API.STREAM.{action}.KV_{}", self.client.dialer.bucket_name);
         self.parse_response(
             connection.request(&subject, HeaderMap::new(), query.to_string().into()).await?,
             expected,
@@ -222,10 +222,10 @@ impl Bucket {
         &self,
         response: async_nats::Message,
         expected: &[u64],
-    ) -> Result<Result<Value, u64>, StoreFault> {
-        let bucket = &self.client.dialer.bucket;
+    ) -> Result<Result<Value, u64>, StoreRequestError> {
+        let bucket = &self.client.dialer.bucket_name;
         if response.status == Some(StatusCode::NO_RESPONDERS) {
-            return Err(StoreFault::Unavailable(format!(
+            return Err(StoreRequestError::Unavailable(format!(
                 "no server responds for the bucket {bucket}: it does not exist, has no leader, or JetStream is off"
             )));
         }
@@ -239,21 +239,21 @@ impl Bucket {
         Err(match error["err_code"].as_u64().unwrap_or_default() {
             code if expected.contains(&code) => return Ok(Err(code)),
             // A server that has just started may not have loaded its streams yet.
-            STREAM_NOT_FOUND_CODE => StoreFault::Unavailable(format!(
+            STREAM_NOT_FOUND_CODE => StoreRequestError::Unavailable(format!(
                 "the server has no bucket {bucket}: create it with `nats kv add`"
             )),
             code if code == STORAGE_FAILED_CODE || OUT_OF_RESOURCES_CODES.contains(&code) => {
-                StoreFault::ServerUnusable(reason)
+                StoreRequestError::ServerUnusable(reason)
             }
             _ if error["code"].as_u64().is_some_and(|status| status >= 500) => {
-                StoreFault::Unavailable(reason)
+                StoreRequestError::Unavailable(reason)
             }
-            _ => StoreFault::Rejected(reason),
+            _ => StoreRequestError::Rejected(reason),
         })
     }
 
     pub fn subject_for_key(&self, key: &str) -> String {
-        format!("$KV.{}.{key}", self.client.dialer.bucket)
+        format!("$KV.{}.{key}", self.client.dialer.bucket_name)
     }
 
     /// Rejects keys that other NATS clients reject, because a key becomes part of a subject.
@@ -278,6 +278,6 @@ fn is_deletion(headers: &[u8]) -> bool {
     })
 }
 
-fn malformed_response_fault() -> StoreFault {
-    StoreFault::Interrupted("the server's response is not a valid JetStream response".to_owned())
+fn malformed_response_fault() -> StoreRequestError {
+    StoreRequestError::Interrupted("the server's response is not a valid JetStream response".to_owned())
 }

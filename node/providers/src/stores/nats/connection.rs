@@ -7,7 +7,7 @@
 use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
-use crate::stores::link::{Dial, StoreFault};
+use crate::stores::link::{StoreDialer, StoreRequestError};
 use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
 use bytes::Bytes;
@@ -36,13 +36,13 @@ const EVENT_QUEUE_CAPACITY: usize = 64;
 
 pub(super) struct Dialer {
     pub servers: Arc<StoreServers>,
-    pub bucket: String,
+    pub bucket_name: String,
 }
 
-impl Dial for Dialer {
+impl StoreDialer for Dialer {
     type Connection = Connection;
 
-    async fn dial(&self) -> Result<Connection, StoreFault> {
+    async fn dial(&self) -> Result<Connection, StoreRequestError> {
         let login = self.servers.read_login().await?;
         let login = login.as_ref();
         let connect = |server: Server| async move {
@@ -66,7 +66,7 @@ impl Dialer {
         server: &Server,
         address: SocketAddr,
         login: Option<&LoginCredentials>,
-    ) -> Result<Connection, StoreFault> {
+    ) -> Result<Connection, StoreRequestError> {
         let (mut attempts, host) =
             (connect_options_for_login(login)?.into_iter().peekable(), server.authority());
         let permit = self.servers.acquire_connection_permit().await?;
@@ -90,18 +90,22 @@ impl Dialer {
                 ConnectErrorKind::AuthorizationViolation if attempts.peek().is_some() => {}
                 ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => break,
                 _ if error.to_string().contains("require_tls") => {
-                    return Err(StoreFault::ServerUnusable(format!(
+                    return Err(StoreRequestError::ServerUnusable(format!(
                         "{host} does not offer TLS: enable TLS on the server, or use nats://"
                     )));
                 }
-                ConnectErrorKind::Tls => return Err(StoreFault::ServerUnusable(format!("{host}: {error}"))),
-                ConnectErrorKind::TimedOut => {
-                    return Err(StoreFault::Unavailable(format!("{host} did not respond in time")));
+                ConnectErrorKind::Tls => {
+                    return Err(StoreRequestError::ServerUnusable(format!("{host}: {error}")));
                 }
-                _ => return Err(StoreFault::Unavailable(format!("{host} cannot be reached: {error}"))),
+                ConnectErrorKind::TimedOut => {
+                    return Err(StoreRequestError::Unavailable(format!("{host} did not respond in time")));
+                }
+                _ => {
+                    return Err(StoreRequestError::Unavailable(format!("{host} cannot be reached: {error}")));
+                }
             }
         }
-        Err(StoreFault::ServerUnusable(match login {
+        Err(StoreRequestError::ServerUnusable(match login {
             Some(_) => {
                 format!("{host} rejected the login (Authorization Violation): check the store's `secret`")
             }
@@ -112,24 +116,30 @@ impl Dialer {
     }
 
     /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
-    fn with_tls(&self, options: ConnectOptions, server: &Server) -> Result<ConnectOptions, StoreFault> {
+    fn with_tls(
+        &self,
+        options: ConnectOptions,
+        server: &Server,
+    ) -> Result<ConnectOptions, StoreRequestError> {
         // Servers are announced before the TLS handshake, so announced names are not authenticated.
         let options = options.tls_server_name(self.servers.tls_server_name_from_url(server));
-        match (self.servers.tls.config(), server.scheme.is_tls()) {
+        match (self.servers.tls_client.config(), server.scheme.is_tls()) {
             (Ok(config), true) => Ok(options.tls_client_config(config).require_tls(true)),
             (Ok(config), false) => Ok(options.tls_client_config(config).tls_optional()),
-            (Err(reason), true) => Err(StoreFault::ServerUnusable(reason)),
+            (Err(reason), true) => Err(StoreRequestError::ServerUnusable(reason)),
             (Err(_), false) => Ok(options.tls_optional()),
         }
     }
 }
 
 /// Returns the connect options for each possible interpretation of a login, most likely first.
-fn connect_options_for_login(login: Option<&LoginCredentials>) -> Result<Vec<ConnectOptions>, StoreFault> {
+fn connect_options_for_login(
+    login: Option<&LoginCredentials>,
+) -> Result<Vec<ConnectOptions>, StoreRequestError> {
     let Some(login) = login else { return Ok(vec![ConnectOptions::new()]) };
     if login.raw_credentials_text.contains("-BEGIN NATS USER JWT-") {
         let unreadable =
-            |_| StoreFault::ServerUnusable("the `secret` is not a complete .creds file".to_owned());
+            |_| StoreRequestError::ServerUnusable("the `secret` is not a complete .creds file".to_owned());
         return Ok(vec![
             ConnectOptions::with_credentials(&format!("{}\n", login.raw_credentials_text))
                 .map_err(unreadable)?,
@@ -213,8 +223,8 @@ impl Connection {
         subject: &str,
         headers: HeaderMap,
         payload: Bytes,
-    ) -> Result<Message, StoreFault> {
-        let closed = || StoreFault::Unavailable("the connection was closed".to_owned());
+    ) -> Result<Message, StoreRequestError> {
+        let closed = || StoreRequestError::Unavailable("the connection was closed".to_owned());
         let client = self.connected_client().ok_or_else(closed)?;
         let (mut denied, mut close_reason) =
             (self.shared_state.permission_errors.subscribe(), self.shared_state.close_reason.subscribe());
@@ -227,7 +237,7 @@ impl Connection {
             client.publish_with_reply_and_headers(subject.to_owned(), inbox.clone(), headers, payload);
         published.await.map_err(|error| match error.kind() {
             async_nats::PublishErrorKind::Send => closed(),
-            _ => StoreFault::Rejected(error.to_string()),
+            _ => StoreRequestError::Rejected(error.to_string()),
         })?;
         let response_timeout = async {
             sleep(RESPONSE_TIMEOUT * u32::try_from(len / BYTES_NEEDED_TO_EXTEND_TIMEOUT).unwrap_or(0)).await;
@@ -243,13 +253,13 @@ impl Connection {
             loop {
                 let Ok(error) = denied.recv().await else { continue };
                 if error.contains(&format!("\"{subject}\"")) {
-                    return StoreFault::Rejected(format!(
+                    return StoreRequestError::Rejected(format!(
                         "{error}: grant this permission to the store's user"
                     ));
                 }
                 // The server accepted the request but cannot deliver the response.
                 if error.contains(&format!("\"{inbox}\"")) {
-                    return StoreFault::Interrupted(format!(
+                    return StoreRequestError::Interrupted(format!(
                         "{error}: allow the store's user to subscribe to _INBOX.>"
                     ));
                 }
@@ -260,9 +270,9 @@ impl Connection {
             Some(response) = responses.next() => Ok(response),
             fault = permission_error => Err(fault),
             reason = async { close_reason.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) } => {
-                Err(StoreFault::Interrupted(reason.unwrap_or_default()))
+                Err(StoreRequestError::Interrupted(reason.unwrap_or_default()))
             }
-            () = response_timeout => Err(StoreFault::TimedOut { was_sent: true }),
+            () = response_timeout => Err(StoreRequestError::TimedOut { was_sent: true }),
         }
     }
 }

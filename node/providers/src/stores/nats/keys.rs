@@ -4,7 +4,7 @@
 //! being overwritten. A consumer could miss or repeat such a key. The index includes deleted keys, so each
 //! key of a page is then read to check that it exists.
 
-use super::bucket::Bucket;
+use super::bucket::BucketOperation;
 use crate::limit;
 use crate::stores::Cursors;
 use futures::TryStreamExt;
@@ -37,7 +37,7 @@ fn lock_listings(listings: &Mutex<KeyListingState>) -> MutexGuard<'_, KeyListing
 }
 
 pub(super) async fn list_page(
-    bucket: &Bucket,
+    bucket: &BucketOperation,
     listings: &Mutex<KeyListingState>,
     cursor_id: Option<u64>,
 ) -> Result<KeyPage, String> {
@@ -64,7 +64,7 @@ pub(super) async fn list_page(
     Ok((keys.collect(), last.map(|last| listings.cursors.keep((started, last)))))
 }
 
-async fn fetch_key_names(bucket: &Bucket) -> Result<BTreeSet<String>, String> {
+async fn fetch_key_names(bucket: &BucketOperation) -> Result<BTreeSet<String>, String> {
     let (prefix, filter) = (bucket.subject_for_key(""), bucket.subject_for_key(">"));
     let (mut names, mut bytes, mut offset) = (BTreeSet::new(), 0, 0);
     loop {

@@ -4,7 +4,7 @@
 //! address policy. The client's retries are disabled, because it would repeat writes whose response was lost.
 
 use super::node::{ServerConnection, classify_redis_error};
-use crate::stores::link::StoreFault;
+use crate::stores::link::StoreRequestError;
 use crate::stores::servers::StoreServers;
 use orbweave_model::Server;
 use redis::cluster::ClusterClientBuilder;
@@ -42,11 +42,11 @@ struct ClusterSettings {
     /// Number of failed connection attempts since the last successful request.
     failed_connect_count: AtomicU64,
     /// Cause of the most recent failed connection attempt.
-    last_connect_fault: Mutex<Option<StoreFault>>,
+    last_connect_fault: Mutex<Option<StoreRequestError>>,
 }
 
 impl ClusterSettings {
-    async fn connect(&self, server: &Server) -> Result<ServerConnection, StoreFault> {
+    async fn connect(&self, server: &Server) -> Result<ServerConnection, StoreRequestError> {
         ServerConnection::connect(&self.servers, server, self.servers.read_login().await?.as_ref(), 0).await
     }
 }
@@ -79,8 +79,9 @@ impl Connect for ServerConnection {
             };
             let server = settings.servers.server_from_announcement(host, *port);
             let connect = settings.connect(&server);
-            let timed_out =
-                |_| Err(StoreFault::Unavailable(format!("{} did not respond in time", server.authority())));
+            let timed_out = |_| {
+                Err(StoreRequestError::Unavailable(format!("{} did not respond in time", server.authority())))
+            };
             timeout(CLUSTER_NODE_CONNECT_TIMEOUT, connect).await.unwrap_or_else(timed_out).map_err(|fault| {
                 let error = io::Error::new(io::ErrorKind::ConnectionRefused, fault.reason().to_owned());
                 *lock(&settings.last_connect_fault) = Some(fault);
@@ -106,10 +107,10 @@ pub(super) fn cluster_slots_command() -> Cmd {
 
 /// Parses the `CLUSTER SLOTS` response of `server`. Returns the shards, sorted by their first hash slot.
 pub(super) fn parse_shards(
-    response: Result<Vec<Vec<Value>>, StoreFault>,
+    response: Result<Vec<Vec<Value>>, StoreRequestError>,
     servers: &StoreServers,
     server: &Server,
-) -> Result<Vec<Shard>, StoreFault> {
+) -> Result<Vec<Shard>, StoreRequestError> {
     let node = |fields: &Value| {
         let [host, port, ..] = fields.as_sequence()? else { return None };
         let host = Option::<String>::from_redis_value_ref(host).ok()?.filter(|host| !host.is_empty());
@@ -124,8 +125,8 @@ pub(super) fn parse_shards(
         Some(Shard { first_hash_slot: u16::from_redis_value_ref(first_slot).ok()?, primary, replicas })
     };
     let shards: Option<Vec<Shard>> = response?.into_iter().map(shard).collect();
-    let mut shards =
-        shards.ok_or_else(|| StoreFault::Rejected("the cluster's list of slots is malformed".into()))?;
+    let mut shards = shards
+        .ok_or_else(|| StoreRequestError::Rejected("the cluster's list of slots is malformed".into()))?;
     shards.sort_by_key(|shard| shard.first_hash_slot);
     let mut seen = std::collections::BTreeSet::new();
     shards.retain(|shard| seen.insert(shard.primary.authority()));
@@ -144,12 +145,13 @@ impl Cluster {
         servers: &Arc<StoreServers>,
         seed: &Server,
         shards: &[Shard],
-    ) -> Result<Self, StoreFault> {
+    ) -> Result<Self, StoreRequestError> {
         // Reject the whole cluster if the policy forbids a shard. Otherwise only some keys would work.
         for Shard { primary, .. } in shards {
-            if let Err(StoreFault::ServerUnusable(reason)) = servers.resolve_allowed_addresses(primary).await
+            if let Err(StoreRequestError::ServerUnusable(reason)) =
+                servers.resolve_allowed_addresses(primary).await
             {
-                return Err(StoreFault::ServerUnusable(format!(
+                return Err(StoreRequestError::ServerUnusable(format!(
                     "the cluster announces {}: {reason}",
                     primary.authority()
                 )));
@@ -172,8 +174,9 @@ impl Cluster {
         let mut initial: Vec<Server> = primaries.filter(|primary| primary != seed).take(2).collect();
         initial.push(seed.clone());
         let initial = initial.into_iter().map(|server| ConnectionAddr::Tcp(server.host, server.port));
-        let failed =
-            |error: RedisError| StoreFault::Unavailable(format!("the cluster cannot be used: {error}"));
+        let failed = |error: RedisError| {
+            StoreRequestError::Unavailable(format!("the cluster cannot be used: {error}"))
+        };
         let client = ClusterClientBuilder::new(initial).password(&registration.0).retries(0).build();
         let connection = client.map_err(failed)?.get_async_generic_connection().await.map_err(failed)?;
         Ok(Self { connection, seed_server: seed.clone(), settings_registration: registration })
@@ -183,7 +186,7 @@ impl Cluster {
         self.settings_registration.1.failed_connect_count.load(Relaxed) < CONSECUTIVE_CONNECT_FAILURES_MAX
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreRequestError> {
         let mut connection = self.connection.clone();
         let error = match command.query_async(&mut connection).await {
             Ok(response) => {
@@ -210,7 +213,7 @@ impl Cluster {
 
     /// Scans one page of the cluster's keys, and returns the next cursor and the keys. Shards are scanned one
     /// after another.
-    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), StoreFault> {
+    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), StoreRequestError> {
         let (slot, shard_cursor) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
         let shards = parse_shards(
             self.query(&cluster_slots_command()).await,
@@ -220,7 +223,7 @@ impl Cluster {
         let mut rest = shards.iter().skip_while(|shard| u64::from(shard.first_hash_slot) < slot);
         let Some(shard) = rest.next().filter(|shard| cursor == 0 || u64::from(shard.first_hash_slot) == slot)
         else {
-            return Err(StoreFault::Rejected(
+            return Err(StoreRequestError::Rejected(
                 "the cluster's slots have moved: list the keys from the start".into(),
             ));
         };
@@ -233,19 +236,19 @@ impl Cluster {
         match next {
             0 => Ok((rest.next().map_or(0, start_of), keys)),
             _ if next >> SHARD_CURSOR_BITS == 0 => Ok((start_of(shard) | next, keys)),
-            _ => Err(StoreFault::Rejected(
+            _ => Err(StoreRequestError::Rejected(
                 "the server's cursors are too large to list the keys of a cluster".into(),
             )),
         }
     }
 
-    /// Converts a client error to a `StoreFault`. An unreachable node surfaces as a redirect to that node, so the
+    /// Converts a client error to a `StoreRequestError`. An unreachable node surfaces as a redirect to that node, so the
     /// last connection failure is reported instead.
-    fn classify_error(&self, error: RedisError) -> StoreFault {
+    fn classify_error(&self, error: RedisError) -> StoreRequestError {
         let is_unrouted =
             [ErrorKind::ClusterConnectionNotFound, ServerErrorKind::Moved.into()].contains(&error.kind());
         match lock(&self.settings_registration.1.last_connect_fault).as_ref().filter(|_| is_unrouted) {
-            Some(cause) => StoreFault::Unavailable(cause.reason().to_owned()),
+            Some(cause) => StoreRequestError::Unavailable(cause.reason().to_owned()),
             None => classify_redis_error(error),
         }
     }

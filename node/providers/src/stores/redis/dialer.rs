@@ -6,7 +6,7 @@ use super::node::ServerConnection;
 use super::sentinel::Sentinel;
 use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
-use crate::stores::link::{Dial, StoreFault};
+use crate::stores::link::{StoreDialer, StoreRequestError};
 use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use orbweave_model::Server;
 use redis::{Cmd, FromRedisValue, Value, cmd};
@@ -37,7 +37,7 @@ impl Connection {
         Self::SingleServer(node, Some(AbortOnDropTask(tokio::spawn(end).abort_handle())))
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreRequestError> {
         match self {
             Self::SingleServer(node, _) => node.query(command).await,
             Self::Cluster(cluster) => Box::pin(cluster.query(command)).await,
@@ -50,13 +50,13 @@ pub(super) struct Dialer {
     servers: Arc<StoreServers>,
     /// The name under which the sentinels monitor the primary. `None` if the servers are not sentinels.
     primary_name: Option<String>,
-    database: u32,
+    database_index: u32,
 }
 
-impl Dial for Dialer {
+impl StoreDialer for Dialer {
     type Connection = Connection;
 
-    async fn dial(&self) -> Result<Connection, StoreFault> {
+    async fn dial(&self) -> Result<Connection, StoreRequestError> {
         let login = self.servers.read_login().await?;
         let (login, all) = (login.as_ref(), self.servers.all_servers());
         if let Some(name) = &self.primary_name {
@@ -84,7 +84,7 @@ impl Dial for Dialer {
 
 impl Dialer {
     pub fn new(servers: StoreServers, primary: Option<String>, database: u32) -> Self {
-        Self { servers: Arc::new(servers), primary_name: primary, database }
+        Self { servers: Arc::new(servers), primary_name: primary, database_index: database }
     }
 
     /// Connects to `server`, or to the cluster that it belongs to. If `server` is a replica, stores the
@@ -94,17 +94,17 @@ impl Dialer {
         server: Server,
         login: Option<&LoginCredentials>,
         replica: &Mutex<Option<ServerConnection>>,
-    ) -> Result<Connection, StoreFault> {
-        let connect = || ServerConnection::connect(&self.servers, &server, login, self.database);
+    ) -> Result<Connection, StoreRequestError> {
+        let connect = || ServerConnection::connect(&self.servers, &server, login, self.database_index);
         let node = connect().await?;
         let role = match query_role(&node).await {
             // Some proxies close the connection when they receive an unknown command.
-            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single_server),
+            Err(StoreRequestError::Interrupted(_)) => return connect().await.map(Connection::single_server),
             role => role?,
         };
         if role.as_deref() == Some("sentinel") {
             let host = server.authority();
-            return Err(StoreFault::ServerUnusable(format!(
+            return Err(StoreRequestError::ServerUnusable(format!(
                 "{host} is a sentinel: use redis+sentinel://{host}/NAME"
             )));
         }
@@ -117,13 +117,13 @@ impl Dialer {
                 drop(node);
                 return Cluster::connect(&self.servers, &server, &shards).await.map(Connection::Cluster);
             }
-            Err(StoreFault::Rejected(_)) => {}
-            Err(StoreFault::Interrupted(_)) => return connect().await.map(Connection::single_server),
+            Err(StoreRequestError::Rejected(_)) => {}
+            Err(StoreRequestError::Interrupted(_)) => return connect().await.map(Connection::single_server),
             Err(fault) => return Err(fault),
         }
         if role.as_deref() == Some("slave") {
             replica.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(node);
-            return Err(StoreFault::Unavailable(format!("{} is a replica", server.authority())));
+            return Err(StoreRequestError::Unavailable(format!("{} is a replica", server.authority())));
         }
         Ok(Connection::single_server(node))
     }
@@ -134,19 +134,19 @@ impl Dialer {
         sentinel_server: Server,
         name: &str,
         login: Option<&LoginCredentials>,
-    ) -> Result<Connection, StoreFault> {
+    ) -> Result<Connection, StoreRequestError> {
         let (sentinel, (host, port)) =
             Sentinel::connect(&self.servers, &sentinel_server, name, login).await?;
         let primary = self.servers.server_from_announcement(&host, port);
-        let node = ServerConnection::connect(&self.servers, &primary, login, self.database).await?;
+        let node = ServerConnection::connect(&self.servers, &primary, login, self.database_index).await?;
         match query_role(&node).await {
             Ok(role) if role.as_deref() != Some("slave") => {
                 let failover =
                     sentinel.wait_for_failover(Arc::clone(&self.servers), login.cloned(), (host, port));
                 Ok(Connection::single_server_with_expiry(node, failover))
             }
-            Err(StoreFault::ServerUnusable(reason)) => Err(StoreFault::ServerUnusable(reason)),
-            _ => Err(StoreFault::Unavailable(format!(
+            Err(StoreRequestError::ServerUnusable(reason)) => Err(StoreRequestError::ServerUnusable(reason)),
+            _ => Err(StoreRequestError::Unavailable(format!(
                 "the sentinel {} reports a server that is not the primary yet",
                 sentinel_server.authority()
             ))),
@@ -156,10 +156,10 @@ impl Dialer {
 
 /// Returns the server's role: `master`, `slave` or `sentinel`. Returns `None` if the server rejects `ROLE`
 /// for this user.
-async fn query_role(node: &ServerConnection) -> Result<Option<String>, StoreFault> {
+async fn query_role(node: &ServerConnection) -> Result<Option<String>, StoreRequestError> {
     match node.query::<Vec<Value>>(&cmd("ROLE")).await {
         Ok(fields) => Ok(fields.into_iter().next().and_then(|role| String::from_redis_value(role).ok())),
-        Err(StoreFault::Rejected(_)) => Ok(None),
+        Err(StoreRequestError::Rejected(_)) => Ok(None),
         Err(fault) => Err(fault),
     }
 }

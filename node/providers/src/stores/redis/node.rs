@@ -5,7 +5,7 @@ use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
 use crate::share::ConnectionPermit;
 use crate::stores::SizeLimitError;
-use crate::stores::link::StoreFault;
+use crate::stores::link::StoreRequestError;
 use crate::stores::servers::StoreServers;
 use orbweave_model::Server;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
@@ -42,7 +42,7 @@ impl ServerConnection {
         server: &Server,
         login: Option<&LoginCredentials>,
         database: u32,
-    ) -> Result<Self, StoreFault> {
+    ) -> Result<Self, StoreRequestError> {
         let mut passwords =
             login.map(LoginCredentials::user_password_candidates).unwrap_or_default().into_iter();
         let mut password = passwords.next();
@@ -53,9 +53,12 @@ impl ServerConnection {
             }
             let (stream, permit) = servers.connect(server).await?;
             let opened = if server.scheme.is_tls() {
-                let stream = servers.tls.handshake(servers.tls_server_name(server), stream).await;
+                let stream = servers.tls_client.handshake(servers.tls_server_name(server), stream).await;
                 let failed = |e: io::Error| {
-                    StoreFault::Unavailable(format!("TLS handshake with {} failed: {e}", server.authority()))
+                    StoreRequestError::Unavailable(format!(
+                        "TLS handshake with {} failed: {e}",
+                        server.authority()
+                    ))
                 };
                 Self::log_in(&info, stream.map_err(failed)?, permit).await
             } else {
@@ -68,12 +71,12 @@ impl ServerConnection {
                     return Err(not_a_redis_server_error(server));
                 }
                 Err(error) if error.kind() != ErrorKind::AuthenticationFailed => {
-                    return Err(StoreFault::Unavailable(format!("{}: {error}", server.authority())));
+                    return Err(StoreRequestError::Unavailable(format!("{}: {error}", server.authority())));
                 }
                 Err(_) if password.is_some() => {}
                 Err(_) => {
                     let server = server.authority();
-                    return Err(StoreFault::ServerUnusable(format!(
+                    return Err(StoreRequestError::ServerUnusable(format!(
                         "{server} rejected the login: check the store's `secret`, or use redis+sentinel:// \
                          if the server is a sentinel"
                     )));
@@ -108,13 +111,13 @@ impl ServerConnection {
         !self.state.driver_task.0.is_finished() && !self.state.is_replica_or_redirecting.load(Relaxed)
     }
 
-    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreFault> {
+    pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreRequestError> {
         self.ensure_connected().map_err(classify_redis_error)?;
         command.query_async(&mut self.connection.clone()).await.map_err(|error| self.handle_error(error))
     }
 
     /// Runs commands atomically. Returns false if a watched key has changed.
-    pub async fn run_transaction(&self, commands: &[Cmd]) -> Result<bool, StoreFault> {
+    pub async fn run_transaction(&self, commands: &[Cmd]) -> Result<bool, StoreRequestError> {
         self.ensure_connected().map_err(classify_redis_error)?;
         let mut all = redis::pipe();
         all.atomic();
@@ -132,13 +135,15 @@ impl ServerConnection {
         key: &str,
         expected: &[u8],
         value: &[u8],
-    ) -> Result<bool, StoreFault> {
+    ) -> Result<bool, StoreRequestError> {
         loop {
             // An earlier swap may have left a key watched.
-            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreFault::into_unsent_write_fault)?;
-            self.query::<()>(cmd("WATCH").arg(key)).await.map_err(StoreFault::into_unsent_write_fault)?;
+            self.query::<()>(&cmd("UNWATCH")).await.map_err(StoreRequestError::into_unsent_write_fault)?;
+            self.query::<()>(cmd("WATCH").arg(key))
+                .await
+                .map_err(StoreRequestError::into_unsent_write_fault)?;
             let current: Option<Vec<u8>> =
-                self.query(cmd("GET").arg(key)).await.map_err(StoreFault::into_unsent_write_fault)?;
+                self.query(cmd("GET").arg(key)).await.map_err(StoreRequestError::into_unsent_write_fault)?;
             if current.as_deref() != Some(expected) {
                 return Ok(false);
             }
@@ -155,7 +160,7 @@ impl ServerConnection {
         Ok(())
     }
 
-    fn handle_error(&self, error: RedisError) -> StoreFault {
+    fn handle_error(&self, error: RedisError) -> StoreRequestError {
         if is_read_only_error(&error) || error.redirect_node().is_some() {
             self.state.is_replica_or_redirecting.store(true, Relaxed);
         }
@@ -202,8 +207,8 @@ impl ConnectionLike for ServerConnection {
     }
 }
 
-fn not_a_redis_server_error(server: &Server) -> StoreFault {
-    StoreFault::ServerUnusable(format!(
+fn not_a_redis_server_error(server: &Server) -> StoreRequestError {
+    StoreRequestError::ServerUnusable(format!(
         "{} does not use the Redis protocol: check the port",
         server.authority()
     ))
@@ -221,26 +226,28 @@ fn is_read_only_error(error: &RedisError) -> bool {
 }
 
 /// Classifies an error by whether the command may have been applied and whether a retry may succeed.
-pub(super) fn classify_redis_error(error: RedisError) -> StoreFault {
+pub(super) fn classify_redis_error(error: RedisError) -> StoreRequestError {
     let reason = server_error_messages(&error).into_iter().next().unwrap_or_else(|| error.to_string());
     let code = reason.split(' ').next().unwrap_or_default();
     match error.kind() {
         _ if is_read_only_error(&error) => {
-            StoreFault::Unavailable(format!("the server is a replica: {reason}"))
+            StoreRequestError::Unavailable(format!("the server is a replica: {reason}"))
         }
         _ if ["LOADING", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "BUSY"].contains(&code) => {
-            StoreFault::Unavailable(reason)
+            StoreRequestError::Unavailable(reason)
         }
-        _ if code == "NOAUTH" => StoreFault::ServerUnusable(
+        _ if code == "NOAUTH" => StoreRequestError::ServerUnusable(
             "the server requires a login: specify the login in `secret`".to_owned(),
         ),
-        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => StoreFault::ServerUnusable(reason),
-        ErrorKind::Server(ServerErrorKind::ExecAbort) => StoreFault::Rejected(reason),
-        ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
-            StoreFault::Rejected(reason)
+        _ if ["OOM", "MISCONF", "NOREPLICAS", "DENIED"].contains(&code) => {
+            StoreRequestError::ServerUnusable(reason)
         }
-        ErrorKind::Client => StoreFault::ClosedByClient(error.detail().map_or(reason, str::to_owned)),
-        ErrorKind::Io if reason == NOT_SENT_MESSAGE => StoreFault::Unavailable(reason),
-        _ => StoreFault::Interrupted(format!("the connection was lost: {reason}")),
+        ErrorKind::Server(ServerErrorKind::ExecAbort) => StoreRequestError::Rejected(reason),
+        ErrorKind::Server(_) | ErrorKind::Extension | ErrorKind::UnexpectedReturnType => {
+            StoreRequestError::Rejected(reason)
+        }
+        ErrorKind::Client => StoreRequestError::ClosedByClient(error.detail().map_or(reason, str::to_owned)),
+        ErrorKind::Io if reason == NOT_SENT_MESSAGE => StoreRequestError::Unavailable(reason),
+        _ => StoreRequestError::Interrupted(format!("the connection was lost: {reason}")),
     }
 }

@@ -5,7 +5,7 @@
 
 use super::node::ServerConnection;
 use crate::login::LoginCredentials;
-use crate::stores::link::StoreFault;
+use crate::stores::link::StoreRequestError;
 use crate::stores::servers::{StoreServers, race_staggered_attempts};
 use orbweave_model::Server;
 use redis::cmd;
@@ -36,7 +36,7 @@ impl Sentinel {
         server: &Server,
         name: &str,
         login: Option<&LoginCredentials>,
-    ) -> Result<(Self, PrimaryAddress), StoreFault> {
+    ) -> Result<(Self, PrimaryAddress), StoreRequestError> {
         let lookup = async |login| {
             let sentinel = Self {
                 connection: ServerConnection::connect(servers, server, login, 0).await?,
@@ -46,7 +46,7 @@ impl Sentinel {
         };
         // Sentinels often have no password, although the servers have one.
         let found = match lookup(None).await {
-            Err(StoreFault::ServerUnusable(_) | StoreFault::Rejected(_)) if login.is_some() => {
+            Err(StoreRequestError::ServerUnusable(_) | StoreRequestError::Rejected(_)) if login.is_some() => {
                 lookup(login).await
             }
             found => found,
@@ -54,18 +54,18 @@ impl Sentinel {
         let authority = server.authority();
         match found {
             Ok((sentinel, Some(primary))) => Ok((sentinel, primary)),
-            Ok((_, None)) => Err(StoreFault::ServerUnusable(format!(
+            Ok((_, None)) => Err(StoreRequestError::ServerUnusable(format!(
                 "the sentinel {authority} does not monitor a primary named {name}"
             ))),
-            Err(StoreFault::Rejected(reason)) => {
-                Err(StoreFault::ServerUnusable(format!("{authority} is not a sentinel: {reason}")))
+            Err(StoreRequestError::Rejected(reason)) => {
+                Err(StoreRequestError::ServerUnusable(format!("{authority} is not a sentinel: {reason}")))
             }
-            Err(StoreFault::Interrupted(reason)) => Err(StoreFault::Unavailable(reason)),
+            Err(StoreRequestError::Interrupted(reason)) => Err(StoreRequestError::Unavailable(reason)),
             Err(fault) => Err(fault),
         }
     }
 
-    async fn query_primary(&self) -> Result<Option<PrimaryAddress>, StoreFault> {
+    async fn query_primary(&self) -> Result<Option<PrimaryAddress>, StoreRequestError> {
         self.connection.query(cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.primary_name)).await
     }
 

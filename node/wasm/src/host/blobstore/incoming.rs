@@ -14,7 +14,7 @@ pub(super) const TIMED_OUT_MESSAGE: &str = "the operation did not complete in ti
 /// An object that a guest has requested (`incoming-value`).
 pub struct IncomingObject {
     /// Description of the object, for error messages.
-    pub(super) description: String,
+    pub(super) label_for_errors: String,
     pub(super) object: Object,
     pub(super) deadline: Instant,
 }
@@ -27,7 +27,7 @@ impl IncomingObject {
             return Err(format!(
                 "{} has {} bytes, more than the {} MiB that can be read in one call: read the object as a \
                  stream",
-                self.description,
+                self.label_for_errors,
                 self.object.size_bytes,
                 max_bytes >> 20
             ));
@@ -37,7 +37,7 @@ impl IncomingObject {
         while let Some(chunk) = reader.next_chunk().await {
             all.extend_from_slice(&chunk?);
             if all.len() > max_bytes {
-                return Err(format!("{} is longer than its declared size", reader.description));
+                return Err(format!("{} is longer than its declared size", reader.label_for_errors));
             }
         }
         Ok(all)
@@ -45,7 +45,7 @@ impl IncomingObject {
 
     pub(super) fn into_reader(self) -> ObjectReader {
         ObjectReader {
-            description: self.description,
+            label_for_errors: self.label_for_errors,
             chunks: self.object.chunks,
             deadline: self.deadline,
             unread_chunk: None,
@@ -56,7 +56,7 @@ impl IncomingObject {
 
 /// The input stream through which a guest reads an object.
 pub(super) struct ObjectReader {
-    description: String,
+    label_for_errors: String,
     chunks: Chunks,
     deadline: Instant,
     /// A chunk or error that was received but not yet read by the guest.
@@ -73,7 +73,8 @@ impl ObjectReader {
             match next {
                 Some(Ok(chunk)) if chunk.is_empty() => {}
                 next => {
-                    return next.map(|next| next.map_err(|reason| format!("{}: {reason}", self.description)));
+                    return next
+                        .map(|next| next.map_err(|reason| format!("{}: {reason}", self.label_for_errors)));
                 }
             }
         }
@@ -111,7 +112,7 @@ impl InputStream for ObjectReader {
 /// An object listing that a guest reads (`stream-object-names`).
 pub struct ObjectListing {
     /// Description of the container, for error messages.
-    pub(super) description: String,
+    pub(super) label_for_errors: String,
     pub(super) names: Names,
     pub(super) deadline: Instant,
 }
@@ -127,7 +128,7 @@ impl ObjectListing {
                     bytes += name.len() + size_of::<String>();
                     read.push(name);
                 }
-                Some(Err(reason)) => return Err(format!("{}: {reason}", self.description)),
+                Some(Err(reason)) => return Err(format!("{}: {reason}", self.label_for_errors)),
                 None => return Ok((read, true)),
             }
         }

@@ -21,10 +21,10 @@ use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 pub struct OutgoingValue {
     pipe: Arc<UploadPipe>,
     is_writer_taken: bool,
-    upload: Option<Upload>,
+    upload: Option<ObjectUpload>,
 }
 
-struct Upload {
+struct ObjectUpload {
     task: AbortOnDropJoinHandle<Result<(), String>>,
     _permit: OwnedSemaphorePermit,
 }
@@ -34,8 +34,8 @@ impl OutgoingValue {
         let pipe = UploadPipe {
             upload_budget: Arc::clone(uploads),
             state: Mutex::default(),
-            readable: Notify::new(),
-            writable: Notify::new(),
+            readable_signal: Notify::new(),
+            writable_signal: Notify::new(),
         };
         Self { pipe: Arc::new(pipe), is_writer_taken: false, upload: None }
     }
@@ -66,7 +66,7 @@ impl OutgoingValue {
             )
         })?;
         self.pipe.lock_state().has_upload_started = true;
-        self.pipe.writable.notify_one();
+        self.pipe.writable_signal.notify_one();
         let (container, pipe) = (Arc::clone(container), Arc::clone(&self.pipe));
         let result = spawn(async move {
             let put = container.put(name, pipe.chunk_stream());
@@ -76,10 +76,10 @@ impl OutgoingValue {
             let reason = put.as_ref().err().cloned();
             pipe.lock_state().close_reason =
                 Some(reason.unwrap_or_else(|| "the upload has already completed".to_owned()));
-            pipe.writable.notify_one();
+            pipe.writable_signal.notify_one();
             put
         });
-        self.upload = Some(Upload { task: result, _permit: permit });
+        self.upload = Some(ObjectUpload { task: result, _permit: permit });
         Ok(())
     }
 
@@ -96,7 +96,7 @@ impl OutgoingValue {
             );
         };
         self.pipe.lock_state().is_value_complete = true;
-        self.pipe.readable.notify_one();
+        self.pipe.readable_signal.notify_one();
         timeout(time_limit, upload.task).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()))
     }
 }
@@ -105,8 +105,8 @@ impl OutgoingValue {
 struct UploadPipe {
     upload_budget: Arc<UploadBudget>,
     state: Mutex<PipeState>,
-    readable: Notify,
-    writable: Notify,
+    readable_signal: Notify,
+    writable_signal: Notify,
 }
 
 #[derive(Default)]
@@ -134,13 +134,13 @@ impl UploadPipe {
                 };
                 if !chunk.is_empty() {
                     pipe.upload_budget.buffered_bytes.fetch_sub(chunk.len(), Relaxed);
-                    pipe.writable.notify_one();
+                    pipe.writable_signal.notify_one();
                     return Some((Ok(chunk), pipe));
                 }
                 if is_complete {
                     return None;
                 }
-                pipe.readable.notified().await;
+                pipe.readable_signal.notified().await;
             }
         })
         .boxed()
@@ -183,7 +183,7 @@ pub(super) struct ObjectWriter(Arc<UploadPipe>);
 impl Pollable for ObjectWriter {
     async fn ready(&mut self) {
         while matches!(self.0.write_capacity(), Ok(0)) {
-            self.0.writable.notified().await;
+            self.0.writable_signal.notified().await;
         }
     }
 }
@@ -196,7 +196,7 @@ impl OutputStream for ObjectWriter {
         }
         self.0.upload_budget.buffered_bytes.fetch_add(bytes.len(), Relaxed);
         self.0.lock_state().buffer.extend_from_slice(&bytes);
-        self.0.readable.notify_one();
+        self.0.readable_signal.notify_one();
         Ok(())
     }
 

@@ -202,9 +202,11 @@ impl container::HostContainer for InstanceState {
         let object = open.get_object(outbound_timeout(self), &name, start..end.saturating_add(1)).await;
         let description = format!("the object {name:?} of the container {}", open.name);
         match object {
-            Ok(object) => {
-                Ok(Ok(self.resource_table().push(IncomingObject { description, object, deadline })?))
-            }
+            Ok(object) => Ok(Ok(self.resource_table().push(IncomingObject {
+                label_for_errors: description,
+                object,
+                deadline,
+            })?)),
             Err(reason) => Ok(Err(reason)),
         }
     }
@@ -227,7 +229,7 @@ impl container::HostContainer for InstanceState {
         let (open, deadline) = (self.resolve_container_resource(&container)?, self.object_stream_deadline());
         let description = format!("the container {}", open.name);
         Ok(Ok(self.resource_table().push(ObjectListing {
-            description,
+            label_for_errors: description,
             names: open.container.list(),
             deadline,
         })?))
@@ -277,7 +279,8 @@ impl container::HostContainer for InstanceState {
         let (open, deadline) =
             (self.resolve_container_resource(&container)?, Instant::now() + outbound_timeout(self));
         let description = format!("the container {}", open.name);
-        let mut listing = ObjectListing { description, names: open.container.list(), deadline };
+        let mut listing =
+            ObjectListing { label_for_errors: description, names: open.container.list(), deadline };
         loop {
             let (names, is_last) = match listing.next_names(limit::DELETED_AT_ONCE_MAX).await {
                 Ok(listed) => listed,

@@ -17,7 +17,7 @@ use wasmtime_wasi::runtime::{AbortOnDropJoinHandle, spawn};
 
 /// The file and offset that a stream writes to.
 pub(super) struct WriteTarget {
-    scratch: Arc<ScratchDirs>,
+    scratch_dirs: Arc<ScratchDirs>,
     file: Arc<File>,
     /// Offset of the next write, or `None` to append.
     offset: Option<u64>,
@@ -27,13 +27,13 @@ type WriteTask = AbortOnDropJoinHandle<io::Result<()>>;
 
 impl WriteTarget {
     pub(super) fn new((scratch, file): (Arc<ScratchDirs>, Arc<File>), offset: Option<u64>) -> Self {
-        Self { scratch, file, offset }
+        Self { scratch_dirs: scratch, file, offset }
     }
 
     fn write(&mut self, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send + use<> {
         let (offset, len) = (self.offset, bytes.len() as u64);
         self.offset = offset.map(|offset| offset.saturating_add(len));
-        Arc::clone(&self.scratch).write(Arc::clone(&self.file), offset, bytes)
+        Arc::clone(&self.scratch_dirs).write(Arc::clone(&self.file), offset, bytes)
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) struct FileOutputStream {
 
 enum WriteState {
     Ready,
-    Busy(WriteTask),
+    WriteInProgress(WriteTask),
     Failed(io::Error),
     Closed,
 }
@@ -74,7 +74,7 @@ impl FileOutputStream {
 #[wasmtime_wasi::async_trait]
 impl Pollable for FileOutputStream {
     async fn ready(&mut self) {
-        if let WriteState::Busy(write) = &mut self.state {
+        if let WriteState::WriteInProgress(write) = &mut self.state {
             self.state = write.await.map_or_else(WriteState::Failed, |()| WriteState::Ready);
         }
     }
@@ -86,7 +86,7 @@ impl OutputStream for FileOutputStream {
         if bytes.len() > self.write_capacity()? {
             return Err(StreamError::trap("the guest wrote more bytes than check-write permitted"));
         }
-        self.state = WriteState::Busy(spawn(self.target.write(bytes)));
+        self.state = WriteState::WriteInProgress(spawn(self.target.write(bytes)));
         Ok(())
     }
 

@@ -24,12 +24,12 @@ mod generated {
 pub struct PendingCompareAndSwap {
     store: std::sync::Arc<dyn crate::providers::keyvalue::Store>,
     key: String,
-    expected: Option<Vec<u8>>,
+    expected_value: Option<Vec<u8>>,
 }
 
 impl PendingCompareAndSwap {
     fn size_bytes(&self) -> usize {
-        self.key.len() + self.expected.as_ref().map_or(0, Vec::len)
+        self.key.len() + self.expected_value.as_ref().map_or(0, Vec::len)
     }
 }
 
@@ -177,7 +177,8 @@ impl atomics::Host for InstanceState {
         value: Vec<u8>,
     ) -> Result<std::result::Result<(), atomics::CasError>> {
         let timeout = crate::instance::state::outbound_timeout(self);
-        let PendingCompareAndSwap { store, key, expected } = self.take_compare_and_swap(cas)?;
+        let PendingCompareAndSwap { store, key, expected_value: expected } =
+            self.take_compare_and_swap(cas)?;
         let failed = |message: String| Ok(Err(atomics::CasError::StoreError(store::Error::Other(message))));
         match store.swap(key.clone(), expected, value, timeout).await {
             Ok(true) => return Ok(Ok(())),
@@ -187,7 +188,11 @@ impl atomics::Host for InstanceState {
         match store.get(vec![key.clone()], timeout).await {
             Ok(mut current) => {
                 let expected = current.pop().flatten();
-                match self.register_compare_and_swap(PendingCompareAndSwap { store, key, expected }) {
+                match self.register_compare_and_swap(PendingCompareAndSwap {
+                    store,
+                    key,
+                    expected_value: expected,
+                }) {
                     Ok(next) => Ok(Err(atomics::CasError::CasFailed(next))),
                     Err(message) => failed(message),
                 }
@@ -205,12 +210,12 @@ impl atomics::HostCas for InstanceState {
     ) -> StoreResult<Resource<PendingCompareAndSwap>> {
         let expected = self.read_value(&bucket, key.clone()).await?;
         let (store, _) = self.store_and_timeout(&bucket)?;
-        Ok(self.register_compare_and_swap(PendingCompareAndSwap { store, key, expected })?)
+        Ok(self.register_compare_and_swap(PendingCompareAndSwap { store, key, expected_value: expected })?)
     }
 
     async fn current(&mut self, cas: Resource<PendingCompareAndSwap>) -> StoreResult<Option<Vec<u8>>> {
         let swap = self.resource_table().get(&cas).map_err(|e| Error::Other(e.to_string()))?;
-        Ok(swap.expected.clone())
+        Ok(swap.expected_value.clone())
     }
 
     async fn drop(&mut self, cas: Resource<PendingCompareAndSwap>) -> Result<()> {

@@ -24,9 +24,9 @@ pub(crate) mod generated {
 }
 
 /// Marker type that gives the `wasmcloud:messaging/consumer` host functions access to the instance's state.
-struct ConsumerHost;
+struct MessagingConsumerHost;
 
-impl HasData for ConsumerHost {
+impl HasData for MessagingConsumerHost {
     type Data<'a> = &'a mut InstanceState;
 }
 
@@ -34,13 +34,13 @@ impl HasData for ConsumerHost {
 type HostResult<T> = Result<std::result::Result<T, Error>>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
-    consumer::add_to_linker::<InstanceState, ConsumerHost>(linker, |state| state)
+    consumer::add_to_linker::<InstanceState, MessagingConsumerHost>(linker, |state| state)
 }
 
 impl types::Host for InstanceState {}
 impl consumer::Host for InstanceState {}
 
-impl<T: Send + 'static> consumer::HostWithStore<T> for ConsumerHost {
+impl<T: Send + 'static> consumer::HostWithStore<T> for MessagingConsumerHost {
     async fn request(
         store: &Accessor<T, Self>,
         subject: String,
@@ -85,7 +85,7 @@ pub(crate) fn to_guest_message<T: Send + 'static, D: HasData>(
 /// Logs a messaging error and converts it to an error code for the guest. The details go to the service's
 /// log, because the interface's error type cannot carry them.
 fn log_and_convert_error<T: 'static, A>(
-    store: &Accessor<T, ConsumerHost>,
+    store: &Accessor<T, MessagingConsumerHost>,
     error: MessagingError,
 ) -> HostResult<A> {
     store.with(|mut store| {
@@ -111,12 +111,12 @@ struct OutgoingMessageBody {
 /// Reads a message body from the guest's stream to its end. An oversized body is read only to just past the
 /// size limit, so that the transport rejects it.
 async fn read_body<T: 'static>(
-    store: &Accessor<T, ConsumerHost>,
+    store: &Accessor<T, MessagingConsumerHost>,
     body: StreamReader<u8>,
 ) -> Result<std::result::Result<OutgoingMessageBody, MessagingError>> {
     let (messaging, permits) = store.with(|mut store| {
         let state = store.get();
-        (state.messaging_transport(), state.message_buffer_permits())
+        (state.messaging_transport(), state.message_buffer_semaphore())
     });
     let messaging = match messaging {
         Ok(messaging) => messaging,
@@ -125,7 +125,7 @@ async fn read_body<T: 'static>(
     let permit = permits.acquire_owned().await?;
     let (sender, receiver) = oneshot::channel();
     let collector =
-        BodyCollector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), sender: Some(sender) };
+        BodyCollector { body: Vec::new(), bytes_max: messaging.body_bytes_max(), body_sender: Some(sender) };
     store.with(|mut store| body.pipe(&mut store, collector))?;
     let body = receiver.await?;
     Ok(Ok(OutgoingMessageBody { messaging, body, _permit: permit }))
@@ -133,9 +133,9 @@ async fn read_body<T: 'static>(
 
 impl InstanceState {
     /// Returns the semaphore that limits how many message bodies the host buffers concurrently.
-    fn message_buffer_permits(&mut self) -> Arc<Semaphore> {
+    fn message_buffer_semaphore(&mut self) -> Arc<Semaphore> {
         let create = || Arc::new(Semaphore::new(limit::MESSAGES_AT_ONCE_MAX));
-        Arc::clone(self.message_permits().get_or_insert_with(create))
+        Arc::clone(self.message_buffer_permits().get_or_insert_with(create))
     }
 }
 
@@ -144,12 +144,12 @@ impl InstanceState {
 struct BodyCollector {
     body: Vec<u8>,
     bytes_max: usize,
-    sender: Option<oneshot::Sender<Vec<u8>>>,
+    body_sender: Option<oneshot::Sender<Vec<u8>>>,
 }
 
 impl Drop for BodyCollector {
     fn drop(&mut self) {
-        if let Some(sender) = self.sender.take() {
+        if let Some(sender) = self.body_sender.take() {
             // The receiver is gone if the call has ended.
             let _ = sender.send(std::mem::take(&mut self.body));
         }

@@ -49,7 +49,7 @@ pub struct Fleet {
     event_line_sender: SyncSender<(usize, String)>,
     event_line_receiver: Receiver<(usize, String)>,
     /// Collected events, each with its wall-clock time in milliseconds and its host index.
-    pub events: Vec<(u64, usize, Told)>,
+    pub timed_host_events: Vec<(u64, usize, Told)>,
     seed: u64,
     // Declared last, so that the directory is removed after the processes were killed.
     root_dir: TempDir,
@@ -65,7 +65,7 @@ impl Fleet {
             hosts: Vec::new(),
             event_line_sender: line_sender,
             event_line_receiver: line_receiver,
-            events: Vec::new(),
+            timed_host_events: Vec::new(),
             seed,
             root_dir: root,
         };
@@ -179,7 +179,7 @@ impl Fleet {
         thread::Builder::new()
             .spawn(follow)
             .map_err(|e| format!("cannot spawn a thread to follow the node's events: {e}"))?;
-        self.events.push((wall_clock::unix_time_ms(), host, Told::Up));
+        self.timed_host_events.push((wall_clock::unix_time_ms(), host, Told::Up));
         let host = &mut self.hosts[host];
         (host.child, host.is_up) = (Some(child), is_up);
         Ok(())
@@ -193,7 +193,7 @@ impl Fleet {
     /// Kills a host without warning.
     pub fn kill(&mut self, host: usize) {
         let Some(mut child) = self.hosts[host].child.take() else { return };
-        self.events.push((wall_clock::unix_time_ms(), host, Told::Killed));
+        self.timed_host_events.push((wall_clock::unix_time_ms(), host, Told::Killed));
         // Ignore errors: the process may already have exited.
         let _ = child.kill().and_then(|()| child.wait());
         self.hosts[host].is_up.store(false, Ordering::Relaxed);
@@ -231,7 +231,7 @@ impl Fleet {
     /// Collects the events that nodes have reported since the last call.
     pub fn collect_events(&mut self) {
         while let Ok((host, line)) = self.event_line_receiver.try_recv() {
-            self.events.extend(Told::read(&line).map(|(at_ms, event)| (at_ms, host, event)));
+            self.timed_host_events.extend(Told::read(&line).map(|(at_ms, event)| (at_ms, host, event)));
         }
     }
 

@@ -160,7 +160,7 @@ impl Emulation {
     /// the order in which they were read.
     fn measured_timings(&mut self) -> Times {
         self.node_processes.collect_events();
-        let mut events: Vec<_> = self.node_processes.events.iter().collect();
+        let mut events: Vec<_> = self.node_processes.timed_host_events.iter().collect();
         events.sort_by_key(|(at_ms, ..)| *at_ms);
         let mut times = Times::default();
         events.into_iter().for_each(|(at_ms, host, events)| times.hear(*at_ms, *host, events.clone()));

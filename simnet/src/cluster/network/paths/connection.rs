@@ -185,7 +185,7 @@ impl Connection {
 
     fn probe_deadline(&self) -> Option<Mono> {
         let timeout = self.rtt * 3 / 2 + ACK_DELAY + Duration::from_millis(1);
-        let timeouts = Backoff { initial: timeout, max: Duration::MAX };
+        let timeouts = Backoff { initial_delay: timeout, max_delay: Duration::MAX };
         self.last_in_flight_segment.map(|(_, at)| at + timeouts.delay_after_failures(self.backoff_doublings))
     }
 

@@ -33,8 +33,8 @@ impl Dial {
 #[derive(Debug, Clone)]
 pub(super) struct HandshakePacket {
     dial_id: u64,
-    client: usize,
-    server: usize,
+    client_host: usize,
+    server_host: usize,
     step: HandshakeStep,
 }
 
@@ -109,8 +109,8 @@ impl Cluster {
     fn send_hellos(&mut self, client: usize, server: usize, dial: u64, addresses: Vec<SocketAddr>) {
         let hello = HandshakePacket {
             dial_id: dial,
-            client,
-            server,
+            client_host: client,
+            server_host: server,
             step: HandshakeStep::Hello { sent_at: self.time },
         };
         addresses
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     pub(super) fn handle_handshake(&mut self, i: usize, from: SocketAddr, handshake: HandshakePacket) {
-        let HandshakePacket { dial_id: dial, client, server, step } = handshake;
+        let HandshakePacket { dial_id: dial, client_host: client, server_host: server, step } = handshake;
         let is_open =
             self.endpoint_mut(client).and_then(|e| e.dials.get(&server)).is_some_and(|d| d.id == dial);
         let step = match step {
@@ -148,8 +148,8 @@ impl Cluster {
         let Some(network) = &mut self.path_network else { return };
         for [(me, observed), (peer, home)] in [ends, [ends[1], ends[0]]] {
             let session = network.is_path_selection_enabled.then(|| FrameSessionInfo {
-                secret: Hash::of(&id.to_be_bytes()).0,
-                is_relay: !network.non_relaying_hosts.contains(&peer),
+                shared_secret: Hash::of(&id.to_be_bytes()).0,
+                peer_is_relay: !network.non_relaying_hosts.contains(&peer),
                 is_in_other_zone: self.hosts[me].options.zone != self.hosts[peer].options.zone,
                 observed_address: Some(observed).filter(|address| !is_placeholder(*address)),
             });

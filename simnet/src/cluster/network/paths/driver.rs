@@ -23,7 +23,7 @@ pub(crate) struct UdpPacket {
     to: SocketAddr,
     /// The encoded path selection frame, or `None` if the packet is plain QUIC. Within the frame, zero-filled
     /// padding stands in for the QUIC packet.
-    frame: Option<Vec<u8>>,
+    path_selection_frame: Option<Vec<u8>>,
     quic_content: Option<QuicContent>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct UdpPacket {
 #[derive(Debug, Clone)]
 pub(super) enum QuicContent {
     Handshake(HandshakePacket),
-    Segment { sender: usize, segment: Segment },
+    Segment { sender_host: usize, segment: Segment },
 }
 
 impl QuicContent {
@@ -66,7 +66,7 @@ impl Cluster {
         let Some(connection) = self.connection_mut(i, peer) else { return };
         let (to, due) = (connection.remote_address, connection.next_timeout());
         for segment in segments {
-            self.send_quic(i, to, QuicContent::Segment { sender: i, segment });
+            self.send_quic(i, to, QuicContent::Segment { sender_host: i, segment });
         }
         self.arm_endpoint_timer_no_later_than(i, Some(due));
     }
@@ -94,14 +94,15 @@ impl Cluster {
         let Some(network) = &mut self.path_network else { return };
         let Some((owner, from)) = network.internet.route_packet(self.time, i, to) else { return };
         let bytes = frame.as_ref().map_or(0, Vec::len).max(quic.as_ref().map_or(0, QuicContent::size_bytes));
-        let udp = Packet::Udp(Box::new(UdpPacket { from, to, frame, quic_content: quic }));
+        let udp =
+            Packet::Udp(Box::new(UdpPacket { from, to, path_selection_frame: frame, quic_content: quic }));
         self.transmit_on_link(i, owner as u32, Care::Lossy, bytes as u32, udp);
     }
 
     /// Handles a UDP packet that arrives at a host's network, before any NAT. The packet is dropped if the
     /// host's process is frozen.
     pub(crate) fn receive_udp(&mut self, i: usize, udp: UdpPacket) {
-        let (now, UdpPacket { from, to, frame, quic_content: quic }) = (self.time, udp);
+        let (now, UdpPacket { from, to, path_selection_frame: frame, quic_content: quic }) = (self.time, udp);
         let Some(network) = &mut self.path_network else { return };
         let is_accepted = self.hosts[i].is_up() && network.internet.accepts_packet(now, i, from, to);
         let Some(endpoint) = network.endpoints[i].as_mut().filter(|_| is_accepted) else { return };
@@ -117,7 +118,10 @@ impl Cluster {
             (FrameAction::Deliver { from, .. }, Some(QuicContent::Handshake(step))) => {
                 self.handle_handshake(i, from, step)
             }
-            (FrameAction::Deliver { from, .. }, Some(QuicContent::Segment { sender, segment })) => {
+            (
+                FrameAction::Deliver { from, .. },
+                Some(QuicContent::Segment { sender_host: sender, segment }),
+            ) => {
                 self.receive_segment(i, (sender, from), segment);
             }
             _ => {}
@@ -241,7 +245,7 @@ impl Cluster {
         let now = self.time;
         let report = self.endpoint_mut(i).and_then(|endpoint| endpoint.path_selection.path_of(now, peer));
         let Some((report, rtt)) = report.and_then(|report| Some((report, report.rtt?))) else { return };
-        match (report.path, report.reason) {
+        match (report.path, report.selection_reason) {
             (PathKind::Relayed { relay_count: 2.., .. }, _) => self.count_path_event("several-hops"),
             (PathKind::Relayed { .. }, _) => self.count_path_event("moved-to-relay"),
             (_, Reason::FoundByProbing) => self.count_path_event("upgraded-to-direct"),

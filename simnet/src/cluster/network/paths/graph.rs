@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Time allowed for the mesh to recover after a partition of the link graph. It exceeds one minute because
 /// nodes may wait up to a minute before redialling each other.
-const PARTITION_GRACE: Duration = Duration::from_secs(75);
+const PARTITION_RECOVERY_TIME: Duration = Duration::from_secs(75);
 /// Interval at which the link graph is recomputed. Polling is needed because gateways and known addresses can
 /// change without an event.
 const GRAPH_UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -188,7 +188,7 @@ impl Cluster {
 }
 
 /// Returns whether the check for surplus replicas currently applies: the link graph has been connected for at
-/// least `PARTITION_GRACE`.
+/// least `PARTITION_RECOVERY_TIME`.
 pub(crate) fn should_check_surplus_replicas(cluster: &Cluster) -> bool {
-    cluster.time_since_partition().is_some_and(|time| time >= PARTITION_GRACE)
+    cluster.time_since_partition().is_some_and(|time| time >= PARTITION_RECOVERY_TIME)
 }

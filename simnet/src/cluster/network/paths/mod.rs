@@ -89,9 +89,14 @@ impl Cluster {
         let Some(network) = &mut self.path_network else { return };
         let host = &self.hosts[i];
         let mut paths = Paths::new(Config {
-            key: host.key.clone(),
+            node_key: host.key.clone(),
             boot_id: u64::from(host.life),
-            seed: self.rng.child(rng_stream::PATHS_RNG_STREAM).child(i as u64).child(host.life.into()).seed(),
+            rng_seed: self
+                .rng
+                .child(rng_stream::PATHS_RNG_STREAM)
+                .child(i as u64)
+                .child(host.life.into())
+                .seed(),
             relay_bytes_per_s: (!network.non_relaying_hosts.contains(&i)).then_some(RELAY_BYTES_PER_S),
         });
         paths.set_own_addresses(&[network.internet.local_address(i)]);
@@ -145,7 +150,8 @@ impl Cluster {
         match &self.path_network {
             None => self.links.passes(self.time, a as u32, b as u32),
             Some(_) => {
-                self.connected(a, b) && self.selected_path(a, b).is_some_and(|path| path != PathKind::None)
+                self.connected(a, b)
+                    && self.selected_path(a, b).is_some_and(|path| path != PathKind::NoDataPath)
             }
         }
     }
@@ -156,7 +162,7 @@ impl Cluster {
         let mut users: BTreeMap<usize, usize> = BTreeMap::new();
         for endpoint in self.path_network.as_ref()?.endpoints.iter().flatten() {
             for report in endpoint.path_selection.peer_paths(self.time) {
-                if let PathKind::Relayed { via, .. } = report.path {
+                if let PathKind::Relayed { first_relay: via, .. } = report.path {
                     *users.entry(self.host_of(&via)?).or_default() += 1;
                 }
             }

@@ -3,7 +3,7 @@
 use super::DrainReport;
 use orbweave_api::drain::{Blocker, DrainView};
 use orbweave_core::durability::{
-    GroupKind, GroupReport, NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterState,
+    NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterGroupKind, VoterGroupReport, VoterState,
 };
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, NodeId, WorkloadName};
@@ -34,7 +34,7 @@ pub struct DrainFacts {
     pub is_drained_with_keep_data: bool,
     pub stop_risks: Vec<NodeStopRisk>,
     /// The voter groups that include the drained node, or that would be at risk if it stopped.
-    pub voter_groups: Vec<GroupReport>,
+    pub voter_groups: Vec<VoterGroupReport>,
     /// The drained node's secrets that have too few copies on other nodes. Each entry is the secret's name,
     /// the number of other copies, and whether waiting will produce more copies.
     pub secrets_at_risk: Vec<(String, u32, bool)>,
@@ -136,17 +136,17 @@ impl DrainFacts {
         }
     }
 
-    fn has_spare_node(&self, group: &GroupReport) -> bool {
+    fn has_spare_node(&self, group: &VoterGroupReport) -> bool {
         self.schedulable_nodes.iter().any(|(node, zone)| {
             let shares_zone = group.voters.iter().any(|voter| voter.zone.as_ref() == Some(zone));
-            (group.kind == GroupKind::Stores || shares_zone)
+            (group.kind == VoterGroupKind::Stores || shares_zone)
                 && group.voters.iter().all(|voter| voter.node != *node)
         })
     }
 
     fn build_drain_blocker(
         &self,
-        group: &GroupReport,
+        group: &VoterGroupReport,
         kind: NodeStopRiskKind,
         obstacle: Option<VoterChangeObstacle>,
     ) -> Blocker {
@@ -260,7 +260,8 @@ impl DrainFacts {
         }
         let is_lone =
             |hash: &&Hash| self.components_on_other_nodes.as_ref().is_some_and(|all| !all.contains(hash));
-        let lone: Vec<String> = report.components.iter().filter(is_lone).map(|hash| hash.short()).collect();
+        let lone: Vec<String> =
+            report.stored_components.iter().filter(is_lone).map(|hash| hash.short()).collect();
         if !lone.is_empty() {
             view.may_improve |= !self.is_drained_with_keep_data && !self.schedulable_nodes.is_empty();
             view.notes.push(format!(
@@ -296,7 +297,7 @@ fn format_name_list(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orbweave_core::durability::{GroupHealth, VoterReport};
+    use orbweave_core::durability::{VoterGroupHealth, VoterReport};
 
     fn facts(own: DrainReport) -> DrainFacts {
         DrainFacts {
@@ -347,10 +348,10 @@ mod tests {
     fn a_node_that_only_others_see_may_be_the_missing_spare() {
         let mut facts = facts(DrainReport { cordon_generation: 2, ..DrainReport::default() });
         let (name, state) = (facts.drained_node_name.clone(), VoterState::Ready);
-        facts.voter_groups.push(GroupReport {
+        facts.voter_groups.push(VoterGroupReport {
             workload: "shop".parse().unwrap(),
             namespace: Default::default(),
-            kind: GroupKind::Stores,
+            kind: VoterGroupKind::Stores,
             is_deleted: false,
             voter_set_id: Default::default(),
             voters: vec![VoterReport {
@@ -363,7 +364,7 @@ mod tests {
             }],
             available_copies: 3,
             target_copies: 3,
-            health: GroupHealth::Healthy,
+            health: VoterGroupHealth::Healthy,
             voter_change: None,
             obstacle: Some(VoterChangeObstacle::NoSpareNode),
             stores: Vec::new(),
@@ -377,7 +378,11 @@ mod tests {
     #[test]
     fn a_component_that_no_other_node_has_is_noted() {
         let components = vec![Hash::of(b"shared"), Hash::of(b"lone")];
-        let mut facts = facts(DrainReport { cordon_generation: 2, components, ..DrainReport::default() });
+        let mut facts = facts(DrainReport {
+            cordon_generation: 2,
+            stored_components: components,
+            ..DrainReport::default()
+        });
         facts.components_on_other_nodes = Some(vec![Hash::of(b"shared")]);
         let expected = format!("components {}:", Hash::of(b"lone").short());
         assert!(matches!(&facts.assess_drain().notes[..], [note] if note.contains(&expected)));
