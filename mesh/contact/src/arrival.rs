@@ -210,10 +210,7 @@ pub enum ReserveError {
         hop: usize,
     },
     /// A hop's transmission time has been reserved by another shipment, or is too short.
-    #[error(
-        "the transmission time of hop {hop} is already reserved or too short for the data; request another \
-         route"
-    )]
+    #[error("hop {hop} does not have enough free transmission time for the data; request another route")]
     Taken {
         /// Index of the hop in [`Route::hops`].
         hop: usize,

@@ -404,7 +404,7 @@ pub enum PropagatorError {
     Decayed,
     /// The requested time is more than ten years from the epoch.
     #[error(
-        "the requested time is more than ten years from the epoch of the orbital elements; fetch newer \
+        "the requested time is more than ten years from the date of the orbital elements; fetch newer \
          elements"
     )]
     TooFar,

@@ -91,27 +91,27 @@ pub struct TleError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TleFault {
     /// The line has the wrong length. Contains its length in characters.
-    #[error("has {0} characters; a line of an element set has 69, and a name at most 64")]
+    #[error("the line has {0} characters; a line of an element set has 69, and a name at most 64")]
     Length(usize),
     /// The line contains non-ASCII characters.
-    #[error("contains non-ASCII characters, which are not allowed in an element set")]
+    #[error("the line contains non-ASCII characters, which are not allowed in an element set")]
     NotAscii,
     /// The line does not start with the expected line number (1 or 2).
-    #[error("must be line {0} of an element set, and begin with `{0} `")]
+    #[error("this line must be line {0} of an element set, and begin with `{0} `")]
     NotLine(u8),
     /// The input ends in the middle of an element set.
-    #[error("is the last line of the input; line {line} of its element set is missing")]
+    #[error("the input ends here, but line {line} of its last element set is missing")]
     Missing {
         /// Number of the missing line within the element set: 1 or 2.
         line: u8,
     },
     /// Line 2 of an element set comes before its line 1.
-    #[error("is line 2 of an element set, but line 1 must come first: swap the two")]
+    #[error("this is line 2 of an element set, but line 1 must come first: swap the two")]
     Swapped,
     /// Runs of spaces were collapsed, so the columns cannot be identified. Contains the line's length.
     #[error(
-        "has {0} characters instead of 69: spaces between its columns were lost, as happens when copying \
-         from a web page; copy it from the plain text"
+        "the line has {0} characters instead of 69: spaces between its columns were lost, as happens when \
+         copying from a web page; copy it from the plain text"
     )]
     BlanksLost(usize),
     /// The checksum does not match the line.
@@ -138,7 +138,7 @@ pub enum TleFault {
         text: String,
     },
     /// The two lines of an element set have different catalogue numbers.
-    #[error("belongs to satellite {second}, but the previous line belongs to satellite {first}")]
+    #[error("this line belongs to satellite {second}, but the previous line belongs to satellite {first}")]
     OtherSatellite {
         /// Catalogue number in line 1.
         first: u32,
@@ -146,7 +146,9 @@ pub enum TleFault {
         second: u32,
     },
     /// The input has more than [`TLE_SETS_MAX`] element sets.
-    #[error("exceeds the limit of 100,000 element sets; remove the satellites that you do not need")]
+    #[error(
+        "the input exceeds the limit of 100,000 element sets; remove the satellites that you do not need"
+    )]
     TooMany,
 }
 

@@ -113,7 +113,7 @@ pub enum SyncError {
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The peer's ranges are malformed.
-    #[error("the peer's ranges are malformed: {0}")]
+    #[error("the peer sent a malformed message while comparing records with this node: {0}")]
     Ranges(String),
     /// A frame is not valid in the session's current state.
     #[error("received an unexpected frame")]
@@ -127,7 +127,7 @@ pub enum SyncError {
     #[error("a peer in another zone tried to compare zone-local records")]
     OutOfScope,
     /// The peer sent more digests, ranges or records than one session allows.
-    #[error("the peer sent more data than one session allows")]
+    #[error("the peer sent more data than is allowed in one comparison of records")]
     TooMuch,
 }
 

@@ -115,7 +115,7 @@ pub enum CertificateError {
         min: Duration,
     },
     /// The certificate's lifetime exceeds the maximum, or it does not expire after its start.
-    #[error("a certificate must expire after its start, and within {} days of it", CERTIFICATE_LIFE_MAX.as_secs() / 86_400)]
+    #[error("a certificate must be valid for more than zero and at most {} days", CERTIFICATE_LIFE_MAX.as_secs() / 86_400)]
     Life,
     /// The certificate's validity period has not started yet.
     #[error(

@@ -43,7 +43,7 @@ pub enum EnvelopeError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndorsementError {
     /// A signer is not a root key of the mesh.
-    #[error("signed by {key}, which is not a root key of this mesh")]
+    #[error("the document is signed by {key}, which is not a root key of this mesh")]
     NotARoot {
         /// The key that signed.
         key: PublicKey,
@@ -57,7 +57,8 @@ pub enum EndorsementError {
     },
     /// Fewer root keys signed the document than the mesh requires.
     #[error(
-        "signed by {have} root keys, but this mesh requires {need}: have more root keys sign the document"
+        "the document is signed by {have} root keys, but this mesh requires {need}: have more root keys \
+         sign the document"
     )]
     TooFew {
         /// Number of root keys that signed.

@@ -85,7 +85,8 @@ pub enum GenesisError {
     Body(#[from] WireError),
     /// The document defines a mesh other than the expected one.
     #[error(
-        "this is the genesis of mesh {found}, but mesh {expected} was expected: the ticket or address belongs to another mesh"
+        "the genesis document defines mesh {found}, but mesh {expected} was expected: the ticket or address \
+         belongs to another mesh"
     )]
     OtherMesh {
         /// The expected mesh ID.
@@ -94,10 +95,10 @@ pub enum GenesisError {
         found: MeshId,
     },
     /// The document's contents are invalid.
-    #[error("the genesis document cannot be used: {0}")]
+    #[error("the genesis document, which defines the mesh, cannot be used: {0}")]
     Fault(#[from] GenesisFault),
     /// The document is not validly signed by enough of its own root keys.
-    #[error("the genesis document is refused: {0}")]
+    #[error("the genesis document, which defines the mesh, is refused: {0}")]
     Endorsement(#[from] EndorsementError),
 }
 

@@ -92,7 +92,7 @@ pub enum ReleaseError {
     #[error("the release is malformed: {0}")]
     Malformed(#[source] WireError),
     /// The envelope's payload is not a release statement.
-    #[error("the release is malformed: its envelope holds {found:?}, not {RELEASE_PAYLOAD_TYPE:?}")]
+    #[error("the release is malformed: its payload type is {found:?}, but must be {RELEASE_PAYLOAD_TYPE:?}")]
     OtherType {
         /// The envelope's payload type, truncated.
         found: String,

@@ -238,7 +238,8 @@ async fn show_job(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
     let unreachable = unreachable_coordinators(&job.stewards, &nodes);
     if !unreachable.is_empty() && job.state == JobState::Indeterminate {
         output::note(&format!(
-            "the job's coordinators {} are unreachable, and may have more recent results",
+            "the job's results may be out of date: this node cannot reach {}, where the job's progress is \
+             recorded",
             unreachable.join(" and ")
         ));
     }
@@ -306,7 +307,7 @@ pub(crate) fn require_coordinator_quorum(job: &JobView, nodes: &[NodeView]) -> R
     }
     let (name, names) = (&job.name, unreachable.join(" and "));
     Err(Failure::new(format!(
-        "a majority of the coordinators of {name} is required, but {names} cannot be reached"
+        "a majority of the nodes that coordinate the job {name} must respond, but {names} cannot be reached"
     ))
     .fix(format!(
         "wait until the coordinators are reachable again: `orbweave job get {name}` shows how many respond"

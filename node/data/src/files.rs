@@ -402,8 +402,8 @@ impl UploadWriter {
         }
         if used_bytes > self.container_bytes_max.saturating_mul(CONTAINER_DISK_USAGE_FACTOR_MAX) {
             return Err(
-                "the container's replaced or deleted objects have not been cleaned up yet: try again in a \
-                 minute"
+                "the container uses too much disk space, because its replaced or deleted objects have not \
+                 been cleaned up yet: try again in a minute"
                     .to_owned(),
             );
         }

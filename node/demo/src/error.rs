@@ -60,7 +60,7 @@ pub enum DemoError {
     #[error(transparent)]
     StateDir(#[from] StateDirError),
     /// The demo was stopped by Ctrl-C or another termination signal.
-    #[error("interrupted; the nodes were stopped")]
+    #[error("the demo was interrupted, and its nodes were stopped")]
     Interrupted,
     /// Data built into the demo, such as an image or a location, is invalid.
     #[error("the demo's built-in data is invalid: {0}")]

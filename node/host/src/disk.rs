@@ -51,7 +51,7 @@ pub enum SpaceError {
     #[error("cannot determine the free space on the node's disk: {0}")]
     FreeSpaceUnknown(io::Error),
     /// The data does not fit in the disk's free space.
-    #[error("{} do not fit on the node's disk, which has {} left: make room there", words::bytes(*.bytes), words::bytes(*.free))]
+    #[error("{} of data do not fit on the node's disk, which has {} left: make room there", words::bytes(*.bytes), words::bytes(*.free))]
     Full { bytes: u64, free: u64 },
 }
 

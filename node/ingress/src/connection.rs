@@ -241,7 +241,7 @@ impl Connection {
         tokio::select! {
             ended = serving => Ok(ended?),
             () = streams.wait_until_too_many_cancellations() => Err("the client cancelled too many requests".into()),
-            () = streams.wait_until_idle(HTTP2_CLOSE_TIMEOUT) => Err("the client did not close the connection".into()),
+            () = streams.wait_until_idle(HTTP2_CLOSE_TIMEOUT) => Err("the client did not close its idle HTTP/2 connection in time".into()),
         }
     }
 }

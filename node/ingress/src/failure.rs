@@ -17,7 +17,7 @@ pub enum CallFailure {
     #[error("{0} has no live replica at the moment")]
     NoReplica(WorkloadName),
     /// The target node does not run the workload. The guest did not run.
-    #[error("the target node does not run the workload")]
+    #[error("the node that received the request does not run the requested workload")]
     NotHere,
     /// The target node could not be reached. The guest did not run.
     #[error("{}: {why}", format_unreachable_node_message(*node, *beyond))]

@@ -80,9 +80,9 @@ pub(crate) enum ConnectError {
     )]
     NotInManifest { host: String, port: u16, manifest_field: &'static str },
     #[error(
-        "{0} has no public address, and workloads on this node may not reach its other addresses: start the \
-         node with --allow-network and the host's address range. For a private network, but not for \
-         loopback, naming the IP address in the manifest also works"
+        "{0} has no public address, and this node blocks the host's non-public addresses: start the node \
+         with --allow-network and the host's address range. A private IP address other than loopback can be \
+         listed in the manifest instead"
     )]
     NoPublicAddress(String),
     #[error("cannot resolve {host}: {reason}")]

@@ -66,7 +66,7 @@ enum LoginFileProblem {
     OpenFailed { error: io::Error, format_help: String },
     #[error(transparent)]
     MetadataUnreadable(io::Error),
-    #[error("the file is not a regular file")]
+    #[error("the path is not a regular file")]
     NotAFile,
     #[error("other users can access the file: restrict it with `chmod 600`")]
     AccessibleToOtherUsers,
@@ -83,8 +83,8 @@ enum LoginFileProblem {
     #[error("the file's second line does not name this workload: add the workload's name after `for:`")]
     WorkloadNotListed,
     #[error(
-        "the file is for another server than the one in the manifest: correct the address on the file's \
-         first line, or in the manifest"
+        "the file holds the login for another server: make the address on the file's first line match the \
+         address in the manifest"
     )]
     ServerMismatch,
 }

@@ -86,8 +86,8 @@ const BUFFERED_RESPONSE_BYTES_MAX: usize = 32 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionLimit {
     #[error(
-        "the workload's limit of {} parallel requests (not counting each call's first request) is reached: \
-         read or drop earlier responses before sending more",
+        "the workload's limit of {} parallel requests is reached: read or drop earlier responses before \
+         sending more. The first request of each call does not count",
         limit::CONNECTIONS_EACH_MAX - CONNECTIONS_RESERVED_FOR_FIRST_REQUESTS
     )]
     ParallelRequests,

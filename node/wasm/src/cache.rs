@@ -44,7 +44,7 @@ pub(crate) struct CompilationCache {
 
 /// The error returned when a cache file fails authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the cached file is damaged, or was not written with this cache's key")]
+#[error("the cached compiled component is damaged, or was written with another cache's key")]
 pub(crate) struct InvalidMac;
 
 impl CompilationCache {

@@ -218,8 +218,8 @@ fn check_component_fits_limits(component: &Component, limits: &InstanceLimits) -
     }
     let Some(needs) = component.resources_required() else {
         return Err(
-            "the component imports core modules, so its resource needs are unknown: build it with those \
-             modules embedded"
+            "the node cannot determine how much memory the component needs, because the component imports \
+             core modules: build the component with those modules embedded"
                 .into(),
         );
     };

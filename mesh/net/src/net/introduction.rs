@@ -29,7 +29,8 @@ pub(crate) async fn relay_join(
     (verdict, from_joiner): (PendingAdmissionReply, RecvStream),
 ) -> Result<(), NetError> {
     let opened = timeout(HELLO_DEADLINE, open_issuer_stream(shared, request)).await;
-    let opened = opened.unwrap_or(Err("the relaying member got no response from the ticket's issuer"));
+    let opened = opened
+        .unwrap_or(Err("the member that relays the join request got no response from the ticket's issuer"));
     let (to_issuer, from_issuer) = opened.map_err(|reason| hello::refuse_connection(connection, reason))?;
     let to_joiner = verdict.send_and_keep_stream().await?;
     let exchange = async {

@@ -46,11 +46,11 @@ pub(super) struct SwimCodec;
 pub(super) enum SwimCodecError {
     #[error("{0}")]
     Malformed(#[from] minicbor::decode::Error),
-    #[error("SWIM message kind {0} is not known to this version")]
+    #[error("membership message kind {0} is not known to this version")]
     UnknownKind(u8),
-    #[error("no space left in the datagram for the SWIM message")]
+    #[error("the membership message does not fit in the datagram")]
     DatagramFull,
-    #[error("unexpected trailing bytes after the SWIM message")]
+    #[error("the membership message has unexpected trailing bytes")]
     TrailingBytes,
 }
 

@@ -42,7 +42,7 @@ pub enum DatagramError {
         from: NodeId,
     },
     /// The zone already has the maximum number of live members.
-    #[error("cannot add {from}: a zone has at most {max} members", max = limit::MEMBERS_MAX)]
+    #[error("cannot add node {from}: a zone has at most {max} members", max = limit::MEMBERS_MAX)]
     Full {
         /// The sender, as authenticated by the link.
         from: NodeId,

@@ -89,7 +89,7 @@ pub enum TicketRefusal {
     #[error("the ticket's issuer may no longer admit nodes: ask another member for a new ticket")]
     IssuerUntrusted,
     /// Other nodes have taken all the uses, whose number is given.
-    #[error("the ticket has been used by all the nodes that it allows ({0})")]
+    #[error("the ticket has been used by all the nodes that it allows (limit: {0}): ask for a new ticket")]
     UsedUp(u32),
     /// The ticket comes from a [`TicketBook`], so no proof of it can be verified.
     #[error(

@@ -17,8 +17,8 @@ pub const GUARD_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub enum RollbackError {
     /// A release with a higher sequence number was already admitted.
     #[error(
-        "it would be rolled back to sequence number {given} from {have}, which this node has already \
-         admitted (to roll back deliberately, sign the release again with a higher sequence number)"
+        "the component would be rolled back to sequence number {given} from {have}, which this node has \
+         already admitted; to roll back deliberately, sign the release again with a higher sequence number"
     )]
     RolledBack {
         /// The highest sequence number admitted so far.

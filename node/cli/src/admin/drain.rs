@@ -52,7 +52,8 @@ pub async fn wait_until_safe_to_stop(
             drop(progress);
             view.notes.iter().for_each(|note| output::note(note));
             output::note(&format!(
-                "{name} holds no replicas, and stopping it loses neither data nor a quorum"
+                "{name} holds no replicas and is safe to stop: no data is lost, and enough nodes remain for \
+                 every majority vote"
             ));
             return Ok(());
         };

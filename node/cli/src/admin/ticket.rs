@@ -45,7 +45,8 @@ pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure>
             let (published, unresolved) = network.unwrap_or_default();
             if let Some(name) = published.iter().find(|address| address.parse::<SocketAddr>().is_err()) {
                 output::note(&format!(
-                    "The ticket has only IP addresses: if they may change, append @{} to it",
+                    "The ticket has only IP addresses: if this node's address may change, append @{} to the \
+                     ticket",
                     sanitise_for_terminal(name)
                 ));
             }
@@ -136,12 +137,12 @@ async fn remove_ticket(
     }
     let names = format_unreached(&removal.unreached);
     Err(Failure::new(format!(
-        "removed ticket {id} on this node, but cannot reach {names}: the ticket may still be accepted there \
-         until the connection returns"
+        "removed ticket {id} on this node, but cannot reach {names}: unreachable nodes may accept the \
+         ticket until they reconnect"
     ))
     .fix(format!(
-        "the removal spreads by itself; repeat `orbweave ticket rm {id}` to confirm it. If a node is gone for \
-         good, revoke it with `orbweave revoke`"
+        "the other nodes learn of the removal when they reconnect; repeat `orbweave ticket rm {id}` to \
+         confirm the removal. If a node is gone for good, revoke it with `orbweave revoke`"
     )))
 }
 

@@ -59,7 +59,8 @@ impl FromStr for RelayRateLimit {
         };
         if bytes < RELAY_BYTES_PER_SECOND_MIN.0 {
             return Err(format!(
-                "the lowest limit is {RELAY_BYTES_PER_SECOND_MIN}; to relay nothing, use --no-relay"
+                "the relay limit must be at least {RELAY_BYTES_PER_SECOND_MIN} per second; to relay \
+                 nothing, use --no-relay"
             ));
         }
         Ok(Self(bytes))

@@ -120,8 +120,8 @@ pub async fn submit_workload_with_options(
         && rollout.previous.is_some()
     {
         output::note(&format!(
-            "the record of {name} is too large to include the previous revision: all replicas are updated \
-             at the same time, and cannot be rolled back"
+            "the specification of {name} is too large to store with the previous revision: all replicas are \
+             updated at the same time, and the update cannot be rolled back"
         ));
         let rollout = Some(Rollout { previous: None, ..rollout.clone() });
         record = sign(&WorkloadSpec { rollout, ..spec.clone() });

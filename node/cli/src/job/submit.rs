@@ -249,8 +249,8 @@ impl JobSubmitter<'_> {
         if let [only_coordinator] = spec.stewards[..] {
             let node = self.nodes.iter().find(|node| node.id == only_coordinator);
             output::note(&format!(
-                "{} is the only coordinator of {name}, because there are fewer than three nodes: the job's \
-                 status is unavailable while that node is down",
+                "only the node {} tracks the job {name}, because there are fewer than three nodes: the \
+                 job's status is unavailable while that node is down",
                 node.map_or_else(|| only_coordinator.short(), |node| node.name.clone())
             ));
         }
@@ -313,7 +313,7 @@ fn derive_tasks_from_source_job(
     match tasks {
         Some(1) => Ok((1, UploadedInputs { batch_size: 1, batch_inputs: inputs })),
         Some(other) if other != source_spec.tasks => Err(Failure::new(format!(
-            "{source} has {} tasks, and their output cannot be divided among {other} tasks",
+            "the input job {source} has {} tasks, and their output cannot be divided among {other} tasks",
             source_spec.tasks
         ))
         .fix("omit --tasks, or pass --tasks 1 for one task that reads all of the output")),

@@ -67,7 +67,8 @@ pub async fn read_batch_output(
     if Hash(*hasher.finalize().as_bytes()) != receipt.output || task != batch.tasks.1 {
         let tasks = format_task_range(batch.tasks);
         return Err(Failure::new(format!(
-            "the printed output of {tasks} does not match the worker's signed receipt"
+            "the printed output of {tasks} does not match the checksum signed by the node that produced the \
+             output"
         ))
         .fix("do not rely on this output: query another node, with --dir or --admin"));
     }

@@ -85,7 +85,8 @@ async fn become_member(
     let missing = if new_key { None } else { membership::mend(dir)? };
     if missing.is_none() && !new_key {
         output::note(
-            "this node is already a member of that mesh, and keeps its name; the ticket was not used",
+            "this node is already a member of the ticket's mesh, and keeps its name; the ticket was not \
+             used",
         );
         return Ok(());
     }
@@ -116,7 +117,10 @@ async fn become_member(
     })?;
     if needs_new_key {
         if let Some(archive_dir) = rekey::archive_identity(dir)? {
-            output::note(&format!("the former node's state was moved to {}", archive_dir.display()));
+            output::note(&format!(
+                "this node has a new key, so its previous state was moved to {}",
+                archive_dir.display()
+            ));
         }
         rekey::activate_new_node_key(dir)?;
     }
@@ -192,8 +196,8 @@ fn ensure_not_on_scheduled_links(dir: &StateDir, up: &UpArgs, flags: &NodeFlags)
     let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
         return Err(Failure::new(
-            "cannot join while the contact file gives this node an orbit or passes: such a node only waits \
-             for members to connect to it, and no member knows it yet",
+            "cannot join while the contact file (--contacts) gives this node an orbit or passes: a node \
+             with scheduled links waits for members to connect, but no member knows this node yet",
         )
         .fix(
             "join without --contacts (and with --forget contacts, if an earlier start saved that flag); \

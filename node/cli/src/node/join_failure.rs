@@ -18,8 +18,14 @@ pub fn explain_join_error(ticket: &Ticket, error: &AdmissionError) -> Failure {
     let attempts = match error {
         AdmissionError::Unreachable(attempts) => attempts,
         AdmissionError::Temporary(reason) => {
-            return failure(&format!("node {issuer}, which made the ticket: {}", reason.trim_end_matches(TRY_AGAIN_SUFFIX)))
-                .fix("run `orbweave doctor` there and try again, or append @HOST:PORT of another member to the ticket");
+            return failure(&format!(
+                "node {issuer}, which made the ticket: {}",
+                reason.trim_end_matches(TRY_AGAIN_SUFFIX)
+            ))
+            .fix(
+                "run `orbweave doctor` on the node that made the ticket and try again, or append \
+                     @HOST:PORT of another member to the ticket",
+            );
         }
         AdmissionError::Refused(reason) => {
             return failure(reason).fix("create a new ticket with `orbweave ticket create` on a member");

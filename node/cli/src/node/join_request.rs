@@ -204,7 +204,7 @@ fn check_mesh(mesh: MeshId, hello: &[u8]) -> Result<(), String> {
     match mesh_of_hello(hello).map_err(|error| error.to_string())? {
         found if found == mesh => Ok(()),
         found => Err(format!(
-            "the node belongs to the mesh {}, not to the ticket's mesh ({})",
+            "the contacted node belongs to the mesh {}, not to the ticket's mesh ({})",
             found.short(),
             mesh.short()
         )),

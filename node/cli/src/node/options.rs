@@ -37,7 +37,7 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
     let denied = settings.denies.as_ref().map_or(0, Vec::len);
     if denied > DENIES_MAX {
         return Err(Failure::new(format!("too many denied interfaces: {denied}, the limit is {DENIES_MAX}"))
-            .fix("deny packages instead, such as wasi:sockets"));
+            .fix("deny whole packages, such as wasi:sockets, instead of single interfaces"));
     }
     let proxies = settings.trusted_proxies.clone().unwrap_or_default();
     if proxies.len() > TRUSTED_PROXIES_MAX {
@@ -167,7 +167,8 @@ fn open_metrics_token(settings: &Settings, options: &UpOptions) -> Result<Option
         (Some(_), None) => Err(Failure::new("--metrics-token-file is configured without an admin address")
             .fix("add --admin-address IP:PORT, or remove the token with --forget metrics-token-file")),
         (None, Some(address)) if !address.ip().is_loopback() => Err(Failure::new(format!(
-            "--admin-address {address} is not a loopback address, so it serves only /metrics and needs a token"
+            "--admin-address {address} needs a token for /metrics, which is all that a non-loopback address \
+             serves"
         ))
         .fix("add --metrics-token-file FILE, or use a loopback address for the whole admin API")),
         (None, _) => Ok(None),

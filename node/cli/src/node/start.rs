@@ -110,7 +110,8 @@ fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome,
     let other_founder = args.founder.as_ref().filter(|founder| **founder != name);
     let obstacle = match (trace_of_membership(dir)?, &args.found, other_founder) {
         (Some(trace), ..) => Failure::new(format!(
-            "{} has no genesis document and no database, but {} shows that it belonged to a mesh",
+            "the state directory {} has lost its database and the document that defines its mesh; {} shows \
+             that it belonged to a mesh",
             dir.path().display(),
             trace.display()
         ))
@@ -120,12 +121,12 @@ fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome,
             return Ok(JoinAttemptOutcome::Succeeded);
         }
         (None, Some(_), Some(founder)) => {
-            Failure::new(format!("{name} has no ticket to join with, and cannot create a mesh because it is not the founder \
-                 ({founder})"))
+            Failure::new(format!("node {name} has no ticket to join a mesh, and cannot create one because it is not the \
+                 founder: --founder names {founder}"))
                 .fix(format!("run `orbweave ticket create` on a member, and {}", where_to_put_ticket(args)))
         }
         (None, None, _) => {
-            Failure::new(format!("{} belongs to no mesh, and there is no ticket", dir.path().display())).fix(format!(
+            Failure::new(format!("the state directory {} belongs to no mesh, and there is no ticket for joining one", dir.path().display())).fix(format!(
                 "to join a mesh, run `orbweave ticket create` on a member, and {}; to create a mesh, pass \
                  --found MESH or set ORBWEAVE_FOUND",
                 where_to_put_ticket(args)
@@ -179,7 +180,7 @@ async fn find_ticket(args: &StartArgs) -> Result<Result<Option<TicketWithHosts>,
         "" => Ok(in_file),
         text => text.parse::<TicketWithHosts>().map(|ticket| Ok(Some(ticket))).map_err(|error| {
             Failure::new(format!("{TICKET_VARIABLE}: {error}"))
-                .fix("set it to the output of `orbweave ticket create`")
+                .fix("set ORBWEAVE_TICKET to the output of `orbweave ticket create`")
                 .code(EXIT_CONFIGURATION)
         }),
     }

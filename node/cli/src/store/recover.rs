@@ -57,7 +57,9 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
     run_until_interrupted(wait_until_group_available(client, &group, restart, args.timeout), hint).await?;
     output::print(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
-    output::note("the number of copies returns to three automatically once three nodes are in service");
+    output::note(
+        "the mesh automatically makes three copies of the data again once three nodes are in service",
+    );
     Ok(())
 }
 
@@ -175,7 +177,11 @@ fn prompt_for_confirmation(name: &str) -> Result<(), Failure> {
     std::io::stdin()
         .read_line(&mut typed)
         .map_err(|e| Failure::new(format!("cannot read the confirmation: {e}")))?;
-    if typed.trim() == name { Ok(()) } else { Err(Failure::new("not confirmed: nothing was changed")) }
+    if typed.trim() == name {
+        Ok(())
+    } else {
+        Err(Failure::new("the recovery was not confirmed, so nothing was changed"))
+    }
 }
 
 async fn wait_until_group_available(

@@ -46,8 +46,8 @@ pub async fn choose_exclusive_voters(
     let count = if all.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
     if count < TARGET_COPY_COUNT {
         output::note(&format!(
-            "{name} has one voter, and stops if that node is lost. It gets {TARGET_COPY_COUNT} voters once this zone \
-             has {TARGET_COPY_COUNT} nodes"
+            "{name} depends on a single voter, the node that permits it to run, and stops if that node is \
+             lost. The workload gets {TARGET_COPY_COUNT} voters once this zone has {TARGET_COPY_COUNT} nodes"
         ));
     }
     let voters = rank::placers(name.as_str(), 0, all.into_iter(), count);
@@ -144,8 +144,8 @@ impl VotersReport {
         let sets =
             known.exclusive.or(stores).ok_or_else(|| {
                 Failure::new(format!(
-                "{name} has no voters: only a workload that is declared exclusive, or has its own `mesh` \
-                 store, has them"
+                "{name} has no voters (nodes that hold its data or permit it to run): only workloads that \
+                 are declared exclusive or have their own `mesh` store have voters"
             ))
             .fix("if the workload uses a shared store, specify the store as shared:NAME; see `orbweave store \
                  ls`")

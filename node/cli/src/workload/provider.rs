@@ -271,8 +271,8 @@ impl<'a> ProviderSwap<'a> {
                 stores.find(|(_, store)| store.url.as_deref().is_some_and(|other| is_same_store(url, other)))
             {
                 return Err(Failure::new(format!(
-                    "{url} is already used by the store keyvalue.{store} of {name}, whose keys a copy could \
-                     overwrite"
+                    "a copy to {url} could overwrite keys: that address is already used by the store \
+                     keyvalue.{store} of {name}"
                 ))
                 .fix("name another database, as in redis://HOST/1, or another bucket"));
             }

@@ -55,8 +55,10 @@ pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Res
 pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
     for name in uses.secrets.keys() {
         if !is_secret_set(client, name).await? {
-            return Err(Failure::new(format!("`uses.secrets` names {name}, which is not set"))
-                .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
+            return Err(Failure::new(format!(
+                "the secret {name} is not set, but the manifest lists it in `uses.secrets`"
+            ))
+            .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
         }
     }
     Ok(())
@@ -285,8 +287,12 @@ fn prompt_for_value(name: &str) -> io::Result<Vec<u8>> {
 /// Decodes a secret's value from any Unicode encoding. If the value is a single line, removes the line ending
 /// that `echo` and editors add.
 fn decode_secret_value(bytes: &[u8]) -> Result<String, Failure> {
-    let too_long =
-        || Failure::new(format!("a secret can be at most {}", words::bytes(VALUE_BYTES_MAX as u64)));
+    let too_long = || {
+        Failure::new(format!(
+            "a secret's value cannot be larger than {}",
+            words::bytes(VALUE_BYTES_MAX as u64)
+        ))
+    };
     if bytes.len() > VALUE_BYTES_MAX {
         return Err(too_long());
     }
@@ -294,13 +300,16 @@ fn decode_secret_value(bytes: &[u8]) -> Result<String, Failure> {
         Some(text) => text.trim_start_matches('\u{feff}').to_owned(),
         // Discard the decoder's error, which would quote the value.
         None => manifest::decode(bytes).map_err(|_| {
-            Failure::new("the value is not UTF-8 or UTF-16 text")
-                .fix("save it as UTF-8, or encode it: `base64 -w0 FILE | orbweave secret set NAME`")
+            Failure::new("the secret's value is not UTF-8 or UTF-16 text").fix(
+                "save the secret's value as UTF-8, or encode it: `base64 -w0 FILE | orbweave secret set \
+                     NAME`",
+            )
         })?,
     };
     match text.trim_end_matches(['\r', '\n']) {
         _ if text.len() > VALUE_BYTES_MAX => Err(too_long()),
-        "" => Err(Failure::new("the value is empty").fix("pass it on standard input, or with --file")),
+        "" => Err(Failure::new("the value is empty")
+            .fix("pass the secret's value on standard input, or with --file")),
         line if !line.contains('\n') => Ok(line.to_owned()),
         _ => Ok(text),
     }

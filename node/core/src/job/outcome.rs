@@ -44,7 +44,7 @@ pub enum ReceiptError {
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The record is not a receipt, or is a receipt for another job.
-    #[error("not a receipt for this job")]
+    #[error("the record is not a receipt (a signed result) for this job")]
     Other,
     /// The receipt is larger than [`RECEIPT_BYTES_MAX`]. Contains its size in bytes.
     #[error("the receipt is too large: {0} bytes, more than the {RECEIPT_BYTES_MAX} allowed")]

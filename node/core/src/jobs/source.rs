@@ -37,7 +37,10 @@ impl SourceJobOutputs {
         match self.source_packs_for_batch(spec, batch) {
             Some(Ok(packs)) if exceeds_input_limit(&packs) => {
                 let max = OUTPUTS_BYTES_MAX >> 30;
-                Some(Err(format!("the output of the source job exceeds the input limit of {max} GiB")))
+                Some(Err(format!(
+                    "this job cannot read the output of its source job, because that output exceeds the \
+                     input limit of {max} GiB"
+                )))
             }
             packs => packs,
         }
@@ -52,8 +55,8 @@ impl SourceJobOutputs {
         }
         if (tasks, size) != (spec.tasks, spec.lot) {
             return Some(Err(format!(
-                "the source job has {tasks} tasks in batches of {size}, but this job must have the same \
-                 number of tasks and the same batch size to read its output"
+                "this job must have the same number of tasks and the same batch size as the job whose \
+                 output it reads: {tasks} tasks in batches of {size}"
             )));
         }
         self.outputs_by_batch.get(&batch).cloned().map(|pack| pack.map(|pack| vec![pack]))
@@ -81,8 +84,8 @@ fn output_pack_of_conclusion(conclusion: &Conclusion) -> Result<Pack, String> {
         Conclusion::Ran(receipt) => match Receipt::decode_unverified(receipt) {
             Some(receipt) if receipt.failed == 0 => Ok(receipt.output),
             Some(receipt) => Err(format!(
-                "the input is missing, because {} of the source job's tasks that produce this input \
-                     failed",
+                "this job's input is missing, because {} of the tasks that produce it failed in the source \
+                 job",
                 receipt.failed
             )),
             None => {

@@ -16,13 +16,13 @@ type ParsedTicket = (WorkloadName, Record, Arc<JobSpec>);
 /// The reason why a job's ticket is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TicketError {
-    #[error("the record is not a job ticket")]
+    #[error("the record is not a job ticket (the signed specification of a job)")]
     NotAJob,
     #[error("the job {name} is invalid: {flaw}")]
     InvalidJob { name: WorkloadName, flaw: String },
     #[error(
-        "the signer of the job ticket is no longer authorized to run jobs in this mesh: its delegation has \
-         expired; renew it with `orbweave grant`"
+        "the key that signed the job is no longer authorized to run jobs in this mesh: its delegation has \
+         expired; renew the delegation with `orbweave grant`"
     )]
     DelegationExpired,
     #[error("the signer of the job ticket is not authorized to run jobs in this mesh")]

@@ -24,15 +24,20 @@ const COMBINED_WRITE_BYTES_MAX: usize = 128 * 1024;
 /// The reason why an operation on a slot store failed.
 #[derive(Debug, thiserror::Error)]
 enum SlotStoreOperationError {
-    #[error("this node no longer holds the slot")]
+    #[error(
+        "this replica can no longer use its store, because this node has lost the right to run the replica"
+    )]
     SlotNotHeld,
     /// This node lost the slot while the write was in progress. This is the only error after which the
     /// operation may have been applied. Guests recognise it by the documented end of the message.
-    #[error("this node lost the slot before a quorum of voters responded: it may have been written")]
+    #[error(
+        "this node lost the right to run the replica before a majority of the store's voters confirmed the \
+         value: it may have been written"
+    )]
     Indeterminate,
-    #[error("the store's limits would be exceeded: 4,096 keys of up to 256 bytes, 512 KiB in total")]
+    #[error("the write would exceed the store's limits: 4,096 keys, 256 bytes per key, and 512 KiB in total")]
     LimitExceeded,
-    #[error("too many keys or bytes requested in one operation: request fewer keys at a time")]
+    #[error("the operation reads too much data from the store: request fewer keys at a time")]
     ReadTooLarge,
     #[error("cannot increment {key}: its value is not an unsigned integer, or the result would overflow")]
     NotANumber { key: String },

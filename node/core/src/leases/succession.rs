@@ -98,8 +98,8 @@ impl VoterHandover {
 /// The reason why a specification may not change a workload's voters.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VoterChangeError {
-    #[error("{name} has a lease of {}ms, which cannot be changed: specify the same lease, or choose another \
-         name", .lease_ms)]
+    #[error("{name} has a lease of {}ms, which cannot be changed: keep that `lease` in the manifest, or deploy \
+         under another name", .lease_ms)]
     LeaseDurationChanged { name: WorkloadName, lease_ms: u64 },
     #[error("{name} already has different voters: use `orbweave voters` to list or change them")]
     VotersMismatch { name: WorkloadName },
@@ -109,7 +109,7 @@ pub(crate) enum VoterChangeError {
     )]
     ChangeInProgress { name: WorkloadName },
     #[error(
-        "this node cannot reach a majority of the voters of {name}, which is needed to replace them: retry \
+        "this node cannot reach a majority of the voters of {name}, so the voters cannot be replaced: retry \
          when they are back, or run `orbweave store recover {name}` if they are lost for good"
     )]
     NoQuorumOfCurrentVoters { name: WorkloadName },

@@ -187,7 +187,8 @@ impl Messages {
                 MessageTimer::DeliveryTimeout(id) => self.on_delivered(
                     ctx,
                     id,
-                    Err("the subscribing replica did not respond to the message in time".to_owned()),
+                    Err("the replica that subscribes to the topic did not respond to the message in time"
+                        .to_owned()),
                 ),
             }
         }

@@ -42,8 +42,8 @@ pub enum TopicError {
     Character(String, char),
     /// The topic has a wildcard where none is allowed.
     #[error(
-        "the topic {0:?} has a wildcard in an invalid position: in a specification, * must be a whole word \
-         and > must be the last word, and neither can be published to"
+        "the topic {0:?} misuses a wildcard: * must be a whole word, > must be the last word, and a message \
+         cannot be published to a topic with a wildcard"
     )]
     Wildcard(String),
     /// The string is an inbox address.

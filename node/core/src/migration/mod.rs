@@ -214,7 +214,7 @@ impl Participant {
 /// The reason why a participant cancels the migration.
 #[derive(Debug, thiserror::Error)]
 enum CancelReason {
-    #[error("the old provider lost data during the migration")]
+    #[error("the store's old provider (storage backend) lost data during the migration")]
     OldProviderLostData,
     #[error("{} did not take part in the migration", .nodes)]
     WritersDidNotJoin { nodes: String },
@@ -222,9 +222,9 @@ enum CancelReason {
     CopyStalled { node_name: String },
     #[error("{} did not copy the last writes in time", .nodes)]
     FinalCopyTimedOut { nodes: String },
-    #[error("{name} was restarted during the migration")]
+    #[error("node {name} was restarted during the store's migration")]
     MemberRestarted { name: String },
-    #[error("{name} joined the migration after copying had started")]
+    #[error("node {name} joined the store's migration too late, after copying had started")]
     MemberJoinedLate { name: String },
     #[error("more than {} nodes run the workload, which is too many for a migration", limit::MEMBERS_MAX)]
     TooManyMembers,

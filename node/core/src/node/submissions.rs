@@ -33,30 +33,30 @@ pub(crate) enum SubmitError {
         owner_namespace: Namespace,
         delete_hint: String,
     },
-    #[error("the release of the previous revision is not valid: {error}")]
+    #[error("the signed release that this deployment would roll back to is not valid: {error}")]
     InvalidPreviousRelease { error: ReleaseError },
-    #[error("cannot stop {name}: the request names a release that is not the deployed one; try again")]
+    #[error("cannot stop {name}: the release in the stop request is not the deployed one; try again")]
     StopRequestReleaseMismatch { name: WorkloadName },
     #[error("{name} is {reason}")]
     Revoked { name: WorkloadName, reason: String },
     #[error(
-        "{name} is exclusive and must remain so, even after deletion: keep `class: exclusive` in its \
-         manifest, or choose another name"
+        "{name} is exclusive and must remain so, even if it is deleted and deployed again: keep `class: \
+         exclusive` in its manifest, or choose another name"
     )]
     MustStayExclusive { name: WorkloadName },
     #[error(
-        "{name} cannot become exclusive, because its non-exclusive replicas may still be running, even \
-         after deletion: choose another name"
+        "the workload {name} cannot become exclusive, because replicas from its earlier deployment may \
+         still be running, even if it was deleted: choose another name"
     )]
     CannotBecomeExclusive { name: WorkloadName },
     #[error(
-        "this node has just started and cannot determine whether {name} already has stores: try again once \
-         the node has reached another node"
+        "this node has just started and does not know yet whether the workload {name} has stores: try again \
+         once this node has connected to another node"
     )]
     NotCaughtUp { name: WorkloadName },
     #[error(
-        "{name} has stores in the mesh, but the submitted specification omits them, as an older `orbweave` \
-         command does: use the same version of `orbweave` as this node"
+        "the submitted specification omits the existing stores of {name}, possibly because your `orbweave` \
+         command is too old: use the same version of `orbweave` as this node"
     )]
     SpecOmitsExistingStores { name: WorkloadName },
     #[error(transparent)]

@@ -136,7 +136,11 @@ impl LinkPlan {
         }
         let are_disjoint = passes.windows(2).all(|pair| pair[0].ends <= pair[1].begins);
         if !are_disjoint || passes.iter().any(|pass| pass.begins >= pass.ends) {
-            return Err("the passes are out of order, overlap, or do not end after they begin".to_owned());
+            return Err(
+                "the node's passes (scheduled contacts) are invalid: they must be in time order and must \
+                 not overlap, and each must end after it begins"
+                    .to_owned(),
+            );
         }
         Ok(Chart { satellite, station, passes })
     }

@@ -53,23 +53,32 @@ pub(crate) enum AuthorisationError {
     MayNotSetSecrets,
     #[error("the author is not authorised to choose voters")]
     MayNotChooseVoters,
-    #[error("the node record describes a node other than its author")]
+    #[error("the record describes one node, but was signed by another")]
     NodeRecordAuthorMismatch,
-    #[error("the zone summary names a node other than its author")]
+    #[error("the summary of a zone names one node as its sender, but was signed by another")]
     SummaryAuthorMismatch,
-    #[error("the certificate belongs to another node")]
+    #[error("the certificate that a node presented belongs to another node")]
     CertificateNodeMismatch,
-    #[error("the certificate does not match the record's node or author")]
+    #[error(
+        "the record of a renewed certificate names the wrong node, or was not signed by the certificate's \
+         issuer"
+    )]
     RenewedCertificateMismatch,
-    #[error("the author of the zone assignment is not a known gateway")]
+    #[error(
+        "the record that assigns replicas to a zone was signed by a node that is not a known gateway of any \
+         zone"
+    )]
     NotAGateway,
-    #[error("the zone assignment is for a zone other than its author's")]
+    #[error("the record that assigns replicas to a zone was signed by a gateway of another zone")]
     AssignmentZoneMismatch,
     #[error("invalid secret name")]
     InvalidSecretName,
     #[error("job tickets and receipts cannot be published as records")]
     JobRecordNotPublishable,
-    #[error("the trust record's key is not the hash of its document")]
+    #[error(
+        "the identifier of the trust record does not match the hash of the document that the record \
+         contains"
+    )]
     TrustRecordKeyMismatch,
     #[error("the trust record is not signed by a root key")]
     TrustRecordNotSignedByRoot,

@@ -170,7 +170,9 @@ impl Worker {
     ) -> Result<(), String> {
         let (signed_name, ticket, spec) = view.verify_ticket(ctx, bytes).map_err(|e| e.to_string())?;
         if signed_name != *name {
-            return Err("the job ticket belongs to another job".to_owned());
+            return Err(
+                "the signed job specification that this node received belongs to another job".to_owned()
+            );
         }
         if self.known_jobs.len() >= CACHED_JOBS_MAX {
             let batches = &self.batches;
@@ -390,7 +392,8 @@ impl Worker {
                 ctx,
                 job,
                 batch,
-                Err("the job's component or the key of the job's author was revoked".to_owned()),
+                Err("the job was stopped, because its component or the key that signed the job was revoked"
+                    .to_owned()),
             );
         }
         for ((name, number), batch) in &mut self.batches {

@@ -93,10 +93,10 @@ impl Summary {
             let is_container = matches!(record, Record::Container(_));
             let is_same = |other: &BackupSection| other.name == *name && other.is_container == is_container;
             if !is_valid_name(name) || self.sections.iter().any(is_same) {
-                return Err("the name of a store is invalid or repeated");
+                return Err("the name of a store in the backup is invalid or appears twice");
             }
             if self.sections.len() == SECTIONS_MAX {
-                return Err("there are too many stores");
+                return Err("the backup contains too many stores");
             }
             let (name, start, end) = (name.clone(), reader.clone(), reader.offset());
             self.sections.push(BackupSection {
@@ -115,7 +115,7 @@ impl Summary {
         section.end_offset = reader.offset();
         let (cost, key, size) = match (record, section.is_container) {
             (Record::Entry(_, value), false) if value.len() > VALUE_BYTES_MAX => {
-                return Err("a value is too large");
+                return Err("a value in the backup is too large");
             }
             (Record::Entry(key, value), false) => {
                 (entry_quota_usage_bytes(&key, &value), key, value.len() as u64)
@@ -127,15 +127,19 @@ impl Summary {
                 *size += bytes.len() as u64;
                 section.data_bytes += bytes.len() as u64;
                 section.quota_usage_bytes += object_quota_usage_bytes(name, *size) - before;
-                return if *size > OBJECT_BYTES_MAX { Err("an object is too large") } else { Ok(()) };
+                return if *size > OBJECT_BYTES_MAX {
+                    Err("an object in the backup is too large")
+                } else {
+                    Ok(())
+                };
             }
             _ => return Err(MISPLACED_RECORD_ERROR),
         };
         if key.len() > KEY_BYTES_MAX {
-            return Err("a key is too long");
+            return Err("a key in the backup is too long");
         }
         if last.as_ref().is_some_and(|(last, _)| *last >= key) {
-            return Err("the keys are not in ascending order");
+            return Err("the keys in the backup are not in ascending order");
         }
         section.key_count += 1;
         section.data_bytes += size;

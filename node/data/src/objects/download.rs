@@ -34,7 +34,7 @@ enum DownloadSourceError {
     #[error("{UPLOAD_NOT_FOUND_MESSAGE}")]
     UploadNotFound,
     /// The node's copy of the object does not have the expected hash.
-    #[error("the node's copy of the object has the wrong hash")]
+    #[error("the node's copy of the object does not match the expected hash")]
     HashMismatch,
     /// The request failed, so the node may still have the upload.
     #[error("{0}")]
@@ -218,7 +218,7 @@ impl DownloadSource {
         if chunk_matches_hash(&self.chunk_hashes, chunk_index, &chunk) {
             Ok(chunk.into())
         } else {
-            Err("received a chunk with the wrong hash".to_owned())
+            Err("a downloaded part of the object does not match the expected hash".to_owned())
         }
     }
 }

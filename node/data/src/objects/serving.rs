@@ -63,7 +63,11 @@ async fn handle_request(
         RequestKind::PutUpload(name) => {
             let stored = match container_size_limit(driver, &place).await {
                 Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
-                None => Err("this node does not store the container".to_owned()),
+                None => Err(
+                    "this node cannot accept the object, because the object's container is not stored on \
+                     this node"
+                        .to_owned(),
+                ),
             };
             let hash = stored.map(|hash| Answer { hash: Some(hash), ..Answer::default() });
             send_final_response(send, &hash.unwrap_or_else(Answer::failure)).await

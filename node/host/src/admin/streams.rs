@@ -40,7 +40,9 @@ impl StreamQuery {
     /// Returns the workload to query other nodes about, or `None` if only this node is queried.
     fn workload_for_remote_query(&self) -> Result<Option<&WorkloadName>, ApiError> {
         match (&self.workload, self.everywhere) {
-            (None, true) => Err(ApiError::bad_request("querying other nodes requires a workload name")),
+            (None, true) => Err(ApiError::bad_request(
+                "a request for the logs or events of other nodes must name a workload",
+            )),
             (workload, true) => Ok(workload.as_ref()),
             (_, false) => Ok(None),
         }

@@ -42,8 +42,8 @@ pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> 
         }
         let name = &release.statement().name;
         return Err(ApiError::refused(format!(
-            "the component named by the release of {name} (BLAKE3 {hash}) is not on this node: the \
-             submitted component is a different one, or was tampered with"
+            "the component that was signed for {name} (BLAKE3 {hash}) is not on this node: the submitted \
+             component is a different one, or was tampered with"
         ))
         .fix("submit the component that was signed, or sign the submitted component"));
     };

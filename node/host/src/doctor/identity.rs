@@ -20,8 +20,8 @@ pub fn twin(started_at: Wall) -> Finding {
     Finding::error(
         "twin",
         what,
-        "on the copy (the cloned or restored node), with a new ticket: orbweave down && orbweave join \
-         TICKET --new-key --name NAME -d",
+        "on the cloned or restored node, with a new ticket: orbweave down && orbweave join TICKET --new-key \
+         --name NAME -d",
     )
 }
 

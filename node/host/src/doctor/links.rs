@@ -113,7 +113,7 @@ pub fn turned_away(members: &[String], why: &str) -> Option<Finding> {
 pub fn down(members: &[Sought]) -> Option<Finding> {
     members.first()?;
     let what = format!("declared down by the failure detector: {}", format_members(members));
-    Some(Finding::warning("member-down", what, "on that member's machine: orbweave doctor"))
+    Some(Finding::warning("member-down", what, "on the machine of each member that is down: orbweave doctor"))
 }
 
 /// Reports members that respond over TCP but not over UDP.
@@ -219,7 +219,11 @@ pub fn stationless(satellites: &[String]) -> Option<Finding> {
 /// Reports that the link emulation file has changed and the new version cannot be read.
 pub fn unread(why: &str, file: &Path) -> Finding {
     let what = format!("the previous version of {} remains in effect: {why}", file.display());
-    Finding::warning("emulated-links", what, "correct the file; it is reloaded automatically")
+    Finding::warning(
+        "emulated-links",
+        what,
+        "correct the link emulation file; the node reloads it automatically",
+    )
 }
 
 /// Reports node names in the link emulation file that match no known member.

@@ -70,7 +70,7 @@ pub enum DriverError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The genesis document is invalid.
-    #[error("the genesis document cannot be used: {0}")]
+    #[error("the genesis document, which defines the mesh, cannot be used: {0}")]
     Genesis(#[from] GenesisError),
     /// The node cannot be created from its configuration and stored state.
     #[error(transparent)]
@@ -96,8 +96,8 @@ pub enum DriverError {
     Disk,
     /// Duplicate identity: another process, started at the given time, runs with this node's key.
     #[error(
-        "another process runs with this node's key, as on a cloned disk; that process started earlier, at \
-         {0} UTC, so this process exited"
+        "this node stopped because another process runs with this node's key and started earlier, at {0} \
+         UTC; a cloned disk can cause this"
     )]
     Twin(Wall),
     /// The operating system cannot create a thread.

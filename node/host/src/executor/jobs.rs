@@ -121,7 +121,7 @@ async fn run_batch(
     };
     if inputs.len() != lot.tasks.len() {
         return Err(format!(
-            "the input of batch {} has entries for {} tasks, but the batch has {} tasks",
+            "batch {} has input for {} tasks, but contains {} tasks",
             lot.lot,
             inputs.len(),
             lot.tasks.len()

@@ -43,7 +43,7 @@ impl Answer for LinkTarget {
             match calls.join_next().await {
                 Some(Ok(answer)) => answer.map_err(|failure| failure.to_string()),
                 Some(Err(error)) => Err(error.to_string()),
-                None => Err("the call was not started".to_owned()),
+                None => Err("the call to the linked workload was not started".to_owned()),
             }
         })
     }

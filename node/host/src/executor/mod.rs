@@ -256,7 +256,11 @@ async fn start_instance(
     if start.exclusive {
         let to_end = service.clone();
         if !exclusive.insert(start.instance, move || to_end.end()) {
-            return Err("the replica's lease expired before the replica started".to_owned());
+            return Err(
+                "the replica did not start, because its lease (its time-limited permission to run) had \
+                 already expired"
+                    .to_owned(),
+            );
         }
         // As below: a concurrent stop either saw the inserted instance, or its flag is visible here.
         if stopped.load(Ordering::SeqCst) {

@@ -196,7 +196,7 @@ impl Gate for NodeGate {
             Certificate::verify(&hello.certificate, &authority, self.corrected_wall_time(), &Strict)
                 .map_err(|e| e.to_string())?;
         if certificate.node != peer {
-            return Err("the presented certificate belongs to another node".to_owned());
+            return Err("the peer presented a certificate that belongs to another node".to_owned());
         }
         if let Some(handles) = self.node_handles.get() {
             if let Some(links) = &handles.emulated_links {

@@ -172,7 +172,7 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
     let end = known.ends.into_iter().find(|end| end.lot == lot);
     let receipt = end
         .and_then(|end| end.receipt)
-        .ok_or_else(|| ApiError::not_found(format!("batch {lot} of {job} has no output yet")))?;
+        .ok_or_else(|| ApiError::not_found(format!("batch {lot} of the job {job} has no output yet")))?;
     let (net, hash, bytes) = (&handle.net, receipt.output, receipt.bytes);
     if !net.has_blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))? {
         check_free_space(&handle.authorizer.large_files(), bytes)?;

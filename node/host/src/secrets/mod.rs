@@ -173,14 +173,16 @@ pub async fn set_secret(
         })
         .ok_or_else(|| {
             ApiError::refused(
-                "the secret's record does not match the submitted value, or was not created for this node",
+                "the secret's signed record does not match the submitted value, or was signed for \
+                 submission to a different node",
             )
         })?;
     let (keyring, name) = (&handle.keyring, value.name.clone());
     let guard = keyring.lock_updates().await;
     let known = handle.actor.query_node(move |node| node.secrets().get(&name)).await.flatten();
     if known.is_some_and(|(known, _)| known.version >= version) {
-        return Err(ApiError::refused("the secret was modified concurrently").fix("set the secret again"));
+        return Err(ApiError::refused("another request changed the secret at the same time")
+            .fix("set the secret again"));
     }
     keyring
         .save(&value)

@@ -71,7 +71,9 @@ impl AssetFiles {
             return self.insert(path, Some((metadata.len(), from.to_owned())));
         }
         if !metadata.is_dir() {
-            return Err(failed(&"it is neither a file nor a directory").fix("remove it from `uses.files`"));
+            return Err(
+                failed(&"it is neither a file nor a directory").fix("remove that path from `uses.files`")
+            );
         }
         if depth == ASSET_DIRECTORY_DEPTH_MAX {
             let fix = "check whether a symbolic link in that directory points to a parent directory";
@@ -98,7 +100,7 @@ impl AssetFiles {
         let root = format!("/{path}");
         if !is_guest_path(&root) {
             return Err(Failure::new(format!(
-                "`uses.files` results in the path {root:?}, which guests cannot open"
+                "`uses.files` puts a file or directory at {root:?}, but a component cannot open that path"
             ))
             .fix("use a shorter name with only printable characters"));
         }
@@ -149,9 +151,9 @@ impl AssetFiles {
             let why = format!(
                 "`uses.files` puts {copied} of files into scratch directories that hold only {scratch}"
             );
-            return Err(
-                Failure::new(why).fix("make the scratch directories larger, or put the files elsewhere")
-            );
+            return Err(Failure::new(why).fix(
+                "make the scratch directories larger, or put the files outside the scratch directories",
+            ));
         }
         Ok(bytes)
     }

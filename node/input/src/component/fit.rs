@@ -46,8 +46,8 @@ pub fn check(
     if let Some(link) = spec.links.first().filter(|_| spec.partition.is_fenced()) {
         let other = &link.workload;
         return Err(Failure::new(format!(
-            "{manifest}: spec.partition is exclusive, but {other} in spec.links cannot check whether a \
-             calling replica still holds its lease"
+            "{manifest}: spec.partition is exclusive, but the linked workload {other} cannot reject calls \
+             from a replica that has lost its exclusive right to run"
         ))
         .fix(
             "set `unfenced: true` if that is acceptable, or use wasi:keyvalue to record operations that \
@@ -103,8 +103,7 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(|error| {
         Failure::new(format!(
-            "`uses` needs an extra condition in `requires`, to select nodes that support it, but the \
-             condition cannot be added: {error}"
+            "cannot add a condition to `requires` to select the nodes that support `uses`: {error}"
         ))
         .fix("remove a condition from `requires`, or replace several with one node label")
     })

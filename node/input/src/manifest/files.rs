@@ -51,7 +51,7 @@ impl FromStr for FileSource {
                 Err(format!("{error}; for a file of this name, write ./{text}"))
             }
             Err(_) if text.is_empty() => {
-                Err("write a size, such as 64Mi, or a path, such as ./assets".into())
+                Err("the value is empty: write a size, such as 64Mi, or a path, such as ./assets".into())
             }
             Err(_) => Ok(Self::Asset(text.into())),
         }

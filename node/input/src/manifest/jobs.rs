@@ -132,8 +132,8 @@ impl FromStr for MaxOutput {
         match Memory::any(text).map_err(|e| e.to_string())? {
             Memory(bytes @ 1..=OUTPUTS_BYTES_MAX) => Ok(Self(bytes)),
             _ => Err(format!(
-                "the output limit must allow a task to write 1 to {OUTPUTS_BYTES_MAX} bytes (64Gi) to an \
-                 output, not {text}"
+                "`maxOutput` is out of range: a task may be allowed to write 1 to {OUTPUTS_BYTES_MAX} bytes \
+                 (64Gi) to an output, not {text}"
             )),
         }
     }

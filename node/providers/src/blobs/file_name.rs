@@ -27,7 +27,8 @@ pub(super) fn name_to_path(name: &str) -> Result<String, String> {
         }
         if path.len() - segment_start > PATH_SEGMENT_BYTES_MAX {
             return Err(format!(
-                "a segment of the object name between `/` is longer than {PATH_SEGMENT_BYTES_MAX} bytes"
+                "the object name is too long: each part between slashes may have at most \
+                 {PATH_SEGMENT_BYTES_MAX} bytes"
             ));
         }
         path.push('/');

@@ -26,8 +26,8 @@ pub(crate) fn substitute_placeholders<B>(
              another HTTP method"
         )),
         _ if field != used.header.as_deref().unwrap_or("authorization") => Err(format!(
-            "the secret {name} is allowed in the header {field} only if the manifest specifies `header: \
-                 {field}`"
+            "the secret {name} may not be sent in the header {field}: to allow this, add `header: {field}` \
+             to the secret in the manifest"
         )),
         _ if !target.matches_any(&used.hosts) => {
             Err(format!("the secret {name} may be sent only to the `hosts` in the manifest"))

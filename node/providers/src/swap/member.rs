@@ -242,7 +242,7 @@ impl MigrationRun {
         let (key, ledgers) = (Ledger::key(self.migration.id), &self.new_provider.ledger_store);
         if ledgers.get(vec![key.clone()], OPERATION_TIMEOUT).await?.pop().flatten().is_some() {
             return Err(
-                "the new provider already holds this migration's state: either the old and the new provider \
+                "the new provider was already used by this migration: either the old and the new provider \
                  are the same store, or the old provider lost its data"
                     .to_owned(),
             );

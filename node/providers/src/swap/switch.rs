@@ -297,7 +297,10 @@ impl SwitchableStoreHandle {
         let (switch, deadline) = (Arc::clone(&self.switch), Instant::now() + timeout);
         Box::pin(async move {
             if keys.iter().any(|key| key.starts_with(LEDGER_PREFIX)) {
-                return Err(format!("keys that start with {LEDGER_PREFIX} are reserved"));
+                return Err(format!(
+                    "keys that start with {LEDGER_PREFIX} are reserved for store migrations: use another \
+                     key"
+                ));
             }
             let admit = |state: &mut SwitchState| {
                 let is_open = state.access_mode() == Gate::Old;

@@ -134,7 +134,7 @@ pub async fn revoke(
     match affected.iter().find_map(|affected| Some((&affected.name, affected.error.as_ref()?))) {
         None => Ok(()),
         Some((name, why)) => Err(Failure::new(format!(
-            "the key is revoked, but the record of {name} could not be replaced: {why}"
+            "the key is revoked, but {name}, which depends on that key, could not be updated: {why}"
         ))
         .fix(format!(
             "fix the error and repeat `orbweave revoke {key}`; until then, nodes that join will not receive \
@@ -264,13 +264,14 @@ fn format_revocation_summary(
 fn print_revocation_advice(key: PublicKey, affected: &[AffectedRecord], certified_nodes: &[String]) {
     if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
         output::note(&format!(
-            "To run the affected workloads and secrets under your own keys: `orbweave revoke {key} \
-             --resign`"
+            "To keep using the affected workloads and secrets, sign them with your own keys: `orbweave \
+             revoke {key} --resign`"
         ));
     }
     if affected.iter().any(|item| item.kind == DependentKind::Secret) {
         output::note(
-            "The key's holder knows the values of these secrets: rotate them with `orbweave secret set`",
+            "Whoever holds the key being revoked knows the values of the listed secrets: change each value \
+             with `orbweave secret set`",
         );
     }
     if !certified_nodes.is_empty() {

@@ -205,8 +205,8 @@ impl<'a> RecordReplacer<'a> {
             current.ok_or_else(|| Failure::new(format!("the node no longer has a record of {name}")))?;
         if current.generation > PLAUSIBLE_GENERATION_MAX && dependent.as_author {
             return Err(Failure::new(format!(
-                "the workload's generation (the version number of its specification) is {}, which is \
-                 implausibly high: it may have been forged with the key being revoked",
+                "the workload's version number (generation {}) is implausibly high: the workload may have \
+                 been forged with the key being revoked",
                 current.generation
             )));
         }

@@ -134,8 +134,8 @@ fn match_sections_to_stores<'a>(
                         section.name
                     );
                     return Err(Failure::new(why).fix(format!(
-                        "add that name to `{field}` in the manifest and deploy, or import one store at a \
-                         time into: {}",
+                        "add the missing name to `{field}` in the manifest and deploy, or import separately \
+                         into each of these stores: {}",
                         format_store_names(stores)
                     )));
                 }
@@ -145,7 +145,7 @@ fn match_sections_to_stores<'a>(
     if pairs.is_empty() {
         let found: Vec<String> = sections.iter().map(|section| format!("{:?}", section.name)).collect();
         return Err(Failure::new(format!(
-            "no store in the file matches {name}: the file has {}",
+            "no store in the backup file matches {name}: the backup contains {}",
             found.join(", ")
         ))
         .fix("import into a store of the same name and kind; to rename a store, export it alone"));
@@ -197,7 +197,8 @@ impl SectionReader {
 
     fn next_record(&mut self) -> Result<Option<Record>, Failure> {
         let record = (self.reader.offset() < self.end_offset).then(|| self.reader.read_record()).transpose();
-        record.map_err(|error| Failure::new(format!("the file changed after it was verified: {error}")))
+        record
+            .map_err(|error| Failure::new(format!("the backup file changed after it was verified: {error}")))
     }
 
     /// Returns the next key or object name.

@@ -68,12 +68,13 @@ pub(super) async fn run(
             if let Some(missing) = voters.current_voters.iter().find(|voter| !is_live(voter)) {
                 let name = &missing.name;
                 return Err(Failure::new(format!(
-                    "{name} is missing, and no spare node can replace it as a voter of {shown}"
+                    "node {name} is missing, and no spare node can take over its role for {shown}"
                 ))
                 .fix(format!("add a node to the mesh, uncordon a node, or start {name} again")));
             }
             output::note(&format!(
-                "{shown} keeps its voters: none needs replacing, or no spare node can replace one"
+                "the voters of {shown} are unchanged: either no voter needs replacing, or no spare node is \
+                 available"
             ));
         } else if is_requested && voters.sets.before.is_empty() {
             output::note(&format!("{shown} has these voters already"));

@@ -139,7 +139,7 @@ async fn restrict_to_namespace(
     }
     match (namespace, foreign) {
         (Some(namespace), Some(holder)) if own.is_empty() => Err(Failure::new(format!(
-            "{name} belongs to the namespace {holder}, and the manifest specifies {namespace}"
+            "{name} belongs to the namespace {holder}, but the manifest specifies the namespace {namespace}"
         ))
         .fix("check `metadata.namespace`; nothing was deleted")),
         (Some(namespace), Some(holder)) if !is_stated => {

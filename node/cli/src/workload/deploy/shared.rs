@@ -127,8 +127,8 @@ pub async fn prepare_shared_stores(
         if record.as_ref().is_some_and(|record| !record.deleted) {
             let owner = name.owner_workload();
             return Err(Failure::new(format!(
-                "cannot create the shared store {name}: it reserves the workload name {owner}, which an \
-                 existing workload already uses"
+                "cannot create the shared store {name}: the store needs the name {owner}, which a workload \
+                 already uses"
             ))
             .fix("choose another name for the store"));
         }
@@ -181,7 +181,8 @@ fn merge_store_settings(
         (Some(specified), Some(current)) if specified < current && !is_sole_user => {
             let size = words::bytes(current);
             output::note(&format!(
-                "{name} keeps its larger size of {size}, because it is also used by {others}"
+                "the store {name} keeps its larger size of {size}, because the store is also used by \
+                 {others}"
             ));
             Some(current)
         }

@@ -64,8 +64,8 @@ impl Target {
                 ensure_not_shared(kind, &name, uses.containers[&name].shared_store_name())?;
                 if container.folder.is_some() && uses.replaced.containers.get(&name) != Some(&container) {
                     return Err(Failure::new(
-                        "cannot switch to a directory provider, because the directory determines the nodes \
-                         on which the workload runs",
+                        "`provider set` cannot switch to a directory, because a workload's directories \
+                         determine which nodes can run the workload",
                     )
                     .fix("specify the directory in the manifest, and deploy the manifest"));
                 }

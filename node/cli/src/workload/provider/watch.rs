@@ -49,7 +49,7 @@ pub async fn fetch_migration_states(
     nodes.retain(|node| node.state != State::Down);
     if nodes.is_empty() {
         return Err(Failure::new(format!(
-            "no node of this zone runs {name}, so none can check the provider"
+            "cannot check the provider, because no node of this zone runs {name}"
         ))
         .fix(
             "`orbweave ps` shows where the workload runs; `provider set --force` changes the provider \
@@ -130,8 +130,8 @@ pub async fn wait_for_migration_outcome(
             .filter(|_| changed.elapsed() > MIGRATION_STALL_TIMEOUT)
         {
             return Err(Failure::new(format!("the outcome of the copy is unknown: {why}")).fix(format!(
-                "once the old provider responds, run `orbweave provider resume {name}`; if it is lost, use \
-                 `provider set --force`"
+                "once the old provider responds, run `orbweave provider resume {name}`; if the old provider \
+                 is permanently lost, use `provider set --force`"
             )));
         }
         bar.set_message(match first.state >= State::Copying {

@@ -79,11 +79,12 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
     })?;
     if WorkloadSpec::decode(&body).is_ok_and(|spec| spec.exclusive.is_some()) {
         return Err(refused("is exclusive work, whose data only its own replicas can read and write")
-            .fix("copy the data through the workload's own interface"));
+            .fix("read or write the data by calling the workload's own functions"));
     }
     let options = WorkloadOptions::decode(&body).map_err(|e| ApiError::internal(e.to_string()))?;
     if options.drops_stores == Some(true) {
-        return Err(refused("was deleted with its data").fix("before an import, deploy the workload again"));
+        return Err(refused("was deleted with its data")
+            .fix("deploy the workload again before you import data into it"));
     }
     let uses = options.uses.unwrap_or_default();
     let info = |name: &String, container, bytes_max, ttl_ms| StoreInfo {

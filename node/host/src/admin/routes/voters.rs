@@ -32,7 +32,9 @@ async fn get_voter_group(
         .query_node(move |node| groups::workload_voter_group(node, &workload))
         .await
         .ok_or_else(node_stopping_error)?;
-    let missing =
-        || ApiError::not_found(format!("{name} has no data in the mesh")).fix("see `orbweave store ls`");
+    let missing = || {
+        ApiError::not_found(format!("the mesh stores no data for a workload or shared store named {name}"))
+            .fix("see `orbweave store ls`")
+    };
     group.map(Json).ok_or_else(missing)
 }

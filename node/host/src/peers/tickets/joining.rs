@@ -109,7 +109,8 @@ impl TicketService {
             reserved = reserve().await?;
             if reserved == Err(TicketRefusal::Unknown) && !exchange.silent_admitters.is_empty() {
                 return Ok(Err(format!(
-                    "no admitting node that could be reached knows the ticket{TRY_AGAIN_SUFFIX}"
+                    "the ticket is unknown to all reachable nodes that can admit new \
+                     members{TRY_AGAIN_SUFFIX}"
                 )));
             }
         }
@@ -152,10 +153,10 @@ impl TicketService {
     ) -> JoinDecision {
         let certificate = draft.map_err(|e| e.to_string())?;
         if certificate.node != node {
-            return Err("the certificate belongs to another node".to_owned());
+            return Err("the certificate prepared for the joining node belongs to another node".to_owned());
         }
         if me.authority.is_revoked(&node.into()) {
-            return Err("this node's key was revoked".to_owned());
+            return Err("the joining node's key was revoked".to_owned());
         }
         let documents =
             me.authority.documents().take(JOIN_DOCUMENTS_MAX).map(|d| d.to_vec().into()).collect();

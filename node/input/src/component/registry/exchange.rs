@@ -17,7 +17,7 @@ const REDIRECTS_MAX: usize = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryRequestError {
-    #[error("timed out after {} s without any data", .0.as_secs())]
+    #[error("the request timed out after {} s without any data", .0.as_secs())]
     IdleTimeout(Duration),
     #[error("more than {REDIRECTS_MAX} redirects")]
     TooManyRedirects,

@@ -95,7 +95,7 @@ pub(super) fn deserialize_tle<'de, D: Deserializer<'de>>(
 /// contains exactly one message.
 fn from_omm_messages(messages: &[omm::OmmFields]) -> Result<TwoLineElementSet, String> {
     match messages {
-        [] => Err("this OMM has no MEAN_MOTION field: download the OMM again".to_owned()),
+        [] => Err("the orbit data (OMM) has no MEAN_MOTION field: download the data again".to_owned()),
         [message] => {
             let [line1, line2] = omm::to_tle_lines(message)
                 .map_err(|reason| format!("in the OMM of {}, {reason}", omm::satellite_name(message)))?;

@@ -92,7 +92,8 @@ impl OutgoingValue {
     pub(super) async fn finish(self, time_limit: Duration) -> Result<(), String> {
         let Some(upload) = self.upload else {
             return Err(
-                "this value was not passed to a container: call `write-data` before `finish`".to_owned()
+                "the outgoing value was not passed to a container: call `write-data` before `finish`"
+                    .to_owned(),
             );
         };
         self.pipe.lock_state().is_value_complete = true;
