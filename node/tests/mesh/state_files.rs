@@ -107,7 +107,7 @@ async fn lost_certificate_or_genesis_is_restored_from_the_database_or_with_a_tic
     mesh.nodes[1].kill();
 
     // The genesis document is lost. The node keeps its name, with or without its certificate.
-    for damage in [None, Some(""), Some("lost its database")] {
+    for damage in [None, Some(""), Some("no genesis")] {
         std::fs::remove_file(dir.genesis()).unwrap();
         if let Some(text) = damage {
             std::fs::write(dir.genesis(), text).unwrap();

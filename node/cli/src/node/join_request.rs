@@ -159,7 +159,7 @@ impl<'a> Applicant<'a> {
     }
 }
 
-/// Returns the ticket with the current addresses of `hosts` before its own.
+/// Resolves `hosts`, and returns the ticket with their addresses at the front of its address list.
 pub async fn with_resolved_hosts(ticket: &Ticket, hosts: &[HostPort]) -> Ticket {
     let mut addresses = join_all(hosts.iter().map(resolve_or_warn)).await.concat();
     addresses.retain(|address| !ticket.addresses.contains(address));

@@ -133,7 +133,8 @@ pub async fn authenticate(
     response
 }
 
-/// `is_scrape` specifies that the request is for `/metrics`, and has the metrics token.
+/// Checks the `Host` header, and returns the access that the request's token grants. `is_scrape` is true for a
+/// request to `/metrics` with the metrics token, which grants read access.
 fn check_host_and_token(
     tokens: &AdminTokens,
     request: &Request,

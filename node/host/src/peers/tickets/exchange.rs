@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Limits of the interval between periodic exchanges. It doubles from the minimum after every new link or join.
+/// Interval between periodic exchanges after a new link or a join. It then doubles up to the maximum.
 const EXCHANGE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const EXCHANGE_INTERVAL_MAX: Duration = Duration::from_secs(64);
 
