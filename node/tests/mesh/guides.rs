@@ -34,7 +34,12 @@ macro_rules! pages {
     )*};
 }
 
-pages!(readme, backup, contacts, dashboard, jobs, links, secrets, stores, troubleshooting, zones);
+pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
+
+#[tokio::test]
+async fn dashboard() {
+    run_script("dashboard", &["openssl"]).await;
+}
 
 #[tokio::test]
 async fn registries() {

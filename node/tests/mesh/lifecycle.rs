@@ -132,7 +132,7 @@ async fn the_service_manager_is_notified_of_readiness_and_shutdown() {
         assert!(next_message().await.starts_with("READY=1\n"));
         assert_eq!(readiness(node).await, Some(200));
         node.signal(Signal::TERM);
-        assert_eq!(next_message().await, "STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=90000000");
+        assert_eq!(next_message().await, "STOPPING=1\nSTATUS=stopping\nEXTEND_TIMEOUT_USEC=90000000\n");
         assert_eq!(node.wait_for_exit(CHANGE_TIMEOUT).await, Some(0));
     }
 }
