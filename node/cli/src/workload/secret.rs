@@ -325,7 +325,8 @@ mod tests {
             assert_eq!(decode_secret_value(saved).unwrap(), " ab");
         }
         assert_eq!(decode_secret_value(b"a\r\nb\n").unwrap(), "a\r\nb\n");
-        for (bytes, why) in [(&b"\n"[..], "empty"), (b"battery\xe9", "base64"), (&[b'a'; 40_000], "at most")]
+        for (bytes, why) in
+            [(&b"\n"[..], "empty"), (b"battery\xe9", "base64"), (&[b'a'; 40_000], "larger than")]
         {
             let error = decode_secret_value(bytes).unwrap_err().to_string();
             assert!(error.contains(why) && !error.contains("battery"), "{error}");

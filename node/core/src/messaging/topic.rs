@@ -233,7 +233,7 @@ mod tests {
             ("ä", "visible ASCII"),
             ("a.*", "a wildcard"),
             ("a.>", "a wildcard"),
-            ("dtn://a/b", "an address"),
+            ("dtn://a/b", "an inbox address"),
         ] {
             let error = text.parse::<Topic>().unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");

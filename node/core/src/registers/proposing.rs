@@ -385,14 +385,8 @@ impl Registers {
         else {
             return;
         };
-        let AcceptPhase {
-            ballot,
-            next_ballot: next,
-            content,
-            store_size_bytes: bytes,
-            results_by_task: results,
-            ..
-        } = *accepting;
+        let AcceptPhase { ballot, next_ballot: next, content, store_size_bytes: bytes, .. } = *accepting;
+        let results = accepting.results_by_task;
         let is_small = content.value.as_ref().is_none_or(|value| value.len() <= CACHED_VALUE_BYTES_MAX);
         proposal.cached_promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
             ballot,

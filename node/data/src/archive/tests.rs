@@ -91,7 +91,7 @@ fn invalid_contents_with_valid_checksums_are_refused() {
         (vec![container(), entry("k")], "out of place"),
         (vec![container(), Record::ObjectChunk(vec![1])], "out of place"),
         (vec![store(), entry("k"), entry("k")], "ascending"),
-        (vec![store(), store()], "repeated"),
+        (vec![store(), store()], "appears twice"),
         (vec![Record::Store("\x1b[2J".into())], "invalid"),
         (vec![store(), entry(&"k".repeat(1_025))], "too long"),
         (vec![store(), Record::Entry("k".into(), vec![0; 513 << 10])], "too large"),
