@@ -22,8 +22,8 @@
 //! use orbweave_paths::{Config, LinkInfo, Paths, Route};
 //! use orbweave_trust::SecretKey;
 //!
-//! let key = SecretKey::from_bytes([1; 32]);
-//! let mut paths = Paths::new(Config { key, boot_id: 1, seed: [0; 32], relay_bytes_per_s: None });
+//! let node_key = SecretKey::from_bytes([1; 32]);
+//! let mut paths = Paths::new(Config { node_key, boot_id: 1, rng_seed: [0; 32], relay_bytes_per_s: None });
 //! let address = "192.0.2.7:8081".parse().expect("an address");
 //! let rtt = std::time::Duration::from_millis(20);
 //! let link = LinkInfo {
