@@ -1,7 +1,7 @@
 //! The demo's shared progress state, which the page and the terminal display.
 
 use super::files;
-use super::members::{self, MEMBERS};
+use super::members::{self, MEMBER_COUNT, MEMBERS};
 use super::orbits::{OrbitSimulation, SIMULATION_SPEEDUP};
 use super::tally::{PhotoDeliveryLog, Way};
 use crate::journal::EventJournal;
@@ -105,7 +105,7 @@ struct Inner {
     phase_id: &'static str,
     phase_headline: String,
     phase_detail: String,
-    node_states: [NodeState; MEMBERS.len()],
+    node_states: [NodeState; MEMBER_COUNT],
     photo_delivery_log: PhotoDeliveryLog,
     guarantee_counters: GuaranteeCounters,
     log_lines: Vec<(u64, String)>,
@@ -132,7 +132,7 @@ impl StatusBoard {
             phase_detail:
                 "Clouds, ground stations, edge sites and satellites: each is a process on this machine."
                     .to_owned(),
-            node_states: [NodeState::Starting; MEMBERS.len()],
+            node_states: [NodeState::Starting; MEMBER_COUNT],
             photo_delivery_log: PhotoDeliveryLog::default(),
             guarantee_counters: GuaranteeCounters::default(),
             log_lines: Vec::new(),

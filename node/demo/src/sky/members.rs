@@ -41,8 +41,11 @@ const fn satellite_member(name: &'static str, line1: &'static str, line2: &'stat
     Member { name, tier: SATELLITE_TIER, place: Place::Orbit(line1, line2) }
 }
 
+/// The number of nodes. Types use this instead of `MEMBERS.len()`, which is a query cycle in optimised builds.
+pub const MEMBER_COUNT: usize = 13;
+
 /// All nodes of the demo. The first node creates the mesh, and no fault is injected into that node.
-pub const MEMBERS: [Member; 13] = [
+pub const MEMBERS: [Member; MEMBER_COUNT] = [
     ground_member("frankfurt", CLOUD_TIER, 50.11, 8.68),
     ground_member("oregon", CLOUD_TIER, 45.60, -121.18),
     ground_member("singapore", CLOUD_TIER, 1.35, 103.82),

@@ -1,7 +1,7 @@
 //! Simulates real satellite orbits at 60 times their speed, and computes their passes over ground stations.
 //! The nodes receive the passes as plain tables, and are unaware of the acceleration.
 
-use super::members::{GROUND_TIER, MEMBERS, Member, Place};
+use super::members::{GROUND_TIER, MEMBER_COUNT, MEMBERS, Member, Place};
 use crate::error::DemoError;
 use orbweave_contact::{Elements, GroundStation, Moment, Satellite, Search};
 use orbweave_model::{NodeId, Wall};
@@ -250,7 +250,7 @@ fn is_pass_long_enough(pass: &Pass) -> bool {
 /// the first station until that pass ends. Returns the passes in chronological order.
 fn remove_overlapping_passes(mut passes: Vec<Pass>) -> Vec<Pass> {
     passes.sort_unstable();
-    let mut free_at = [0; MEMBERS.len()];
+    let mut free_at = [0; MEMBER_COUNT];
     passes.retain_mut(|pass| {
         pass.begins = pass.begins.max(free_at[pass.satellite]);
         let is_useful = is_pass_long_enough(pass);
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn an_orbit_of_the_view_is_a_minute_and_a_half_long() {
         let sky = OrbitSimulation::starting_at(NOW).unwrap();
-        let view = sky.to_api_json(NOW, &[NodeId([0; 32]); MEMBERS.len()]);
+        let view = sky.to_api_json(NOW, &[NodeId([0; 32]); MEMBER_COUNT]);
         let orbit = &view["orbits"][0];
         let period = orbit["periodMs"].as_u64().unwrap();
         assert!((90_000..100_000).contains(&period), "{period}");

@@ -5,7 +5,7 @@ use super::alert_sink::ALERT_SERVICE_NAME;
 use super::board::{FaultAction, NodeState, StatusBoard};
 use super::camera::Camera;
 use super::launch::{write_contacts_file, write_link_emulation_file};
-use super::members::{CLOUD_TIER, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
+use super::members::{CLOUD_TIER, MEMBER_COUNT, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
 use super::orbits::DEMO_DURATION_MAX;
 use crate::attack;
 use crate::error::DemoError;
@@ -74,7 +74,7 @@ impl Story<'_> {
         clicks: &mut mpsc::Receiver<FaultAction>,
     ) -> Result<(), DemoError> {
         self.board.reset_fault_actions();
-        let mut passes_written_at = [self.launch; MEMBERS.len()];
+        let mut passes_written_at = [self.launch; MEMBER_COUNT];
         while self.board.is_web_page_open() && self.board.elapsed_ms() < DEMO_DURATION_MAX.as_millis() as u64
         {
             tokio::select! {
