@@ -79,9 +79,9 @@ async fn wait_for_peers(handle: &IngressHandle) {
     }
 }
 
-/// What a starting node is still waiting for.
+/// The unmet conditions for a starting node's readiness.
 struct StartupWait {
-    /// How long to wait for it after the latest new link.
+    /// Time after the latest new link at which the node stops waiting.
     next_link_timeout: Duration,
     /// The awaited peers that this node can dial.
     peers_to_dial: Vec<PeerAddress>,
