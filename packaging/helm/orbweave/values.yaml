@@ -37,7 +37,7 @@ ticket:
 persistence:
   # If false, a pod loses its identity and data whenever it is replaced, and joins again with the ticket.
   enabled: true
-  # StatefulSet only. The file system must support Unix owners, modes and sockets.
+  # StatefulSet only; an upgrade cannot change these two. The file system must support Unix owners, modes and sockets.
   size: 10Gi
   storageClass: ""
   # DaemonSet only: a directory that exists on every machine and belongs to the pod's user.
@@ -61,6 +61,7 @@ service:
 tls:
   # A Secret of type kubernetes.io/tls. Enables HTTPS; a renewed certificate needs no restart.
   secretName: ""
+  # Sends clients to port 443, whatever service.httpsPort is. If service.httpPort equals port, to port + 3 instead.
   redirectToHttps: false
 
 metrics:
