@@ -1,10 +1,12 @@
 //! Tests join tickets: with several admitting nodes, from files and the environment, and `ticket ls` and `rm`.
 
 use crate::support::{Mesh, Node, acquire_permit, now_ms, released_program, secs, wait_for};
-use orbweave_model::{Hash, Wall};
+use orbweave_model::{Hash, Hlc, Wall};
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::KeyFile;
-use orbweave_trust::{Ticket, TicketBook};
+use orbweave_node::state_dir::admission_grants::AdmissionGrants;
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Ticket, TicketBook, TrustStatement};
 use serde_json::Value;
 use std::process::Stdio;
 
@@ -42,6 +44,50 @@ async fn a_ticket_works_through_any_member_while_its_issuer_is_down() {
     mesh.wait_until_connected(secs(60)).await;
     let error = refused_join(&mesh.nodes[5], &ticket).await;
     assert!(error.contains("has been used by all"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_admitted_by_a_granted_key_works_until_the_key_is_revoked() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("founder", &[]), ("second", &[]), ("late", &[])]);
+    mesh.init().await;
+    mesh.join(1).await;
+    let key_file = mesh.nodes[1].dir.key(KeyFile::Admission);
+    mesh.nodes[0].run(&["grant", "--role", "admit", "--key-file", key_file.to_str().unwrap()]).await.ok();
+    let grants = |node: &Node| std::fs::read(AdmissionGrants::path(&node.dir)).ok();
+    wait_for("the grant on the second node", secs(60), async || grants(&mesh.nodes[1])).await;
+    mesh.nodes[0].run(&["down"]).await.ok();
+    mesh.nodes[0].kill();
+
+    let ticket = mesh.nodes[1].run(&["ticket", "create"]).await.ok();
+    let join = ["join", ticket.trim(), "--name", "late"];
+    for args in [&join[..], &["up"], &["up", "--fresh-store"]] {
+        mesh.nodes[2].kill();
+        mesh.nodes[2].spawn(args);
+        mesh.nodes[2].wait_until_ready().await;
+        mesh.wait_until_connected(secs(60)).await;
+    }
+    let mesh_id = mesh.nodes[0].up().await.mesh;
+    mesh.wait_until_connected(secs(60)).await;
+
+    // Submit the revocation at the node itself, because peers that have it refuse the node's links.
+    let root = mesh.nodes[0].dir.read_key(KeyFile::Root).unwrap();
+    let key = mesh.nodes[1].dir.read_key(KeyFile::Admission).unwrap().public();
+    let document = TrustStatement::Revoke { key }.sign(mesh_id, &[&root]);
+    let (name, hlc) = (Hash::of(&document).to_string(), Hlc { wall: Wall(now_ms()), count: 0 });
+    let revocation = Record::sign(&root, mesh_id, RecordKind::TRUST, &name, hlc, document);
+    let late = &mut mesh.nodes[2];
+    let before = grants(late);
+    late.submit(revocation.into()).await.unwrap();
+    wait_for("the saved revocation", secs(60), async || (grants(late) != before).then_some(())).await;
+    late.kill();
+    std::fs::remove_file(late.dir.database()).unwrap();
+    late.spawn(&["up"]);
+    let output = late.wait_for_error_exit(secs(60)).await;
+    assert!(output.contains("which was revoked"), "{output}");
+
+    // The node can join again at a node whose key is valid.
+    mesh.join(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,6 +12,7 @@ use orbweave_node::ingress::frame::{
     HEAD_BYTES_MAX, Header, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead,
     WireFailure, abort_body, close_body, head_bytes, read_chunk, read_head, write_chunk,
 };
+use orbweave_node::state_dir::admission_grants::AdmissionGrants;
 use std::fmt::Debug;
 
 fn hello() -> Hello {
@@ -34,7 +35,13 @@ fn handshake_messages_keep_their_encoding() {
         certificate: b"certificate".to_vec(),
         documents: vec![b"one".to_vec().into(), b"two".to_vec().into()],
     };
-    assert_eq!(JoinResponse::decode(&pinned!("join-response", &response.encode())), Ok(response));
+    assert_eq!(JoinResponse::decode(&pinned!("join-response", &response.encode())), Ok(response.clone()));
+    assert_eq!(AdmissionGrants::decode(&response.encode()), AdmissionGrants::default());
+
+    let grants = AdmissionGrants::decode(b"\xa1\x03\x81\x46record");
+    let golden = pinned!("join-response-grants", &grants.clone().encode_with(response.clone()));
+    assert_eq!(JoinResponse::decode(&golden), Ok(response));
+    assert_eq!(AdmissionGrants::decode(&golden), grants);
 }
 
 #[test]

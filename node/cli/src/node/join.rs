@@ -240,6 +240,7 @@ fn save_credentials(dir: &StateDir, ticket: &Ticket, joined: &Credentials) -> Re
         peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
     }
     dir.write(&dir.peers(), peers.as_bytes())?;
+    joined.grants.save(dir)?;
     dir.write(&dir.certificate(), &joined.certificate)?;
     // Write the genesis document last, because it marks the directory as a member's.
     dir.write(&dir.genesis(), &joined.genesis)?;

@@ -75,7 +75,8 @@ fn diagnose_join_failure(ticket: &Ticket, attempts: &[FailedJoinAttempt]) -> (St
         return (cause.to_owned(), format!("{is_running}, then make a new ticket or add {peer}"));
     }
     if is_loopback_only {
-        let cause = "the ticket has only loopback addresses, and the node does not run on this machine";
+        let cause = "the admitting node is stopped, or it runs on another machine and the ticket has only \
+                     loopback addresses";
         return (
             cause.to_owned(),
             format!(

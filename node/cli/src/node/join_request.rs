@@ -8,6 +8,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use orbweave_api::handshake::{JoinRequest, JoinResponse, is_temporary_refusal, mesh_of_hello};
 use orbweave_host::driver::network::resolve_host_port;
+use orbweave_host::state_dir::admission_grants::AdmissionGrants;
 use orbweave_input::address::HostPort;
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_model::{Hash, MeshId, NodeId, Wall};
@@ -15,7 +16,7 @@ use orbweave_net::limit::DIAL_STAGGER;
 use orbweave_net::traversal::{self, FailedJoinAttempt, JoinError, JoinOutcome};
 use orbweave_net::{NetError, PeerAddress, REFUSED_BY_PEER};
 use orbweave_trust::ledger::TicketProof;
-use orbweave_trust::{Authority, Certificate, Genesis, SecretKey, Strict, Ticket};
+use orbweave_trust::{Authority, Certificate, Genesis, Roles, SecretKey, Strict, Ticket};
 use std::net::SocketAddr;
 
 /// The start of the refusal with which a released node responds to a proof, which it takes for a token.
@@ -25,6 +26,7 @@ const PROOF_NOT_UNDERSTOOD: &str = "this node did not issue this ticket";
 pub struct Credentials {
     pub genesis: Vec<u8>,
     pub certificate: Vec<u8>,
+    pub grants: AdmissionGrants,
     pub node_name: String,
     /// The member that was contacted, unless it is the issuer.
     pub contacted_member: Option<PeerAddress>,
@@ -147,15 +149,25 @@ impl<'a> Applicant<'a> {
         let (mesh, document) =
             Genesis::verify(&genesis, Some(self.ticket.mesh), &Strict).map_err(|e| invalid(&e))?;
         let mut authority = Authority::new(mesh, document);
+        // The node starts with the grants alone, so they must suffice without the documents.
+        let (grants, mut authority_at_start) = (AdmissionGrants::decode(&response), authority.clone());
+        grants.apply_to(&mut authority_at_start);
         for document in &documents {
             authority.apply(document, &Strict).map_err(|e| invalid(&e))?;
         }
+        grants.apply_to(&mut authority);
         let certified = Certificate::verify(&certificate, &authority, Wall(output::now_ms()), &Strict);
         let certified = certified.map_err(|e| invalid(&e))?;
         if certified.node != self.key.node_id() {
             return Err(invalid(&"the certificate is for another node"));
         }
-        Ok(Credentials { genesis, certificate, node_name: certified.name, contacted_member: relay })
+        if !authority_at_start.was_entrusted(&certified.issuer, Roles::ADMIT) {
+            return Err(
+                "the admitting node has a granted key, but did not send the grant; upgrade that node"
+                    .to_owned(),
+            );
+        }
+        Ok(Credentials { genesis, certificate, grants, node_name: certified.name, contacted_member: relay })
     }
 }
 

@@ -5,6 +5,7 @@ use super::network::OTHER_MESH_REFUSAL_PREFIX;
 use super::tickets::TicketService;
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::{ActorHandle, Message, Report};
+use crate::state_dir::admission_grants::AdmissionGrants;
 use arc_swap::ArcSwap;
 use orbweave_api::handshake::{Hello, JoinRequest, JoinResponse, TRY_AGAIN_SUFFIX};
 use orbweave_core::Input;
@@ -37,6 +38,8 @@ pub struct NodeGate {
     /// Peers that have presented a valid certificate since the node started.
     authenticated_peers: Mutex<BTreeSet<NodeId>>,
     node_handles: OnceLock<AuthorizerHandles>,
+    /// Held while the admission grants are collected and saved, so that older ones never replace newer ones.
+    grants_file_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Handles to the running node that the authorizer uses once the network has started. They are attached later
@@ -69,12 +72,14 @@ impl NodeGate {
             fetchable_components: ArcSwap::default(),
             fetchable_job_blobs: Mutex::default(),
             node_handles: OnceLock::new(),
+            grants_file_lock: Arc::default(),
         })
     }
 
     /// Connects the authorizer to the running node. Later calls have no effect.
     pub(crate) fn attach_node_handles(&self, attachment: AuthorizerHandles) {
         let _ = self.node_handles.set(attachment);
+        self.save_admission_grants();
     }
 
     /// Starts the node's ticket service, which shares this authorizer's trust state.
@@ -105,6 +110,21 @@ impl NodeGate {
     /// Replaces the trust state after the trust documents have changed.
     pub fn set_authority(&self, authority: Authority) {
         self.authority.store(Arc::new(authority));
+        self.save_admission_grants();
+    }
+
+    /// Updates the file of admission grants in the background.
+    fn save_admission_grants(&self) {
+        let Some(handles) = self.node_handles.get() else { return };
+        let (actor, dir, lock) =
+            (handles.actor.clone(), self.dir.clone(), Arc::clone(&self.grants_file_lock));
+        tokio::spawn(async move {
+            let _guard = lock.lock().await;
+            let Some(grants) = actor.query_node(AdmissionGrants::of_node).await else { return };
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || grants.save(&dir)).await {
+                tracing::warn!(%error, "cannot save the admission grants");
+            }
+        });
     }
 
     /// Installs this node's renewed certificate for future connections, and persists it for restarts.

@@ -2,6 +2,7 @@
 
 pub use orbweave_dir::membership::*;
 
+use super::admission_grants::{AdmissionGrants, apply_trust_record};
 use crate::storage::Storage;
 use orbweave_core::node_info::NodeInfo;
 use orbweave_dir::{KeyFile, StateDir};
@@ -9,13 +10,14 @@ use orbweave_failure::Failure;
 use orbweave_input::words;
 use orbweave_model::{MeshId, NodeId, Wall};
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::{Authority, Certificate, Roles, SecretKey, Strict};
+use orbweave_trust::{Authority, Certificate, CertificateError, Roles, SecretKey, Strict};
 
 /// Recovers a lost certificate from the database, or reissues it with the local admission key. Returns the
 /// problem that remains, if any. The caller must hold the directory's lock.
 pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     let (why, authority) = match (lack(dir)?, authority(dir)?) {
         (Some(Lack::Certificate(why)), Ok(authority)) => (why, authority),
+        (None, Ok(authority)) => return Ok(check_granted_issuer(dir, authority)),
         (lack, _) => return Ok(lack),
     };
     let key = dir.read_key(KeyFile::Node)?;
@@ -31,6 +33,31 @@ pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     dir.write(&dir.certificate(), &bytes)?;
     words::note(&format!("{} {why}: the certificate {outcome}", dir.certificate().display()));
     Ok(None)
+}
+
+/// Checks that the certificate's issuer may admit, if the genesis document does not give it that role. Files that
+/// cannot be read are left to node startup.
+fn check_granted_issuer(dir: &StateDir, mut authority: Authority) -> Option<Lack> {
+    let (certificate, now) = (dir.read(&dir.certificate()).ok()?, Wall(words::now_ms()));
+    let verified = Certificate::verify_for_renewal(&certificate, &authority, now, &Strict);
+    let Err(CertificateError::UntrustedIssuer { issuer }) = verified else { return None };
+    AdmissionGrants::load(dir).apply_to(&mut authority);
+    if dir.database().exists() {
+        let (_, restored) = Storage::open_without_key_value_entries(&dir.database()).ok()?;
+        for record in &restored.records {
+            apply_trust_record(record, &mut authority);
+        }
+    }
+    let why = if authority.may(&issuer, Roles::ADMIT, now) {
+        return None;
+    } else if authority.is_revoked(&issuer) {
+        "was revoked"
+    } else if authority.was_entrusted(&issuer, Roles::ADMIT) {
+        "has an expired grant of the role `admit` (check this machine's clock)"
+    } else {
+        "has no valid grant of the role `admit` on this node"
+    };
+    Some(Lack::Certificate(format!("was issued by the key {}, which {why}", issuer.short())))
 }
 
 /// Returns this node's certificate from the database or the certificate file, for use after the genesis

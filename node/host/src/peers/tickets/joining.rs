@@ -2,6 +2,7 @@
 
 use super::transport::{self, ForwardedJoin, JOIN_QUERY, JoinVerdict};
 use super::{LedgerError, TicketService};
+use crate::state_dir::admission_grants::AdmissionGrants;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orbweave_api::handshake::{
@@ -58,15 +59,21 @@ impl TicketService {
             },
             (None, Err(_)) => self.redeem(peer, request.name, TicketEvidence::Token(request.token)).await,
         };
-        decided.unwrap_or_else(refuse_temporarily)
+        self.add_admission_grants(decided.unwrap_or_else(refuse_temporarily)?).await
     }
 
     /// Handles a join request that a member has forwarded. Only a proof is accepted, because it names `node`.
     pub(super) async fn handle_forwarded_join(self: &Arc<Self>, node: NodeId, bytes: &[u8]) -> JoinDecision {
         let proof = TicketProof::decode(bytes).map_err(|e| e.to_string())?;
-        self.redeem(node, proof.node_name.clone(), TicketEvidence::Proof(proof))
-            .await
-            .unwrap_or_else(refuse_temporarily)
+        let decided = self.redeem(node, proof.node_name.clone(), TicketEvidence::Proof(proof)).await;
+        self.add_admission_grants(decided.unwrap_or_else(refuse_temporarily)?).await
+    }
+
+    /// Adds the records that the joining node needs to start to this node's own response.
+    async fn add_admission_grants(&self, response: Vec<u8>) -> JoinDecision {
+        let response = JoinResponse::decode(&response).map_err(|e| e.to_string())?;
+        let grants = self.actor.query_node(AdmissionGrants::of_node).await;
+        Ok(grants.ok_or_else(|| format!("the node is stopping{TRY_AGAIN_SUFFIX}"))?.encode_with(response))
     }
 
     /// Replaces the certificate of a member that was offline when it expired.
