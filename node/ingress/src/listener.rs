@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-/// Time that connections have to finish their requests when the node shuts down.
-const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that connections have to finish their requests when the node shuts down. It equals the default
+/// deadline of a request.
+const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after `accept` fails, for example because file descriptors ran out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -67,6 +68,8 @@ pub async fn serve_with_redirect<M: Mesh>(
             }
         }
     }
+    // New clients are refused immediately, instead of waiting in the backlog until they are reset.
+    drop(listener);
     closing.cancel();
     tasks.close();
     let _ = tokio::time::timeout(SHUTDOWN_DRAIN_TIMEOUT, tasks.wait()).await;

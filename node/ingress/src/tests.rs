@@ -329,6 +329,25 @@ async fn the_listener_serves_http_until_shutdown() {
     assert!(TcpStream::connect(address).await.is_err());
 }
 
+#[tokio::test]
+async fn the_listener_refuses_new_clients_while_requests_finish() {
+    let ingress = new_mesh(false, &[Behavior::Frozen]);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, stop) = (listener.local_addr().unwrap(), tokio_util::sync::CancellationToken::new());
+    let mut serving = Box::pin(listener::serve(ingress.clone(), listener, Door::default(), stop.cancelled()));
+    let free = ingress.traffic.client_request_permits.available_permits();
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(b"GET / HTTP/1.1\r\nHost: hello.mesh\r\n\r\n").await.unwrap();
+    tokio::select! {
+        () = &mut serving => panic!("the listener stopped early"),
+        () = wait_until(|| ingress.traffic.client_request_permits.available_permits() < free) => {}
+    }
+    // No other task runs from here on, so the request stays in flight.
+    stop.cancel();
+    assert!(futures::FutureExt::now_or_never(&mut serving).is_none());
+    assert!(std::net::TcpStream::connect(address).is_err());
+}
+
 /// Starts a listener for the node with the given stall timeout, and returns its address.
 async fn start_listener(ingress: &FakeNode, stall_time_max: Duration) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

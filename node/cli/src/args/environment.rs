@@ -7,11 +7,17 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use orbweave_input::nearest;
 use std::ffi::{OsStr, OsString};
+
+const VARIABLE_PREFIX: &str = "ORBWEAVE_";
+/// The variables that a node's commands read besides those of node flags, without the prefix.
+const OTHER_VARIABLES: [&str; 9] =
+    ["ADMIN", "DIR", "FOUND", "FOUNDER", "LOG", "NAME", "TICKET", "TICKET_FILE", "TOKEN"];
 
 /// Returns the name of a flag's variable.
 pub(super) fn variable_name(flag: &Arg) -> String {
-    format!("ORBWEAVE_{}", flag.get_long().unwrap_or_default().to_uppercase().replace('-', "_"))
+    format!("{VARIABLE_PREFIX}{}", flag.get_long().unwrap_or_default().to_uppercase().replace('-', "_"))
 }
 
 /// Adds the name of a flag's variable to its help.
@@ -20,8 +26,20 @@ pub(super) fn with_variable_in_help(flag: Arg) -> Arg {
     flag.help(help)
 }
 
+/// Returns a warning if the variable `name` is unknown, but is close to a known one.
+pub(super) fn misspelling_warning(definition: &Command, name: &str) -> Option<String> {
+    let given = name.strip_prefix(VARIABLE_PREFIX)?;
+    let of_flags: Vec<String> = definition.get_arguments().map(variable_name).collect();
+    let known = of_flags.iter().filter_map(|name| name.strip_prefix(VARIABLE_PREFIX)).chain(OTHER_VARIABLES);
+    let meant = nearest(given, known).filter(|meant| *meant != given)?;
+    Some(format!(
+        "the environment variable {name} is unknown and has no effect; did you mean {VARIABLE_PREFIX}{meant}?"
+    ))
+}
+
 /// Parses the flags of `definition`. Each is taken from `command_line` if it was given there, and otherwise
-/// from its variable, which `read_variable` returns. An empty variable counts as unset.
+/// from its variable, which `read_variable` returns. An empty variable counts as unset, and so does one
+/// that `--forget` names on the command line.
 pub(super) fn merge(
     definition: &Command,
     command_line: &ArgMatches,
@@ -38,7 +56,13 @@ pub(super) fn merge(
         words.extend(values.map(|value| format_flag(flag, value)));
     }
     let excludes = |a: &Arg, b: &Arg| parser.get_arg_conflicts_with(a).contains(&b);
-    for flag in others {
+    let forgotten: Vec<&OsStr> = command_line.get_raw("forget").into_iter().flatten().collect();
+    let is_forgotten = |flag: &Arg| {
+        let long = flag.get_long().unwrap_or_default();
+        // The key is forgotten together with its certificate.
+        forgotten.iter().any(|name| *name == long || (*name == "tls-cert" && long == "tls-key"))
+    };
+    for flag in others.into_iter().filter(|flag| !is_forgotten(flag)) {
         let name = variable_name(flag);
         let Some(value) = read_variable(&name).filter(|value| !value.is_empty()) else { continue };
         if given.iter().any(|other| excludes(flag, other) || excludes(other, flag)) {
@@ -97,5 +121,11 @@ fn describe_parse_error(error: &clap::Error) -> String {
         return format!("it cannot be combined with the variable for {other}");
     }
     let text = error.to_string();
-    text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
+    let cause = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+    match error.get(ContextKind::ValidValue) {
+        Some(ContextValue::Strings(values)) if !values.is_empty() => {
+            format!("{cause}; expected one of: {}", values.join(", "))
+        }
+        _ => cause.to_owned(),
+    }
 }

@@ -143,6 +143,12 @@ pub(super) fn parse_with_node_flags<A: FromArgMatches>(
     matches: &ArgMatches,
     node: impl FnOnce(&mut A) -> &mut NodeArgs,
 ) -> Result<(A, NodeFlags), clap::Error> {
+    let definition = node_flag_definition();
+    for (name, _) in std::env::vars_os() {
+        if let Some(warning) = environment::misspelling_warning(&definition, &name.to_string_lossy()) {
+            crate::output::warn(&warning);
+        }
+    }
     let (node_args, flags) = parse_node_flags(matches, |name| std::env::var_os(name))?;
     let mut matches = matches.clone();
     take_settings_to_forget(&mut matches)?;
@@ -242,6 +248,8 @@ mod tests {
                 assert!(set != none && set == apply(&none, &word, &[]), "{long}");
                 assert_eq!(apply(&set, "", &[(&variable, "")]), set, "{long}");
                 assert_eq!(apply(&set, "", &[("ORBWEAVE_FORGET", long)]), none, "{long}");
+                assert_eq!(apply(&set, &format!("--forget={long}"), &[(&variable, value)]), none, "{long}");
+                assert_eq!(apply(&set, "--forget=all", &[(&variable, value)]), set, "{long}");
 
                 let (args, flags) = parse("", &[(&variable, value)]).unwrap();
                 let words = args.to_args().into_iter().map(|word| word.into_string().unwrap());
@@ -277,9 +285,24 @@ mod tests {
     }
 
     #[test]
+    fn only_a_misspelt_variable_causes_a_warning() {
+        let definition = node_flag_definition();
+        let warning = |name: &str| environment::misspelling_warning(&definition, name);
+        assert!(warning("ORBWEAVE_SHUTDOWN_DELY").unwrap().ends_with("mean ORBWEAVE_SHUTDOWN_DELAY?"));
+        for name in "SERVICE_HOST SERVICE_PORT PORT_8080_TCP RELEASED NIGHT VERSION ADMIN LOG".split(' ') {
+            assert_eq!(warning(&format!("ORBWEAVE_{name}")), None);
+        }
+        let start = crate::args::start::command();
+        for flag in start.get_arguments() {
+            assert_eq!(warning(&environment::variable_name(flag)), None);
+        }
+    }
+
+    #[test]
     fn an_error_names_the_variable() {
         for (variables, expected) in [
             (&[("ORBWEAVE_HTTP_ADDRESS", "80")][..], "ORBWEAVE_HTTP_ADDRESS is invalid: invalid value '80'"),
+            (&[("ORBWEAVE_FORGET", "al")], "reclaim-after, all"),
             (&[("ORBWEAVE_NO_MDNS", "maybe")], "ORBWEAVE_NO_MDNS is invalid: expected true or false"),
             (&[("ORBWEAVE_NO_RELAY", "1"), ("ORBWEAVE_RELAY_LIMIT", "1Mi")], "the variable for --no-relay"),
         ] {

@@ -19,9 +19,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Time without a new link after which a starting node stops waiting for its peers.
 const NEXT_LINK_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same time while a service may run in another zone. It is longer, because the zones may first have to
-/// choose their gateways.
-const REMOTE_ZONE_TIMEOUT: Duration = Duration::from_secs(7);
+/// The same time while a service may run in another zone, or is about to start on this node. It is longer,
+/// because the zones may first have to choose their gateways, and placement pauses after a start.
+const PENDING_SERVICE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Maximum time for which a starting node waits, even if it is still receiving records or opening links.
 const STARTUP_TIME_MAX: Duration = Duration::from_secs(15);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -136,16 +136,25 @@ impl StartupWait {
             }
         }
         let link_count = net.peers().into_iter().filter(|peer| !node.is_scheduled(*peer)).count();
-        let timeout = match link_count {
-            1.. if lacks_workloads => STARTUP_TIME_MAX,
-            1.. if lacks_gateway => REMOTE_ZONE_TIMEOUT,
-            _ => NEXT_LINK_TIMEOUT,
-        };
         (is_waiting || lacks_gateway || !awaited.is_empty()).then(|| Self {
-            next_link_timeout: timeout,
+            next_link_timeout: next_link_timeout(link_count, lacks_workloads, lacks_gateway, is_waiting),
             peers_to_dial: addresses_to_dial(node, &awaited),
             link_count,
         })
+    }
+}
+
+fn next_link_timeout(
+    link_count: usize,
+    lacks_workloads: bool,
+    lacks_gateway: bool,
+    is_waiting: bool,
+) -> Duration {
+    match link_count {
+        1.. if lacks_workloads => STARTUP_TIME_MAX,
+        1.. if lacks_gateway => PENDING_SERVICE_TIMEOUT,
+        _ if is_waiting && !lacks_workloads => PENDING_SERVICE_TIMEOUT,
+        _ => NEXT_LINK_TIMEOUT,
     }
 }
 
@@ -162,4 +171,17 @@ fn addresses_to_dial(node: &Node, peers: &BTreeSet<NodeId>) -> Vec<PeerAddress> 
     let peers =
         members.map(|member| PeerAddress { node: member.node, addresses: member.info.socket_addresses() });
     peers.filter(|peer| !peer.addresses.is_empty()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_links_waits_longer_only_for_its_own_replica() {
+        let timeout = |lacks_workloads, is_waiting| next_link_timeout(0, lacks_workloads, false, is_waiting);
+        assert_eq!(timeout(false, true), PENDING_SERVICE_TIMEOUT);
+        assert_eq!(timeout(true, true), NEXT_LINK_TIMEOUT);
+        assert_eq!(timeout(false, false), NEXT_LINK_TIMEOUT);
+    }
 }

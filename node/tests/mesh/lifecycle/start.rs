@@ -97,7 +97,9 @@ async fn start_waits_for_a_ticket_and_for_the_mesh() {
     .await;
     fs::write(&file, "").unwrap();
     wait_for_output(b, "now missing or empty").await;
-    fs::write(&file, format!("{ticket}\n")).unwrap();
+    // Windows PowerShell redirects output in this encoding.
+    let utf16: Vec<u8> = format!("\u{feff}{ticket}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(&file, utf16).unwrap();
     wait_for_output(b, "cannot join").await;
     let founder = a.up().await;
     wait_for_output(b, "is up in the mesh").await;
