@@ -4,26 +4,13 @@
 //! mimalloc reserves 1 GiB up front, or 1.5 times as much as glibc when configured to reserve incrementally.
 
 use mimalloc::MiMalloc;
-use rustix::fs::{Mode, OFlags};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::LazyLock;
 
-/// Size of the buffer for reading this process's command line. It fits the longest executable path plus the
-/// first argument.
-const COMMAND_LINE_BUFFER_BYTES: usize = 4_096 + 64;
-
-/// Whether this process is a child process that was spawned to compile a WebAssembly component. Computed
-/// once, on the first allocation.
-static IS_COMPILER_SUBPROCESS: LazyLock<bool> = LazyLock::new(is_compiler_subprocess);
-
-/// Returns whether this process was spawned to compile a WebAssembly component, based on its first
-/// command-line argument. Must not allocate, so it cannot use `std::env::args`.
-fn is_compiler_subprocess() -> bool {
-    let mut line = [0; COMMAND_LINE_BUFFER_BYTES];
-    let file = rustix::fs::open(c"/proc/self/cmdline", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-    let length = file.and_then(|file| rustix::io::read(file, &mut line)).unwrap_or(0);
-    line[..length].split(|byte| *byte == 0).nth(1) == Some(orbweave_wasm::COMPILE_ARGUMENT.as_bytes())
-}
+/// Whether this process is a child process that compiles a WebAssembly component within a memory limit.
+/// Computed once, on the first allocation.
+static IS_COMPILER_SUBPROCESS: LazyLock<bool> =
+    LazyLock::new(|| orbweave_platform::will_limit_memory(orbweave_wasm::COMPILE_ARGUMENT));
 
 struct MimallocOrSystemAllocator;
 

@@ -12,6 +12,10 @@ use rand_chacha::ChaCha8Rng;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const CANDIDATES: u16 = 300;
 const MEASUREMENT_TIME: Duration = Duration::from_secs(2);
 

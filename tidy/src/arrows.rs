@@ -30,12 +30,14 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links", "orbweave-paths"]),
-    ("orbweave-wasm", &["orbweave-model", "orbweave-trust"]),
-    ("orbweave-providers", &["orbweave-model", "orbweave-core", "orbweave-wasm"]),
+    ("orbweave-wasm", &["orbweave-platform", "orbweave-model", "orbweave-trust"]),
+    ("orbweave-providers", &["orbweave-platform", "orbweave-model", "orbweave-core", "orbweave-wasm"]),
     ("orbweave-failure", &[]),
+    ("orbweave-platform", &[]),
     (
         "orbweave-input",
         &[
+            "orbweave-platform",
             "orbweave-failure",
             "orbweave-model",
             "orbweave-contact",
@@ -45,10 +47,14 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-wasm",
         ],
     ),
-    ("orbweave-ingress", &["orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"]),
+    (
+        "orbweave-ingress",
+        &["orbweave-platform", "orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"],
+    ),
     (
         "orbweave-data",
         &[
+            "orbweave-platform",
             "orbweave-model",
             "orbweave-core",
             "orbweave-net",
@@ -57,10 +63,14 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-ingress",
         ],
     ),
-    ("orbweave-dir", &["orbweave-failure", "orbweave-model", "orbweave-trust", "orbweave-input"]),
+    (
+        "orbweave-dir",
+        &["orbweave-platform", "orbweave-failure", "orbweave-model", "orbweave-trust", "orbweave-input"],
+    ),
     (
         "orbweave-api",
         &[
+            "orbweave-platform",
             "orbweave-failure",
             "orbweave-model",
             "orbweave-scheduler",
@@ -73,6 +83,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-host",
         &[
+            "orbweave-platform",
             "orbweave-failure",
             "orbweave-model",
             "orbweave-trust",
@@ -93,6 +104,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-demo",
         &[
+            "orbweave-platform",
             "orbweave-dir",
             "orbweave-api",
             "orbweave-model",
@@ -108,6 +120,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-cli",
         &[
+            "orbweave-platform",
             "orbweave-dir",
             "orbweave-api",
             "orbweave-failure",
@@ -129,6 +142,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave",
         &[
+            "orbweave-platform",
             "orbweave-model",
             "orbweave-net",
             "orbweave-wasm",

@@ -1,4 +1,4 @@
-//! Checks for forbidden calls: IO in sans-IO code, and placeholder macros.
+//! Checks for forbidden calls: IO in sans-IO code, system-specific calls, and placeholder macros.
 
 use crate::Finding;
 use crate::rust_text::{code_only, lines_with, without_tests};
@@ -45,6 +45,13 @@ const TIME_ADVICE: &str = "pass the time as a `Now` argument";
 const RANDOMNESS_ADVICE: &str = "derive all randomness from the seed";
 const ORDER_ADVICE: &str = "iteration order differs between runs: use BTreeMap or BTreeSet";
 
+/// Names that do not compile on every supported system, or that select one.
+const SYSTEM_SPECIFIC: &[&str] =
+    &["rustix::", "libc::", "os::unix", "os::linux", "signal::unix", "target_os"];
+
+/// The code that may use them. `root.rs` needs only POSIX, and Windows has a module in its place.
+const PLATFORM_PATHS: &[&str] = &["node/platform/", "node/providers/src/blobs/directory/root.rs"];
+
 /// Macros that mark unfinished work. Clippy also denies them, where it is run.
 pub const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!"];
 
@@ -70,6 +77,20 @@ pub fn ambient(path: &str, source: &str) -> Vec<Finding> {
         .iter()
         .flat_map(found)
         .map(|(line, message)| Finding::at(path, line, message))
+        .collect()
+}
+
+/// Finds calls that only some operating systems have, in the program's code outside `orbweave-platform`.
+pub fn system_specific(path: &str, source: &str) -> Vec<Finding> {
+    let is_in_program = ["node/", "mesh/", "scheduler/"].iter().any(|dir| path.starts_with(dir));
+    if !is_in_program || is_test(path) || PLATFORM_PATHS.iter().any(|allowed| path.starts_with(allowed)) {
+        return Vec::new();
+    }
+    let code = without_tests(&code_only(source));
+    SYSTEM_SPECIFIC
+        .iter()
+        .flat_map(|word| lines_with(&code, word).into_iter().map(move |line| (line, word)))
+        .map(|(line, word)| Finding::at(path, line, format!("`{word}`: use or extend `orbweave-platform`")))
         .collect()
 }
 

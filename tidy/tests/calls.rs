@@ -11,6 +11,15 @@ fn sans_io_crates_read_no_clock_no_randomness_no_disk_and_no_network() {
 }
 
 #[test]
+fn only_the_platform_crate_makes_system_specific_calls() {
+    let sources = tree::rust_files();
+    assert_clean(
+        &sources.iter().flat_map(|(path, text)| calls::system_specific(path, text)).collect::<Vec<_>>(),
+    );
+    assert_eq!(calls::system_specific("node/cli/src/lib.rs", "use std::os::unix::fs::FileExt;").len(), 1);
+}
+
+#[test]
 fn nothing_is_left_unfinished() {
     let sources = tree::rust_files();
     assert_clean(&sources.iter().flat_map(|(path, text)| calls::unfinished(path, text)).collect::<Vec<_>>());

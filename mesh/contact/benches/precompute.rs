@@ -11,6 +11,10 @@ use orbweave_model::Wall;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EPOCH: Wall = Wall(1_734_220_800_000);
 const BYTES_PER_S: u64 = 12_500_000;
 

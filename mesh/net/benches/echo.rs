@@ -12,6 +12,10 @@ use rustls::{DigitallySignedStruct, SignatureScheme};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 20;
 const ECHOES_PER_ROUND: usize = 500;
 const PAYLOAD: [u8; 64] = [7; 64];

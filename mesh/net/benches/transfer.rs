@@ -19,6 +19,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::time::{interval, sleep};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const BLOB_BYTES: usize = 100_000_000;
 const UTILIZATION_MIN: f64 = 0.6;
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);

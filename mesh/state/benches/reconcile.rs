@@ -15,6 +15,10 @@ use orbweave_trust::{Domain, SecretKey, SignatureCheck};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const MESH: MeshId = MeshId([7; 32]);
 const START_MS: u64 = 1_800_000_000_000;
 /// Time span over which the records' timestamps are spread.

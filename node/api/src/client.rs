@@ -18,7 +18,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 /// Maximum size of a response that is read into memory.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -177,13 +177,13 @@ impl Client {
     }
 }
 
-async fn connect_unix(dir: &StateDir) -> Result<UnixStream, ClientError> {
+async fn connect_unix(dir: &StateDir) -> Result<impl AsyncRead + AsyncWrite + use<>, ClientError> {
     let path = dir.socket();
     let at = path.display().to_string();
     let path = dir
         .socket_checked()
         .map_err(|e| ClientError::Connect { at: at.clone(), source: io::Error::other(e) })?;
-    UnixStream::connect(path).await.map_err(|source| match source.kind() {
+    orbweave_platform::connect_local(&path).await.map_err(|source| match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
             ClientError::NotRunning(dir.path().to_owned())
         }

@@ -15,6 +15,10 @@ use orbweave_node::ingress::invoke::Values;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 20;
 const CALLS_PER_ROUND: usize = 500;
 /// The 64-byte argument. The component's response is a few bytes longer.

@@ -23,6 +23,10 @@ use std::time::{Duration, Instant};
 use support::{Mesh, Node, manifest, secs, wait_for};
 use tokio::net::TcpStream;
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const CLIENTS: usize = 64;
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;

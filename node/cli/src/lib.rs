@@ -59,6 +59,10 @@ fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
         ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) => true,
         ParsedSubcommand::Extension(_) | ParsedSubcommand::Ticket(_) => false,
     };
+    if runs_nodes && !orbweave_platform::CAN_RUN_NODES {
+        return Err(Failure::new("nodes do not run on Windows")
+            .fix("run the node in WSL or on another machine, and select it with --admin IP:PORT"));
+    }
     let runtime = if runs_nodes {
         tokio::runtime::Builder::new_multi_thread()
     } else {

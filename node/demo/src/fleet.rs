@@ -7,7 +7,7 @@ use orbweave_api::Client;
 use orbweave_api::types::{Status, TicketRequest, TicketResponse};
 use orbweave_dir::StateDir;
 use orbweave_model::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
+use orbweave_platform::ProcessSignal;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -177,20 +177,20 @@ impl Fleet {
 
     /// Suspends a node's process with SIGSTOP.
     pub fn freeze_node(&mut self, node: usize) -> Result<(), DemoError> {
-        self.send_signal(node, Signal::STOP, true)
+        self.send_signal(node, ProcessSignal::Suspend, true)
     }
 
     /// Resumes a frozen node's process with SIGCONT.
     pub fn resume_frozen_node(&mut self, node: usize) -> Result<(), DemoError> {
-        self.send_signal(node, Signal::CONT, false)
+        self.send_signal(node, ProcessSignal::Resume, false)
     }
 
-    fn send_signal(&mut self, node: usize, signal: Signal, frozen: bool) -> Result<(), DemoError> {
+    fn send_signal(&mut self, node: usize, signal: ProcessSignal, frozen: bool) -> Result<(), DemoError> {
         let Some(node) = self.nodes.get_mut(node) else { return Ok(()) };
         node.is_frozen = frozen;
         let failed = DemoError::io(format!("signal {}", node.name));
         match node.pid() {
-            Some(pid) => kill_process(pid, signal).map_err(|e| failed(e.into())),
+            Some(pid) => orbweave_platform::send_signal(pid, signal).map_err(failed),
             None => Ok(()),
         }
     }
@@ -210,8 +210,8 @@ impl Fleet {
         for node in &mut self.nodes {
             if let Some(pid) = node.pid() {
                 // A frozen process handles SIGTERM only after SIGCONT.
-                let _ = kill_process(pid, Signal::TERM);
-                let _ = kill_process(pid, Signal::CONT);
+                let _ = orbweave_platform::send_signal(pid, ProcessSignal::Terminate);
+                let _ = orbweave_platform::send_signal(pid, ProcessSignal::Resume);
             }
         }
         let deadline = Instant::now() + NODE_STOP_TIMEOUT;
@@ -259,6 +259,8 @@ impl Fleet {
             .map_err(DemoError::io(what.clone()))?;
         let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
         let mut command = Command::new(executable);
+        // Ctrl-C in the terminal must reach only the demo, which then stops its nodes.
+        orbweave_platform::use_own_process_group(&mut command);
         // Variables of node flags are meant for the user's own node.
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("ORBWEAVE_") && name != "ORBWEAVE_LOG" {
@@ -278,8 +280,6 @@ impl Fleet {
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(stderr_log)
-            // Ctrl-C in the terminal must reach only the demo, which then stops its nodes.
-            .process_group(0)
             .spawn()
             .map_err(DemoError::io(what))?;
         node.child = Some(child);
@@ -338,9 +338,8 @@ impl Drop for Fleet {
 }
 
 impl NodeProcess {
-    fn pid(&self) -> Option<Pid> {
-        let id = self.child.as_ref()?.id()?;
-        Pid::from_raw(i32::try_from(id).ok()?)
+    fn pid(&self) -> Option<u32> {
+        self.child.as_ref()?.id()
     }
 
     /// Returns an error with the last lines of the node's log if its process has exited unexpectedly.

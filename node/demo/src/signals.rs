@@ -1,7 +1,7 @@
 //! Detects that the user has interrupted the demo.
 
 use crate::error::DemoError;
-use tokio::signal::unix::{SignalKind, signal};
+use orbweave_platform::{SignalKind, signal};
 
 /// Waits for SIGINT, SIGTERM or SIGHUP, and returns the error with which the demo then stops.
 pub(crate) async fn wait_for_interrupt() -> DemoError {

@@ -7,13 +7,12 @@ pub mod last_words;
 pub mod membership;
 
 use orbweave_failure::Failure;
+use orbweave_platform::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use orbweave_trust::SecretKey;
 use rand::TryRng;
 use rand::rngs::SysRng;
-use rustix::fs::FlockOperation;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
@@ -102,7 +101,7 @@ fn format_pid(pid: Option<u32>) -> String {
 /// denied because another user owns the file.
 pub fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StateDirError {
     move |source| {
-        let me = rustix::process::geteuid().as_raw();
+        let me = orbweave_platform::user_id();
         // Files in an inaccessible directory cannot be inspected, so use the nearest ancestor that can.
         let found = path.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?.uid())));
         let path = path.to_owned();
@@ -165,7 +164,9 @@ impl StateDir {
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         let root = given
             .or_else(|| absolute("XDG_STATE_HOME").map(|state| state.join("orbweave")))
-            .or_else(|| absolute("HOME").map(|home| home.join(".local/state/orbweave")))
+            .or_else(|| {
+                absolute(orbweave_platform::HOME_VARIABLE).map(|home| home.join(".local/state/orbweave"))
+            })
             .ok_or(StateDirError::NoHome)?;
         // Make the path absolute, because a background node changes its working directory.
         let root = std::path::absolute(&root).map_err(io_error("find", &root))?;
@@ -294,8 +295,7 @@ impl StateDir {
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.root);
         created.map_err(io_error("create", &self.root))?;
         // The directory may already have existed, or the umask may have changed its mode.
-        fs::set_permissions(&self.root, fs::Permissions::from_mode(0o700))
-            .map_err(io_error("restrict access to", &self.root))
+        orbweave_platform::set_mode(&self.root, 0o700).map_err(io_error("restrict access to", &self.root))
     }
 
     /// Locks the state directory for this process. If another process holds the lock, returns
@@ -309,15 +309,15 @@ impl StateDir {
             .mode(0o600)
             .open(&path)
             .map_err(io_error("open", &path))?;
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => {
                 self.write(&self.pid(), format!("{}\n", std::process::id()).as_bytes())?;
                 Ok(DirLock { _file: file })
             }
-            Err(rustix::io::Errno::WOULDBLOCK) => {
+            Err(fs::TryLockError::WouldBlock) => {
                 Err(StateDirError::InUse { dir: self.root.clone(), pid: self.running_pid() })
             }
-            Err(errno) => Err(io_error("lock", &path)(errno.into())),
+            Err(fs::TryLockError::Error(error)) => Err(io_error("lock", &path)(error)),
         }
     }
 
@@ -329,8 +329,7 @@ impl StateDir {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(io_error("open", &path)(e)),
         };
-        rustix::fs::flock(&file, FlockOperation::LockShared)
-            .map_err(|e| io_error("wait for", &path)(e.into()))
+        file.lock_shared().map_err(io_error("wait for", &path))
     }
 
     /// Returns the ID of the process that last locked the directory.
@@ -359,7 +358,7 @@ impl StateDir {
             file.write_all(bytes)?;
             file.as_file().sync_all()?;
             file.persist(path)?;
-            File::open(parent)?.sync_all()
+            orbweave_platform::sync_dir(parent)
         };
         written().map_err(io_error("write", path))
     }
@@ -408,7 +407,7 @@ pub fn read_key_file(path: &Path) -> Result<SecretKey, StateDirError> {
     let file = File::open(path).map_err(io_error("read", path))?;
     // Check the open file rather than the path, so that the file cannot be swapped between the check and the
     // read.
-    let mode = file.metadata().map_err(io_error("read", path))?.permissions().mode() & 0o777;
+    let mode = file.metadata().map_err(io_error("read", path))?.mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(StateDirError::Exposed { path: path.to_owned(), mode });
     }
@@ -430,6 +429,7 @@ fn read_small_file(file: File, path: &Path) -> Result<Vec<u8>, StateDirError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     fn temp_state_dir() -> (tempfile::TempDir, StateDir) {
         let temp = tempfile::tempdir().unwrap();

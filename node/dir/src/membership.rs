@@ -158,9 +158,7 @@ pub fn validate_certificate(bytes: &[u8], authority: &Authority, node: NodeId) -
 
 /// Returns a default name for this node, derived from the host name or else from the node ID.
 pub fn node_name(node: NodeId) -> WorkloadName {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
-        .or_else(|_| std::fs::read_to_string("/etc/hostname"));
-    name_from_hostname(host.unwrap_or_default().trim())
+    name_from_hostname(&orbweave_platform::host_name().unwrap_or_default())
         .or_else(|| format!("node-{}", node.short()).parse().ok())
         .unwrap_or_else(|| unreachable!("hexadecimal digits always form a valid name"))
 }

@@ -1,16 +1,10 @@
 //! The node's monotonic clock.
 
 use orbweave_model::{Mono, Wall};
-use rustix::time::{ClockId, clock_gettime};
+use orbweave_platform::time_since_boot;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// The platform's clock that keeps running while the machine is suspended.
-#[cfg(target_os = "linux")]
-const SUSPEND_AWARE_CLOCK_ID: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const SUSPEND_AWARE_CLOCK_ID: ClockId = ClockId::Monotonic;
 
 /// A monotonic clock that counts from the start of the process and, unlike `Instant`, keeps running while the
 /// machine is suspended. Otherwise a resumed node would assume that its wall clock had been changed and that
@@ -37,12 +31,6 @@ impl MonotonicClock {
     pub fn duration_until(&self, at: Mono) -> Duration {
         at.since(self.now())
     }
-}
-
-fn time_since_boot() -> Duration {
-    let now = clock_gettime(SUSPEND_AWARE_CLOCK_ID);
-    // Neither field is ever negative on this clock.
-    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or_default())
 }
 
 /// Returns the operating system's wall clock time.

@@ -3,11 +3,12 @@
 
 use orbweave_api::ApiError;
 use orbweave_input::words;
+use orbweave_platform::MetadataExt;
 use orbweave_wasm::limit::DISK_LEFT_BYTES_MIN;
-use rustix::fs::StatVfsMountFlags;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+pub use orbweave_platform::{Disk, disk_at as read};
 
 /// Size below which a write counts as small. A small write must leave only the minimal reserve of disk space
 /// free, whereas a larger write must leave more.
@@ -20,29 +21,6 @@ const RESERVED_FREE_BYTES: u64 = 1 << 20;
 const FREE_BYTES_FOR_NEW_WORK_MIN: u64 = 8 << 20;
 /// Minimum free space that a node needs to start.
 const FREE_BYTES_TO_START_MIN: u64 = 1 << 20;
-
-/// The free space and mount state of a file system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Disk {
-    /// Available space in bytes.
-    pub free: u64,
-    /// Number of files that can still be created (free inodes).
-    pub files: u64,
-    /// Whether the file system is mounted read-only.
-    pub read_only: bool,
-}
-
-/// Returns the statistics of the file system that contains the given directory.
-pub fn read(dir: &Path) -> io::Result<Disk> {
-    let disk = rustix::fs::statvfs(dir)?;
-    Ok(Disk {
-        // An in-memory file system without a size limit reports 0 of 0 blocks.
-        free: if disk.f_blocks == 0 { u64::MAX } else { disk.f_bavail.saturating_mul(disk.f_frsize) },
-        // Some file systems do not count inodes, and report 0 of 0.
-        files: if disk.f_files == 0 { u64::MAX } else { disk.f_favail },
-        read_only: disk.f_flag.contains(StatVfsMountFlags::RDONLY),
-    })
-}
 
 /// The reason why data cannot be written to the node's disk.
 #[derive(Debug, thiserror::Error)]

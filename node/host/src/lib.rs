@@ -39,8 +39,6 @@ mod inbox;
 mod ingress;
 mod journal;
 mod peers;
-#[doc(hidden)]
-pub mod platform;
 mod queries;
 mod secrets;
 pub mod state_dir;

@@ -2,13 +2,13 @@
 //! clients.
 
 use super::validity::Validity;
+use orbweave_platform::MetadataExt;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ const OTHER_USERS_PERMISSION_MASK: u32 = 0o007;
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
     /// A file could not be read.
-    #[error("cannot read {}: {source}; the user that runs the node needs read access", path.display())]
+    #[error("cannot read {}: {source}{}", path.display(), read_error_hint(source))]
     Io {
         /// The path of the file.
         path: PathBuf,
@@ -78,7 +78,7 @@ impl CertificateFiles {
     /// Reads the certificate and key. An expired certificate is not an error; the caller decides how to
     /// handle it.
     pub fn read(&self, provider: &CryptoProvider) -> Result<Certificate, CertificateError> {
-        let text = read_pem_file(&self.certificate, false)?;
+        let (text, _) = read_pem_file(&self.certificate)?;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
         let chain =
             chain.map_err(|e| invalid_file_content_error(&self.certificate, format!("is malformed: {e}")))?;
@@ -99,8 +99,11 @@ impl CertificateFiles {
     }
 
     fn read_key(&self, provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, CertificateError> {
-        let text = read_pem_file(&self.key, true)?;
+        let (text, mode) = read_pem_file(&self.key)?;
         let key = PrivateKeyDer::from_pem_slice(&text).map_err(|_| no_key_error(&self.key, &text))?;
+        if mode & OTHER_USERS_PERMISSION_MASK != 0 {
+            return Err(CertificateError::Exposed { path: self.key.clone(), mode });
+        }
         provider.key_provider.load_private_key(key).map_err(|_| {
             let problem = "contains an unsupported key: it must be RSA of 2048 to 8192 bits, ECDSA over P-256 or \
                  P-384, or Ed25519";
@@ -130,13 +133,18 @@ fn invalid_file_content_error(path: &Path, problem: String) -> CertificateError 
     CertificateError::Content { path: path.to_owned(), what: problem }
 }
 
-fn read_pem_file(path: &Path, is_secret: bool) -> Result<Vec<u8>, CertificateError> {
+fn read_error_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "; the user that runs the node needs read access",
+        _ => "; check the path",
+    }
+}
+
+/// Returns a file's contents and permission bits.
+fn read_pem_file(path: &Path) -> Result<(Vec<u8>, u32), CertificateError> {
     let failed = |source| CertificateError::Io { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
-    let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-    if is_secret && mode & OTHER_USERS_PERMISSION_MASK != 0 {
-        return Err(CertificateError::Exposed { path: path.to_owned(), mode });
-    }
+    let mode = file.metadata().map_err(failed)?.mode() & 0o777;
     let mut bytes = Vec::new();
     file.take(PEM_FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
@@ -145,7 +153,7 @@ fn read_pem_file(path: &Path, is_secret: bool) -> Result<Vec<u8>, CertificateErr
             format!("is too large: the limit is {PEM_FILE_BYTES_MAX} bytes"),
         ));
     }
-    Ok(bytes)
+    Ok((bytes, mode))
 }
 
 /// Builds the error for a file without a PEM certificate, based on the file's apparent format.
@@ -186,7 +194,10 @@ fn no_key_error(path: &Path, text: &[u8]) -> CertificateError {
             )
         }
         FileFormat::PrivateKey => "contains a malformed private key".to_owned(),
-        FileFormat::Other => "contains no PEM private key; specify the key file with --tls-key".to_owned(),
+        FileFormat::Other => {
+            "contains no PEM private key; specify the key file with --tls-key, or as in --sni-cert CERT=KEY"
+                .to_owned()
+        }
     };
     invalid_file_content_error(path, problem)
 }
@@ -235,6 +246,7 @@ fn key_mismatch_hint(pair: &CertifiedKey) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
     use std::time::SystemTime;
 
     /// Loads copies of a test certificate and key. The copies get the given `mode`, because Git does not
@@ -294,6 +306,9 @@ mod tests {
         assert!(error.contains("mode 644") && error.contains("run: chmod o= /"), "{error}");
         let error = read_files("/nowhere/a.pem".into(), "/nowhere/a.key".into()).unwrap_err();
         assert!(error.starts_with("cannot read /nowhere/a.pem: No such file"), "{error}");
+        assert!(!error.contains("read access"), "{error}");
+        let error = read_copies("service.pem", "service.pem", 0o644).unwrap_err();
+        assert!(error.contains("no PEM private key") && error.contains("--sni-cert CERT=KEY"), "{error}");
     }
 
     #[test]

@@ -15,6 +15,10 @@ use std::convert::Infallible;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 200;
 const CALLS: usize = 200;
 const TIMEOUT: Duration = Duration::from_secs(5);

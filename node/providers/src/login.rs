@@ -9,11 +9,9 @@ use crate::limit;
 use orbweave_model::provider_url::parse_servers;
 use orbweave_model::uses::is_plain_name;
 use orbweave_model::{Scheme, Server};
+use orbweave_platform::MetadataExt;
 use percent_encoding::percent_decode_str;
-use rustix::fs::OFlags;
-use std::fs::OpenOptions;
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use tokio::task::spawn_blocking;
 
@@ -141,10 +139,7 @@ fn read_login_file(
     }
     let path = dir.join(name);
     let unusable = |reason| LoginFileError::Unusable { path: path.clone(), problem: reason };
-    // Do not block on a FIFO or follow a symbolic link.
-    let flags = i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).unwrap_or_default();
-    let opened = OpenOptions::new().read(true).custom_flags(flags).open(&path);
-    let file = opened.map_err(|error| {
+    let file = orbweave_platform::open_without_following(&path).map_err(|error| {
         unusable(LoginFileProblem::OpenFailed { error, format_help: login_file_format_help(servers) })
     })?;
     let metadata = file.metadata().map_err(|e| unusable(LoginFileProblem::MetadataUnreadable(e)))?;

@@ -2,7 +2,6 @@
 //! manifests.
 
 use orbweave_model::IpRange;
-use rustix::io::Errno;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 /// The non-public address ranges that a node's operator allows workloads to reach. Empty by default.
@@ -40,8 +39,7 @@ impl Policy {
 fn is_own_address(address: IpAddr) -> bool {
     let bound = UdpSocket::bind((address.to_canonical(), 0));
     // Any other error is inconclusive, so treat the address as local to be safe.
-    let is_not_local = |error: Errno| matches!(error, Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT);
-    !bound.is_err_and(|error| Errno::from_io_error(&error).is_some_and(is_not_local))
+    !bound.is_err_and(|error| orbweave_platform::is_foreign_address_error(&error))
 }
 
 /// Returns whether `address` is in a private or carrier-grade NAT range, and is not a metadata service.

@@ -18,6 +18,10 @@ use tokio::runtime::Builder;
 use wasmtime::component::{Component, ComponentExportIndex, InstancePre, Linker};
 use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, Store};
 
+/// The allocator of a node.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 50_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The checked-in component to benchmark. Its function takes and returns a string.

@@ -18,9 +18,9 @@ pub(crate) use store::CacheDirs;
 
 use crate::limit;
 use orbweave_model::Hash;
+use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

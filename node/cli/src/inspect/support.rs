@@ -8,12 +8,12 @@ use crate::output;
 use orbweave_api::Client;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
+use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -105,21 +105,12 @@ async fn fetch_report_section(client: &Client, endpoint: &str) -> String {
 }
 
 fn format_machine_info() -> String {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let lines = |text: String, names: &[&str]| -> String {
-        text.lines()
-            .filter(|line| names.iter().any(|name| line.starts_with(name)))
-            .map(|l| format!("{l}\n"))
-            .collect()
-    };
     format!(
-        "orbweave {} ({})\n{} UTC by this machine's clock\n{}{}{}",
+        "orbweave {} ({})\n{} UTC by this machine's clock\n{}",
         orbweave_api::version::current(),
         std::env::consts::ARCH,
         output::moment(output::now_ms()),
-        read("/proc/version"),
-        lines(read("/etc/os-release"), &["PRETTY_NAME="]),
-        lines(read("/proc/meminfo"), &["MemTotal", "MemAvailable", "SwapFree"]),
+        orbweave_platform::describe_system(),
     )
 }
 

@@ -11,7 +11,7 @@ use crate::output;
 use orbweave_api::types::Status;
 use orbweave_failure::Failure;
 use orbweave_host::state_dir::{StateDir, io_error, last_words, membership};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -103,7 +103,5 @@ pub fn notify_parent_of_readiness(status: &Status) {
     // The node keeps running even if the parent was interrupted.
     let _ = out.write_all(&line).and_then(|()| out.flush());
     drop(out);
-    if let Ok(null) = OpenOptions::new().write(true).open("/dev/null") {
-        let _ = rustix::stdio::dup2_stdout(&null);
-    }
+    let _ = orbweave_platform::discard_stdout();
 }

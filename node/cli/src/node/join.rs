@@ -20,8 +20,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Maximum number of bytes that are read from a ticket file. It allows for addresses and whitespace.
-const TICKET_FILE_BYTES_MAX: u64 = 2 * TICKET_TEXT_BYTES_MAX as u64;
+/// Maximum number of bytes that are read from a ticket file. It allows for addresses, white space and UTF-32.
+const TICKET_FILE_BYTES_MAX: u64 = 8 * TICKET_TEXT_BYTES_MAX as u64;
 
 /// The reason why a state directory did not become a member.
 #[derive(Debug)]
@@ -130,6 +130,18 @@ async fn become_member(
 impl TicketWithHosts {
     /// Reads a ticket from a file, or from standard input if the path is `-`. Errors never show the contents.
     pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
+        let (source, text) = Self::read_text(file)?;
+        Self::parse_from(&source, &text)
+    }
+
+    /// Like [`read`](Self::read), but returns `None` if the file has only white space.
+    pub(crate) fn read_unless_blank(file: &Path) -> Result<Option<Self>, Failure> {
+        let (source, text) = Self::read_text(file)?;
+        (!text.trim().is_empty()).then(|| Self::parse_from(&source, &text)).transpose()
+    }
+
+    /// Returns a name for the source, and its text, which may be in any Unicode encoding.
+    fn read_text(file: &Path) -> Result<(String, String), Failure> {
         if file.to_string_lossy().parse::<Self>().is_ok() {
             return Err(Failure::new(
                 "--ticket-file or ORBWEAVE_TICKET_FILE must be the path of a file, but is set to the ticket \
@@ -150,7 +162,9 @@ impl TicketWithHosts {
                 )
             },
         )?;
-        Self::parse_from(&source, &String::from_utf8_lossy(&bytes))
+        // The decoder's error is discarded, because it may quote the ticket.
+        let text = orbweave_input::manifest::decode(&bytes);
+        Ok((source, text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())))
     }
 
     fn parse_from(source: &str, text: &str) -> Result<Self, Failure> {

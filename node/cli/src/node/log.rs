@@ -4,9 +4,9 @@
 //! messages and everything else that bypasses `tracing` also reach the current file.
 
 use crate::output;
+use orbweave_platform::OpenOptionsExt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -42,25 +42,23 @@ impl LogFile {
 
     fn rotate_if_full(&self) {
         let Ok(_replacing) = self.replacement_lock.try_lock() else { return };
-        let Ok(current) = rustix::fs::fstat(io::stderr()) else { return };
-        let size = u64::try_from(current.st_size).unwrap_or_default();
+        let Ok(size) = orbweave_platform::stderr_bytes() else { return };
         // On a full disk, creating the next file can fail. Losing old lines is then better than growing.
-        if size >= LOG_BYTES_MAX && self.rotate(&current).is_err() && size >= 2 * LOG_BYTES_MAX {
-            let _ = rustix::fs::ftruncate(io::stderr(), 0);
+        if size >= LOG_BYTES_MAX && self.rotate().is_err() && size >= 2 * LOG_BYTES_MAX {
+            let _ = orbweave_platform::truncate_stderr();
         }
     }
 
-    fn rotate(&self, current: &rustix::fs::Stat) -> io::Result<()> {
+    fn rotate(&self) -> io::Result<()> {
         // Another program may have rotated the file already.
-        let at_path = rustix::fs::stat(&self.path);
-        if at_path.is_ok_and(|file| (file.st_dev, file.st_ino) == (current.st_dev, current.st_ino)) {
+        if orbweave_platform::is_stderr(&self.path) {
             fs::rename(&self.path, self.path.with_extension("log.1"))?;
         }
         self.redirect_stderr()
     }
 
     fn redirect_stderr(&self) -> io::Result<()> {
-        Ok(rustix::stdio::dup2_stderr(open(&self.path)?)?)
+        orbweave_platform::redirect_stderr(&open(&self.path)?)
     }
 }
 

@@ -9,7 +9,6 @@ use orbweave_host::api::AdminServer;
 use orbweave_host::api::server::MetricsTokenFile;
 use orbweave_host::driver::network::{listen_tcp, wildcard_address};
 use orbweave_host::driver::{self, LinksFile, ListenerOptions, Setup, UpOptions};
-use orbweave_host::platform;
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
@@ -73,8 +72,10 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
         mdns: settings.mdns.unwrap_or(true),
         gossip: settings.gossip.unwrap_or(true),
         capacity: Resources {
-            cpu_milli: settings.cpu.map_or_else(platform::cpu_milli, |cpu| cpu.0),
-            memory_bytes: settings.memory.map_or_else(|| platform::memory_bytes() / 2, |memory| memory.0),
+            cpu_milli: settings.cpu.map_or_else(orbweave_platform::cpu_milli, |cpu| cpu.0),
+            memory_bytes: settings
+                .memory
+                .map_or_else(|| orbweave_platform::memory_bytes() / 2, |memory| memory.0),
             instances: settings.instances.unwrap_or(DEFAULT_REPLICAS_MAX),
             accelerator_milli: settings.accelerators.map_or(0, |n| n.0),
             power_milliwatt: settings.power.map(|power| power.0),

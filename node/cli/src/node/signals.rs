@@ -1,11 +1,10 @@
 //! Translates signals into requests to stop the node or to reload its files.
 
 use orbweave_failure::Failure;
-use std::fs::File;
+use orbweave_platform::{Signal, SignalKind, signal};
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -95,8 +94,5 @@ async fn terminal_closed() {
 /// Returns whether the process has a controlling terminal and uses it. Under `nohup` it does not.
 fn is_attached_to_terminal() -> bool {
     let uses_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
-    // Other errors, such as a lack of file descriptors, say nothing about the terminal.
-    let is_lost =
-        |error: io::Error| rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::NXIO);
-    uses_terminal && !File::open("/dev/tty").is_err_and(is_lost)
+    uses_terminal && !orbweave_platform::has_lost_terminal()
 }

@@ -14,7 +14,6 @@ use crate::output;
 use orbweave_dir::membership::{self, Lack};
 use orbweave_dir::{KeyFile, StateDir};
 use orbweave_failure::Failure;
-use orbweave_input::manifest;
 use orbweave_model::{Backoff, NodeId, WorkloadName};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -27,8 +26,6 @@ const JOIN_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(10) };
 /// Interval at which a missing or unusable ticket file is read again.
 const TICKET_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum size of a ticket file that is decoded. It allows for four bytes per character.
-const ENCODED_TICKET_BYTES_MAX: u64 = 8 * orbweave_trust::TICKET_TEXT_BYTES_MAX as u64;
 
 /// Creates or joins a mesh if necessary, and runs the node until it is stopped.
 pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
@@ -191,22 +188,9 @@ async fn find_ticket(args: &StartArgs) -> Result<Result<Option<TicketWithHosts>,
 
 /// Reads a ticket file in any Unicode encoding. Like a blank variable, a blank file counts as missing.
 fn read_ticket_file(file: &Path) -> Result<Option<TicketWithHosts>, Failure> {
-    let text = match file.metadata() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Ok(metadata) if metadata.is_file() && metadata.len() == 0 => return Ok(None),
-        Ok(metadata) if metadata.is_file() && metadata.len() <= ENCODED_TICKET_BYTES_MAX => {
-            // The decoder's error is discarded, because it may quote the ticket.
-            std::fs::read(file).ok().and_then(|bytes| manifest::decode(&bytes).ok())
-        }
-        _ => None,
-    };
-    match text.as_deref().map(str::trim) {
-        Some("") => Ok(None),
-        text => match text.and_then(|text| text.parse().ok()) {
-            Some(ticket) => Ok(Some(ticket)),
-            // This reads a pipe, or explains why the file is unusable.
-            None => TicketWithHosts::read(file).map(Some),
-        },
+    match file.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        _ => TicketWithHosts::read_unless_blank(file),
     }
 }
 

@@ -1,8 +1,5 @@
 //! Reports the node's state to a service manager, using the `sd_notify` protocol of systemd.
 
-use std::ffi::OsStr;
-use std::io;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 /// Maximum time to wait while the service manager's queue is full.
@@ -29,18 +26,9 @@ pub(super) fn notify_status(text: &str) {
 
 fn notify(message: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
-    if let Err(error) = send(&socket, message) {
+    if let Err(error) =
+        orbweave_platform::send_to_service_manager(&socket, &format!("{message}\n"), SEND_TIMEOUT)
+    {
         crate::output::warn(&format!("cannot notify the service manager at {}: {error}", socket.display()));
     }
-}
-
-fn send(socket: &OsStr, message: &str) -> io::Result<()> {
-    let address = match socket.as_encoded_bytes() {
-        #[cfg(target_os = "linux")]
-        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
-        _ => SocketAddr::from_pathname(socket)?,
-    };
-    let sender = UnixDatagram::unbound()?;
-    sender.set_write_timeout(Some(SEND_TIMEOUT))?;
-    sender.send_to_addr(format!("{message}\n").as_bytes(), &address).map(drop)
 }

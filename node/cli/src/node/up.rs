@@ -16,7 +16,6 @@ use orbweave_host::state_dir::{StateDir, last_words, membership};
 use orbweave_input::manifest::contacts;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::Wall;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -28,7 +27,8 @@ pub use orbweave_host::driver::UpOptions;
 
 /// Time that in-flight requests have to finish after the node has stopped.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(3);
-/// The value to which the node tries to raise its limit on open files.
+/// The value to which the node tries to raise its limit on open files. Each connection and each file of a guest
+/// uses one descriptor.
 const OPEN_FILE_LIMIT_TARGET: u64 = 16_384;
 
 /// Warns about `--allow-folder` directories that do not exist, and about obsolete entries in the contact
@@ -61,8 +61,7 @@ pub(crate) async fn run_foreground_with_flags(
     flags: &NodeFlags,
 ) -> Result<(), Failure> {
     if args.detached {
-        // Start a new session, so that the node survives when its terminal closes.
-        rustix::process::setsid()
+        orbweave_platform::detach_from_terminal()
             .map_err(|e| Failure::new(format!("cannot detach from the terminal: {e}")))?;
     }
     run_with_signals(dir, args, flags, Signals::install()?).await
@@ -82,22 +81,11 @@ pub(super) async fn run_with_signals(
     let _watch = last_words::Watch::over(&dir);
     let log_file = args.detached.then(|| LogFile::start_size_limiting(dir.log()));
     log::start_tracing(log_file.clone());
-    raise_open_file_limit();
+    orbweave_platform::raise_open_file_limit(OPEN_FILE_LIMIT_TARGET);
     let shutdown_delay = flags.shutdown_delay.unwrap_or(Span(Duration::ZERO));
     let supervisor =
         Arc::new(ProcessSupervisor { signals, log_file, shutdown_delay, is_detached: args.detached });
     run_node(&dir, &args, flags, &supervisor).await.inspect_err(|failure| last_words::keep(&dir, failure))
-}
-
-/// Raises the open file limit as far as the system allows. Each connection and each file of a guest uses one
-/// descriptor.
-fn raise_open_file_limit() {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.unwrap_or(u64::MAX).min(OPEN_FILE_LIMIT_TARGET);
-    if current.is_some_and(|current| current < wanted) {
-        // Failure is not fatal: the node also runs with a lower limit.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
-    }
 }
 
 /// Repairs the state directory before startup: restores a lost certificate, cleans up after an interrupted

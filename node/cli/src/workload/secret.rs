@@ -17,7 +17,6 @@ use orbweave_model::uses::is_plain_name;
 use orbweave_model::{Hash, Hlc, PublicKey, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Serialize;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
@@ -272,16 +271,8 @@ fn read_secret_value(name: &str, file: Option<&Path>) -> io::Result<Vec<u8>> {
 
 /// Reads one line from the terminal without echoing it.
 fn prompt_for_value(name: &str) -> io::Result<Vec<u8>> {
-    let (stdin, mut line) = (io::stdin(), String::new());
-    let original = tcgetattr(&stdin)?;
-    let mut quiet = original.clone();
-    quiet.local_modes = (original.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
-    tcsetattr(&stdin, OptionalActions::Now, &quiet)?;
-    eprint!("Value of {name} (one line; for several lines use --file): ");
-    let read = stdin.read_line(&mut line);
-    // Discard any further pasted lines, so that they do not reach the shell.
-    tcsetattr(&stdin, OptionalActions::Flush, &original)?;
-    read.map(|_| line.into_bytes())
+    let prompt = format!("Value of {name} (one line; for several lines use --file): ");
+    orbweave_platform::read_hidden_line(&prompt).map(String::into_bytes)
 }
 
 /// Decodes a secret's value from any Unicode encoding. If the value is a single line, removes the line ending

@@ -4,9 +4,9 @@ use super::{
     ArchiveError, BACKUP_FORMAT_VERSION, Checksum, MAGIC, RECORD_PAYLOAD_BYTES_MAX, Record, file_preamble,
     record_checksum, tag,
 };
+use orbweave_platform::FileExt;
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 /// A reader for backup files, positioned between two records. A clone reads independently from the same

@@ -31,11 +31,10 @@ use orbweave_model::{WorkloadName, limit, wire};
 use serde::Deserialize;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -54,7 +53,7 @@ const TICKET_TTL_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 /// bind them.
 #[derive(Debug)]
 pub struct AdminServer {
-    unix_listener: UnixListener,
+    unix_listener: orbweave_platform::LocalListener,
     socket_path: PathBuf,
     tcp_listener: Option<(TcpListener, AdminTokens)>,
     /// The listener on an address that is not loopback.
@@ -83,9 +82,7 @@ impl AdminServer {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(failed(e)),
             _ => {}
         }
-        // Until the mode is set, the directory's own mode (0700) keeps others out.
-        let socket = UnixListener::bind(&socket_path).map_err(failed)?;
-        std::fs::set_permissions(&socket_path, std::fs::Permissions::from_mode(0o600)).map_err(failed)?;
+        let socket = orbweave_platform::listen_local(&socket_path).map_err(failed)?;
         let listen = |address| {
             let listener = crate::peers::network::listen_tcp(address).and_then(TcpListener::from_std);
             listener.map_err(|source| BindError::Port { address, source })

@@ -17,7 +17,7 @@ use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
 use crate::queries::{ProviderQueries, outages};
 use crate::secrets::{self, SecretsHandle};
-use crate::{platform, view};
+use crate::view;
 use expiry::ExpiringCredentials;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
@@ -259,7 +259,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(disk_finding);
     found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;
-    found.extend(platform::effective_memory().map(|memory| disk::judge_memory(memory, offered)));
+    found.extend(orbweave_platform::effective_memory().map(|memory| disk::judge_memory(memory, offered)));
     let wanted = compiling::concurrent_instances_wanted(&handle.settings.capacity);
     found.extend(disk::address_space_finding(wanted, orbweave_wasm::instances_that_fit(wanted)));
     found

@@ -74,23 +74,7 @@ pub fn writable(dir: &Path) -> Option<Finding> {
     Some(Finding::error("disk", format!("{} cannot be written to: {error}", dir.display()), fix))
 }
 
-/// The total and available memory of the machine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Memory {
-    /// Total memory in bytes.
-    pub total: u64,
-    /// Memory that is still available to programs, in bytes.
-    pub available: u64,
-}
-
-/// Parses the total and available memory from the contents of `/proc/meminfo`.
-pub fn memory(meminfo: &str) -> Option<Memory> {
-    let bytes = |name: &str| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-        line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1_024)
-    };
-    Some(Memory { total: bytes("MemTotal")?, available: bytes("MemAvailable")? })
-}
+pub use orbweave_platform::{Memory, parse_meminfo as memory};
 
 /// Warns if less than 5 % of memory is available, or if the node offers more memory than the machine has and
 /// would therefore accept work that overloads it.

@@ -6,11 +6,10 @@ use orbweave_dir::last_words::{self, LastWords};
 use orbweave_dir::membership::{Lack, lack};
 use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_model::Wall;
+use orbweave_platform::MetadataExt;
 use orbweave_trust::{Authority, Certificate, CertificateError, Genesis, Strict};
 use redb::{DatabaseError, ReadOnlyDatabase};
-use rustix::fs::FlockOperation;
 use std::fs::{self, File, Metadata};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -75,7 +74,7 @@ fn not_running_finding(dir: &StateDir) -> Finding {
 /// check.
 pub fn is_held(dir: &StateDir) -> bool {
     let Ok(lock) = File::open(dir.path().join("lock")) else { return false };
-    rustix::fs::flock(&lock, FlockOperation::NonBlockingLockShared) == Err(rustix::io::Errno::WOULDBLOCK)
+    matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock))
 }
 
 /// Reports key and token files that users other than the owner can access.
@@ -98,11 +97,11 @@ fn check_secret_file_permissions(dir: &StateDir) -> Vec<Finding> {
 /// Reports a state directory of another user, or a file in it that has another owner, such as one created by
 /// `sudo orbweave`.
 fn check_ownership(dir: &StateDir) -> Option<Finding> {
-    let (at, me) = (dir.path(), rustix::process::geteuid());
+    let (at, me) = (dir.path(), orbweave_platform::user_id());
     let (owner, shown) = (fs::metadata(at).ok()?.uid(), at.display());
     // Root may inspect the node of another user, such as the system service's.
-    if owner != me.as_raw() && !me.is_root() {
-        let what = format!("{shown} belongs to user {owner}, but the current user is {}", me.as_raw());
+    if owner != me && !orbweave_platform::is_root() {
+        let what = format!("{shown} belongs to user {owner}, but the current user is {me}");
         let fix = format!("use sudo, or if the node should be yours: sudo chown -R \"$(id -un)\" {shown}");
         return Some(Finding::error("owner", what, fix));
     }

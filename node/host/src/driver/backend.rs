@@ -63,7 +63,7 @@ impl Backend for NodeHandle {
             members,
             ports: parts.ports,
             settings: Some(self.settings().clone()),
-            memory_bytes: crate::platform::resident_bytes(),
+            memory_bytes: orbweave_platform::resident_bytes(),
             conflicts,
             findings,
             counters,

@@ -35,6 +35,7 @@ use crate::inbox::ActorHandle;
 use crate::ingress::{self, Front};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, node_record_addresses};
+use crate::state_dir::admission_grants::AdmissionGrants;
 use crate::storage::{DatabaseFile, Writer};
 use crate::stores::InboxNodeAccess;
 use crate::view::uses;
@@ -199,7 +200,9 @@ async fn run_node(
     let genesis = dir.read(&dir.genesis())?;
     let certificate = dir.read(&dir.certificate())?;
     let (mesh, document) = Genesis::verify(&genesis, None, &Strict)?;
-    let (storage, restored) = Storage::open_without_key_value_entries(&dir.database())?;
+    let (storage, mut restored) = Storage::open_without_key_value_entries(&dir.database())?;
+    let mut authority = orbweave_trust::Authority::new(mesh, document.clone());
+    restored.records.extend(AdmissionGrants::load(&dir).apply_to(&mut authority));
     let store_file = DatabaseFile::open_at(&dir.database())?;
     let runtime = compiling::create_runtime(&dir, &key, compile, &options.capacity)?;
     let mut provider_options = orbweave_providers::Options::default();
@@ -346,7 +349,7 @@ async fn run_node(
 /// and guests' files may each use that many, which reserves the rest for the mesh, the database and the admin
 /// API.
 fn fd_limit_per_subsystem() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = orbweave_platform::open_files_max();
     limit.and_then(|limit| usize::try_from(limit / 4).ok()).unwrap_or(usize::MAX)
 }
 

@@ -29,7 +29,7 @@ impl Default for CompileOptions {
     /// The memory limit is lower on machines with less than 4 GiB.
     fn default() -> Self {
         // Kubernetes kills the whole container if the compiler exceeds its memory.
-        let memory_bytes = (crate::platform::memory_bytes() / 2).clamp(256 << 20, 2 << 30);
+        let memory_bytes = (orbweave_platform::memory_bytes() / 2).clamp(256 << 20, 2 << 30);
         Self { time: Duration::from_secs(300), memory_bytes, cache: default_shared_cache() }
     }
 }
@@ -43,8 +43,8 @@ fn default_shared_cache() -> Option<PathBuf> {
     let service_dir = variable("CACHE_DIRECTORY").and_then(|dirs| std::env::split_paths(&dirs).next());
     let user_dir = || {
         let given = variable("XDG_CACHE_HOME").map(PathBuf::from).and_then(absolute);
-        let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
-        let usual = || if rustix::process::geteuid().is_root() { Some("/var/cache".into()) } else { home() };
+        let home = || Some(PathBuf::from(variable(orbweave_platform::HOME_VARIABLE)?).join(".cache"));
+        let usual = || if orbweave_platform::is_root() { Some("/var/cache".into()) } else { home() };
         Some(given.or_else(usual)?.join("orbweave"))
     };
     let dir = service_dir.and_then(absolute).or_else(user_dir).and_then(absolute)?;
@@ -61,7 +61,7 @@ pub(crate) fn create_runtime(
     let config = RuntimeConfig {
         cache_dir: dir.cache(),
         mac_key: key.derive("compiled cache"),
-        compiler: "/proc/self/exe".into(),
+        compiler: orbweave_platform::own_program(),
         compile_memory_bytes: options.memory_bytes,
         compile_time: options.time,
         instances_max: concurrent_instances_wanted(capacity),

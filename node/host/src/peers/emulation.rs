@@ -7,7 +7,7 @@ use orbweave_core::Node;
 use orbweave_input::manifest::{ManifestError, links};
 use orbweave_links::{Member, Plan};
 use orbweave_net::{EmulatedLinks, Net};
-use std::os::unix::fs::MetadataExt;
+use orbweave_platform::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::spawn_blocking;

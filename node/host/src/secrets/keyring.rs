@@ -11,7 +11,6 @@ use orbweave_model::{Hash, NodeId, Wall, wire};
 use orbweave_providers::Secrets;
 use orbweave_trust::{SecretKey, seal};
 use orbweave_wasm::Later;
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -261,7 +260,7 @@ impl Keyring {
 
     pub(super) fn add(&self, value: SecretValue) {
         // A core dump would contain the value in plaintext.
-        if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
+        if let Err(error) = orbweave_platform::disable_core_dumps() {
             tracing::warn!("cannot disable core dumps, which would contain secrets: {error}");
         }
         self.0.state.send_modify(|state| drop(state.values_by_hash.insert(value.hash, Arc::new(value))));

@@ -10,13 +10,13 @@ use super::{
     database_builder, log, parent_dir,
 };
 use crate::disk;
+use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use redb::{
     Key, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
     TableStats, WriteTransaction,
 };
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;

@@ -4,10 +4,9 @@ use super::compaction::{Compactor, Outcome, compacted_copy_path};
 use super::pending::PendingWrites;
 use super::{Storage, StorageError};
 use crate::disk;
-use rustix::fs::Advice;
+use orbweave_platform::MetadataExt;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The location of the node's database, such as a file. The writer uses it to reopen and compact the
@@ -85,7 +84,7 @@ impl DatabaseLocation for DatabaseFile {
         }
         self.sync_directory()?;
         // Drop cached pages: after a failed sync, the kernel keeps pages that never reached the disk.
-        let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+        orbweave_platform::drop_cached_pages(&file);
         Ok(Some(Storage { database: super::database_builder().create_file(file)? }))
     }
 

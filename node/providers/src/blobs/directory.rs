@@ -1,5 +1,6 @@
 //! Stores objects as files in a local directory. Each write replaces its file atomically.
 
+#[cfg_attr(windows, path = "directory/unsupported.rs")]
 mod root;
 
 use super::file_name::{name_to_path, path_to_name};
@@ -7,12 +8,12 @@ use super::parts::UploadPartReader;
 use crate::limit;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
+use orbweave_platform::FileExt;
 use orbweave_wasm::{Chunks, Container, Later, Names, Object, ObjectInfo};
 use root::{DirWalk, FileUpload, RootDir};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -7,9 +7,9 @@
 use super::{CompilationCache, is_same_file};
 use crate::limit;
 use orbweave_model::Hash;
+use orbweave_platform::OpenOptionsExt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 

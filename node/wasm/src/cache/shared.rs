@@ -5,9 +5,9 @@
 
 use super::write_temp_file;
 use orbweave_model::Hash;
+use orbweave_platform::{DirBuilderExt, MetadataExt};
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 const MAC_KEY_FILE_NAME: &str = "key";
@@ -48,8 +48,7 @@ pub(super) fn load_or_create_mac_key(
         return Err(SharedDirError::WritableByOthers { path: dir.to_owned(), permission_bits: mode });
     }
     // With a read-only directory, every component would be recompiled on every start.
-    rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
-        .map_err(|errno| failed("write to", dir)(errno.into()))?;
+    orbweave_platform::check_writable(dir).map_err(failed("write to", dir))?;
 
     let path = dir.join(MAC_KEY_FILE_NAME);
     let file = match File::open(&path) {
@@ -75,7 +74,7 @@ pub(super) fn load_or_create_mac_key(
 
 /// Checks that the current user owns a file, and returns its permission bits.
 fn check_owner(path: &Path, metadata: &Metadata) -> Result<u32, SharedDirError> {
-    let (owner, user) = (metadata.uid(), rustix::process::geteuid().as_raw());
+    let (owner, user) = (metadata.uid(), orbweave_platform::user_id());
     if owner == user {
         Ok(metadata.mode() & 0o777)
     } else {
@@ -163,7 +162,7 @@ mod tests {
         fs::remove_file(&file).unwrap();
         load_or_create_mac_key(&dir, &SEED).unwrap();
         // Changing a file's owner requires root.
-        if rustix::process::geteuid().is_root() {
+        if orbweave_platform::is_root() {
             for path in [&file, &dir] {
                 chown(path, Some(1), None).unwrap();
                 assert!(error_message(&dir).ends_with("is owned by user 1, but this process runs as user 0"));

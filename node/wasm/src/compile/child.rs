@@ -8,7 +8,6 @@ use super::engine;
 use super::request::CompileRequest;
 use crate::component::outline::ComponentSummary;
 use crate::limit;
-use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 use std::io::{self, Read, Write};
 use std::process::ExitCode;
 
@@ -66,23 +65,12 @@ fn compile_from_stdin() -> Result<(), String> {
         .map_err(|e| format!("cannot write the compiled code: {e}"))
 }
 
-fn apply_resource_limits(request: CompileRequest) -> rustix::io::Result<()> {
-    let fixed_limit = |value| Rlimit { current: Some(value), maximum: Some(value) };
-    set_parent_process_death_signal(Some(Signal::KILL))?;
-    // If the machine runs out of memory, have the kernel kill this process before the node and its guests.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    // Limit writable memory rather than address space, because each thread reserves far more address space
-    // than it uses.
-    setrlimit(Resource::Data, fixed_limit(request.memory_bytes_max))?;
-    let hard_cpu_limit = request.cpu_seconds_max.saturating_add(CPU_LIMIT_GRACE_SECONDS);
-    setrlimit(
-        Resource::Cpu,
-        Rlimit { current: Some(request.cpu_seconds_max), maximum: Some(hard_cpu_limit) },
-    )?;
-    setrlimit(Resource::Core, fixed_limit(0))?;
-    setrlimit(Resource::Fsize, fixed_limit(0))?;
-    setrlimit(Resource::Nofile, fixed_limit(OPEN_FILES_MAX))?;
-    // Lowering the priority is optional, so ignore errors.
-    let _ = rustix::process::nice(COMPILER_NICENESS);
-    Ok(())
+fn apply_resource_limits(request: CompileRequest) -> io::Result<()> {
+    orbweave_platform::restrict_this_process(orbweave_platform::ProcessLimits {
+        memory_bytes: request.memory_bytes_max,
+        cpu_seconds: request.cpu_seconds_max,
+        cpu_grace_seconds: CPU_LIMIT_GRACE_SECONDS,
+        open_files: OPEN_FILES_MAX,
+        niceness: COMPILER_NICENESS,
+    })
 }

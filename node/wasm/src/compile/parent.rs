@@ -7,7 +7,7 @@ use crate::config::RuntimeConfig;
 use crate::error::{LoadError, truncate_text};
 use crate::limit;
 use orbweave_model::Hash;
-use std::os::unix::process::ExitStatusExt;
+use orbweave_platform::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};

@@ -4,13 +4,16 @@
 //! largest pool reserves 16 TiB, but many ARM and RISC-V kernels give a process 512 GiB or less.
 
 use crate::limit::{INSTANCES_MAX, MEMORIES_PER_COMPONENT_MAX};
-use rustix::process::{Resource, getrlimit};
-use std::sync::LazyLock;
+use orbweave_platform::address_space_bytes;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 /// The address space for one linear memory, with its guard region and an instance's tables and stacks.
 const BYTES_PER_MEMORY: u64 = (4 << 30) + (64 << 20);
 /// The address space is divided between the two engines and the rest of the process.
 const ADDRESS_SPACE_SHARES: u64 = 3;
+
+/// The instances of the smallest pool that this process has had to fall back to.
+static FALLBACK_INSTANCES: AtomicU32 = AtomicU32::new(u32::MAX);
 
 /// The number of instances and of linear memories in an engine's pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,11 @@ impl InstancePoolSize {
         (memories < self.memory_count).then(|| Self::with_memories(self.instance_count, memories))
     }
 
+    /// Records that a larger pool could not be reserved, so that [`instances_that_fit`] reports it.
+    pub(crate) fn record_as_fallback(self) {
+        FALLBACK_INSTANCES.fetch_min(self.instance_count, Relaxed);
+    }
+
     fn with_memories(instances: u32, memories: u32) -> Self {
         Self { instance_count: instances.min(memories), memory_count: memories }
     }
@@ -47,22 +55,18 @@ impl InstancePoolSize {
 /// Returns how many of the wanted concurrent `instances` fit this process's address space.
 #[doc(hidden)]
 pub fn instances_that_fit(instances: u32) -> u32 {
-    InstancePoolSize::for_this_process(instances).instance_count
-}
-
-fn address_space_bytes() -> u64 {
-    // Kernels place stacks in the upper half of the address space, until the pools have filled it. The size is
-    // therefore measured only once.
-    static ADDRESS_SPACE_BYTES: LazyLock<u64> = LazyLock::new(|| {
-        let on_stack = 0u8;
-        ((&raw const on_stack).addr() as u64).checked_next_power_of_two().unwrap_or(u64::MAX)
-    });
-    (*ADDRESS_SPACE_BYTES).min(getrlimit(Resource::As).current.unwrap_or(u64::MAX))
+    InstancePoolSize::for_this_process(instances).instance_count.min(FALLBACK_INSTANCES.load(Relaxed))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_fallback_lowers_the_reported_instances() {
+        InstancePoolSize::with_memories(5, 5).record_as_fallback();
+        assert_eq!((instances_that_fit(3), instances_that_fit(100)), (3, 5));
+    }
 
     #[test]
     fn spare_memories_are_given_up_before_instances() {

@@ -15,7 +15,7 @@ pub(crate) async fn wait_for_stall(pid: u32) {
     let mut progress = CpuStallDetector::default();
     loop {
         tokio::time::sleep(CPU_TIME_POLL_INTERVAL).await;
-        if progress.check_stalled(read_cpu_ticks(pid)) {
+        if progress.check_stalled(orbweave_platform::process_cpu_ticks(pid)) {
             return;
         }
     }
@@ -36,18 +36,6 @@ impl CpuStallDetector {
     }
 }
 
-/// Returns the CPU time of all threads of a process, in clock ticks (proc_pid_stat(5)).
-fn read_cpu_ticks(pid: u32) -> Option<u64> {
-    /// Index of `utime` (field 14 of `/proc/PID/stat`) among the fields that follow the process name, which
-    /// start at field 3. `stime` is the next field.
-    const UTIME_INDEX: usize = 14 - 3;
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name may itself contain spaces and parentheses.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut times = fields.split_ascii_whitespace().skip(UTIME_INDEX).map(|field| field.parse::<u64>().ok());
-    Some(times.next()?? + times.next()??)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,13 +48,5 @@ mod tests {
             assert!((0..IDLE_POLLS_MAX).all(|_| !progress.check_stalled(Some(ticks))), "{ticks}");
         }
         assert!(progress.check_stalled(Some(3)));
-    }
-
-    #[test]
-    fn processor_time_grows_while_a_process_computes() {
-        let pid = std::process::id();
-        let before = read_cpu_ticks(pid).unwrap();
-        while read_cpu_ticks(pid).unwrap() < before + 5 {}
-        assert_eq!(read_cpu_ticks(0), None);
     }
 }

@@ -77,9 +77,7 @@ impl FairThreadPool {
         for n in 0..threads {
             let shared = Arc::clone(&shared);
             thread::Builder::new().name(format!("orbweave-guest-{n}")).spawn(move || {
-                // On Linux, this affects only the calling thread. If it is not permitted, keep the current
-                // priority.
-                let _ = rustix::process::nice(WORKER_NICENESS);
+                orbweave_platform::lower_thread_priority(WORKER_NICENESS);
                 shared.run_worker();
             })?;
         }

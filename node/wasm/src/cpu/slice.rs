@@ -1,6 +1,6 @@
 //! Tracks the first time slice of the guest that runs on the current thread.
 
-use rustix::time::{ClockId, clock_gettime};
+pub(crate) use orbweave_platform::thread_cpu_time;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -17,9 +17,4 @@ pub(crate) fn should_yield() -> bool {
     let is_used_up = SLICE_END.get().is_none_or(|end| thread_cpu_time() >= end);
     SLICE_USED_UP.set(is_used_up);
     is_used_up
-}
-
-/// Returns the CPU time that the current thread has used.
-pub(crate) fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

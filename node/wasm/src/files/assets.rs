@@ -9,7 +9,6 @@ use minicbor::bytes::{ByteSlice, ByteVec};
 use orbweave_model::limit::COMPONENT_BYTES_MAX;
 use orbweave_model::uses::is_guest_path;
 use orbweave_model::{Hash, wire};
-use rustix::fs::statvfs;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -101,7 +100,7 @@ impl PackedAssets {
 
     fn unpack(&self, to: &Path) -> io::Result<()> {
         let bytes = &self.component.bytes()[self.location.byte_range.clone()];
-        if !has_free_space(statvfs(to), bytes.len() as u64)? {
+        if !has_free_space(orbweave_platform::disk_at(to)?, bytes.len() as u64) {
             return Err(io::Error::other("not enough free space on the node's disk"));
         }
         unpack_assets(bytes, to)

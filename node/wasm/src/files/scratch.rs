@@ -9,12 +9,10 @@ use super::open::{OpenFileTracker, open_guest_dir};
 use super::space::{BackgroundDeletedTempDir, FileSpace, has_free_space};
 use crate::limit;
 use bytes::Bytes;
-use rustix::fs::fstatvfs;
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use orbweave_platform::{Errno, FileExt, MetadataExt, append, disk_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -144,7 +142,7 @@ impl ScratchDirs {
         let permit = self.reserve_space(worst_case_disk_bytes(offset, bytes.len()), 0).await?;
         let write = move || {
             let _permit = permit;
-            if !has_free_space(fstatvfs(&file), bytes.len() as u64)? {
+            if !has_free_space(disk_of(&file)?, bytes.len() as u64) {
                 return Err(Errno::NOSPC.into());
             }
             offset.map_or_else(|| append(&file, &bytes), |offset| file.write_all_at(&bytes, offset))
@@ -217,19 +215,6 @@ impl Drop for ScratchDirs {
 fn worst_case_disk_bytes(offset: Option<u64>, len: usize) -> u64 {
     let before = offset.map_or(DISK_BLOCK_BYTES - 1, |offset| offset % DISK_BLOCK_BYTES);
     (before + len as u64).div_ceil(DISK_BLOCK_BYTES) * DISK_BLOCK_BYTES
-}
-
-/// Appends `bytes` to a file, even if other writers append concurrently.
-fn append(file: &File, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        let written = match pwritev2(file, &[IoSlice::new(bytes)], 0, ReadWriteFlags::APPEND) {
-            // Some file systems do not support `RWF_APPEND`.
-            Err(Errno::NOSYS | Errno::OPNOTSUPP) => file.write_at(bytes, file.metadata()?.len())?,
-            written => written?,
-        };
-        bytes = &bytes[written..];
-    }
-    Ok(())
 }
 
 #[cfg(test)]

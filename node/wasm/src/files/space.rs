@@ -4,12 +4,10 @@ use super::assets::{PackedAssets, UnpackedAssets};
 use super::open::OpenFileTracker;
 use crate::limit;
 use orbweave_model::Hash;
-use rustix::fs::StatVfs;
-use rustix::process::{Resource, getrlimit};
+use orbweave_platform::{DirBuilderExt, Disk};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tempfile::TempDir;
@@ -45,7 +43,7 @@ impl FileSpace {
             let remove = move || leftovers.iter().for_each(|path| drop(fs::remove_dir_all(path)));
             let _ = std::thread::Builder::new().name("orbweave-files".into()).spawn(remove);
         }
-        let process_limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let process_limit = orbweave_platform::open_files_max().unwrap_or(u64::MAX);
         let open_files_max =
             usize::try_from(process_limit / 4).unwrap_or(usize::MAX).min(limit::FILES_OPEN_MAX);
         Self {
@@ -118,10 +116,8 @@ impl Drop for BackgroundDeletedTempDir {
 
 /// Returns whether `bytes` can be written to the disk while leaving the minimum free space that is reserved
 /// for the node itself.
-pub(super) fn has_free_space(disk: rustix::io::Result<StatVfs>, bytes: u64) -> io::Result<bool> {
-    let disk = disk?;
-    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    Ok(free_bytes >= bytes.saturating_add(limit::DISK_LEFT_BYTES_MIN))
+pub(super) fn has_free_space(disk: Disk, bytes: u64) -> bool {
+    disk.free >= bytes.saturating_add(limit::DISK_LEFT_BYTES_MIN)
 }
 
 /// Copies a directory recursively. It must contain only regular files and directories.

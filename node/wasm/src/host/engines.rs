@@ -74,6 +74,7 @@ impl EngineWithLinker {
                     let advice =
                         "cannot reserve the address space for instances: raise `ulimit -v` to 64 GiB";
                     pool_size = pool_size.with_half_the_memories().ok_or_else(|| error.context(advice))?;
+                    pool_size.record_as_fallback();
                     tracing::warn!(
                         "cannot reserve enough virtual memory (see `ulimit -v`): trying a smaller pool of \
                          {} instances",

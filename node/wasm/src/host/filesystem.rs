@@ -7,7 +7,7 @@ pub(crate) mod writer;
 use crate::files::scratch::{ScratchDirs, ScratchWritePermit};
 use crate::instance::files::{InstanceFiles, ResourceCountLimiter};
 use crate::instance::state::InstanceState;
-use rustix::io::Errno;
+use orbweave_platform::Errno;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;

@@ -143,8 +143,8 @@ impl Output {
             .filter(|_| total - buffer.bytes_at_last_disk_check >= DISK_CHECK_INTERVAL_BYTES)
         {
             buffer.bytes_at_last_disk_check = total;
-            let disk = rustix::fs::statvfs(dir).map_err(|e| OutputError::NotKept(e.to_string()))?;
-            if disk.f_bavail.saturating_mul(disk.f_frsize) < limit::DISK_LEFT_BYTES_MIN {
+            let disk = orbweave_platform::disk_at(dir).map_err(|e| OutputError::NotKept(e.to_string()))?;
+            if disk.free < limit::DISK_LEFT_BYTES_MIN {
                 let min = limit::DISK_LEFT_BYTES_MIN >> 20;
                 return Err(OutputError::NotKept(format!(
                     "the node has less than {min} MiB of free disk space"

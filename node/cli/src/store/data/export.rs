@@ -15,11 +15,11 @@ use orbweave_data::archive::{
 };
 use orbweave_failure::Failure;
 use orbweave_model::uses::SharedStoreName;
+use orbweave_platform::{SignalKind, signal};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Maximum number of small objects that an export fetches concurrently, ahead of writing them.
 const PREFETCH_OBJECT_COUNT: usize = 8;
@@ -87,7 +87,7 @@ async fn export_to_file(
     let exported = export_to_writer(stores, args, file.as_file_mut()).await?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(&args.file).map_err(|e| failed(e.error))?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+    orbweave_platform::sync_dir(dir).map_err(failed)?;
     Ok(exported)
 }
 

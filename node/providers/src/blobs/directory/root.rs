@@ -2,8 +2,9 @@
 //! it.
 
 use crate::limit;
-use rustix::fd::OwnedFd;
-use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, ResolveFlags};
+use orbweave_platform::{OPEN_FOR_LOOKUP, open_beneath};
+use rustix::fd::{AsFd, OwnedFd};
+use rustix::fs::{AtFlags, Dir, FileType, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
@@ -24,7 +25,7 @@ pub(super) struct RootDir(Arc<OwnedFd>);
 
 impl RootDir {
     pub fn open(path: &Path) -> io::Result<Self> {
-        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let flags = OPEN_FOR_LOOKUP | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let opened = rustix::fs::open(path, flags, Mode::empty());
         // Wrap the error, so that it is not mistaken for a missing object.
         let root = opened
@@ -34,15 +35,14 @@ impl RootDir {
 
     fn open_within_root(&self, path: &str, flags: OFlags) -> Result<OwnedFd, Errno> {
         let path = if path.is_empty() { "." } else { path };
-        let beneath = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        rustix::fs::openat2(&*self.0, path, flags | OFlags::CLOEXEC, Mode::empty(), beneath)
+        open_beneath(self.0.as_fd(), path, flags)
     }
 
     /// Opens the parent directory of `path`, and returns it with the file name. Creates missing directories
     /// if `create` is set.
     fn open_parent<'p>(&self, path: &'p str, create: bool) -> Result<(OwnedFd, &'p str), Errno> {
         let (parent_path, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let flags = OFlags::PATH | OFlags::DIRECTORY;
+        let flags = OPEN_FOR_LOOKUP | OFlags::DIRECTORY;
         match self.open_within_root(parent_path, flags) {
             Err(Errno::NOENT) if create => {
                 let (parent, new) = self.open_parent(parent_path, true)?;
@@ -132,8 +132,7 @@ impl FileUpload {
     }
 
     pub fn write(mut self, bytes: &[u8]) -> io::Result<Self> {
-        let disk = rustix::fs::fstatvfs(&self.file)?;
-        let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+        let free_bytes = orbweave_platform::disk_of(&self.file)?.free;
         if free_bytes < orbweave_wasm::limit::DISK_LEFT_BYTES_MIN + bytes.len() as u64 {
             return Err(io::Error::other("the disk of the container's directory is nearly full"));
         }
@@ -219,7 +218,7 @@ impl DirWalk {
             }
             let kind = match entry.file_type() {
                 FileType::Unknown => {
-                    match self.root.open_within_root(&name, OFlags::PATH).and_then(rustix::fs::fstat) {
+                    match self.root.open_within_root(&name, OPEN_FOR_LOOKUP).and_then(rustix::fs::fstat) {
                         Ok(metadata) => FileType::from_raw_mode(metadata.st_mode),
                         Err(_) => continue,
                     }

@@ -3,8 +3,7 @@
 use super::reserve_dir_entries;
 use super::writer::{FileStreamConsumer, WriteTarget};
 use crate::instance::state::InstanceState;
-use rustix::fs::{Dir, FileType};
-use rustix::io::Errno;
+use orbweave_platform::{DirEntryType, Errno, list_open_dir};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -185,23 +184,20 @@ impl InstanceState {
             files.as_ref().and_then(|files| Arc::clone(&files.p3_listing_permits).try_acquire_owned().ok());
         let Some(permit) = permit else { return Ok(Err(Errno::NOMEM.into())) };
         let dir = Arc::clone(&dir.dir);
+        let entries = tokio::task::spawn_blocking(move || list_open_dir(&dir)).await?;
         let entries =
-            tokio::task::spawn_blocking(move || Dir::read_from(&*dir)?.map(to_guest_entry).collect());
-        let entries: io::Result<Vec<Option<DirectoryEntry>>> = entries.await?;
-        let entries = entries.map(|entries| entries.into_iter().flatten().collect::<Vec<_>>().into_iter());
+            entries.map(|entries| entries.into_iter().map(to_guest_entry).collect::<Vec<_>>().into_iter());
         Ok(entries.map(|entries| DirListing { entries, _permit: permit }))
     }
 }
 
-/// Converts a directory entry to its WASI form. Returns `None` for `.` and `..`.
-fn to_guest_entry(entry: rustix::io::Result<rustix::fs::DirEntry>) -> io::Result<Option<DirectoryEntry>> {
-    let entry = entry?;
-    let name = entry.file_name().to_str().map_err(|_| Errno::ILSEQ)?;
-    let type_ = match entry.file_type() {
-        FileType::RegularFile => DescriptorType::RegularFile,
-        FileType::Directory => DescriptorType::Directory,
-        FileType::Symlink => DescriptorType::SymbolicLink,
-        _ => DescriptorType::Other(None),
+/// Converts a directory entry to its WASI form.
+fn to_guest_entry((name, entry_type): (String, DirEntryType)) -> DirectoryEntry {
+    let type_ = match entry_type {
+        DirEntryType::File => DescriptorType::RegularFile,
+        DirEntryType::Directory => DescriptorType::Directory,
+        DirEntryType::Symlink => DescriptorType::SymbolicLink,
+        DirEntryType::Other => DescriptorType::Other(None),
     };
-    Ok((!matches!(name, "." | "..")).then(|| DirectoryEntry { type_, name: name.to_owned() }))
+    DirectoryEntry { type_, name }
 }

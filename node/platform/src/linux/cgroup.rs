@@ -1,6 +1,6 @@
 //! Reads the CPU and memory limits of Linux control groups, versions 1 and 2.
 
-use crate::doctor::disk::Memory;
+use crate::Memory;
 use std::path::{Path, PathBuf};
 
 /// The directories of a process's cgroups and of their visible ancestors, in all hierarchies. The lowest limit
