@@ -78,7 +78,7 @@ async fn a_node_admitted_by_a_granted_key_works_until_the_key_is_revoked() {
     let revocation = Record::sign(&root, mesh_id, RecordKind::TRUST, &name, hlc, document);
     let late = &mut mesh.nodes[2];
     let before = grants(late);
-    late.submit(revocation.into()).await.unwrap();
+    late.submit(revocation).await.unwrap();
     wait_for("the saved revocation", secs(60), async || (grants(late) != before).then_some(())).await;
     late.kill();
     std::fs::remove_file(late.dir.database()).unwrap();

@@ -159,9 +159,13 @@ impl Mesh {
         let (hlc, body) = (Hlc { wall: now, count: 0 }, spec.encode_with(&options));
         let record = Record::sign(&self.key, self.id, RecordKind::WORKLOAD, "shop", hlc, body);
         // Submit directly, because the admin API would refuse a workload whose component does not exist.
-        let (reply, result) = oneshot::channel();
-        assert!(self.nodes[0].inbox().send(Message::Submit(record, reply)).await.is_ok());
-        result.await.unwrap().unwrap();
+        let submitted = wait_until("the node has synchronised with a peer", async || {
+            let (reply, result) = oneshot::channel();
+            assert!(self.nodes[0].inbox().send(Message::Submit(record.clone(), reply)).await.is_ok());
+            Some(result.await.unwrap())
+                .filter(|result| !result.as_ref().is_err_and(|e| e.contains("just started")))
+        });
+        submitted.await.unwrap();
     }
 
     /// Returns the container as guests on node `i` access it.
