@@ -7,10 +7,12 @@ use std::net::SocketAddr;
 
 const SPEC: &str = "partition: { class: exclusive, lease: 2s }\nroute: { host: counter.mesh }\n";
 
-/// Sends one request, and returns the counter's value if a replica responded with one.
-async fn increment_counter(node: &Node) -> Option<u64> {
-    let response = http_request(node.ingress(), "counter.mesh", "/", "").await.ok()?;
-    response.status.is_success().then(|| response.text().trim().parse().ok())?
+/// Sends one request, and returns the counter's value, or the response if it has none.
+async fn increment_counter(node: &Node) -> Result<u64, String> {
+    let response = http_request(node.ingress(), "counter.mesh", "/", "").await?;
+    let text = response.text();
+    let value = text.trim().parse().ok().filter(|_| response.status.is_success());
+    value.ok_or_else(|| format!("{}: {text}", response.status))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,7 +22,7 @@ async fn counter_continues_after_its_voters_change_and_its_node_is_killed() {
     let ids = mesh.ids().await;
     mesh.nodes[0].deploy(&manifest("counter", "counter", SPEC)).await;
     let mut last =
-        wait_for("a first number", secs(30), async || increment_counter(&mesh.nodes[0]).await).await;
+        wait_for("a first number", secs(30), async || increment_counter(&mesh.nodes[0]).await.ok()).await;
     for _ in 0..20 {
         let next = increment_counter(&mesh.nodes[1]).await.unwrap();
         assert_eq!(next, last + 1);
@@ -66,9 +68,10 @@ async fn counter_continues_after_its_voters_change_and_its_node_is_killed() {
     let holder = ids.iter().position(|id| *id == holder).unwrap();
     mesh.nodes[holder].kill();
     let other = (holder + 1) % 4;
-    let next =
-        wait_for("a number after the kill", secs(60), async || increment_counter(&mesh.nodes[other]).await)
-            .await;
+    let next = wait_for("a number after the kill", secs(60), async || {
+        increment_counter(&mesh.nodes[other]).await.ok()
+    })
+    .await;
     assert!(next > last, "{next} after {last}");
     // An interrupted request may still have incremented the counter.
     assert!(next <= last + 100, "{next} after {last}");
