@@ -55,6 +55,9 @@ use stopwatch::Stopwatch;
 /// over a shared link and compiling it (30 s), repeating a failed offer (10 s), and draining the superseded
 /// replica. The sum is doubled, because the chain may occur twice in a row.
 pub const CONVERGE_WITHIN: Duration = Duration::from_secs(400);
+/// Replaces [`CONVERGE_WITHIN`] in runs with malicious members. A message with a forged hop count waits 60 s
+/// on each of four nodes between zones, and a forged recipient's subscription is then rechecked for 183 s.
+const CONVERGE_AFTER_ATTACK_WITHIN: Duration = Duration::from_secs(480);
 /// Intervals between convergence checks. The first applies until the mesh converges, and the second while
 /// confirming that it stays converged.
 const CONVERGENCE_CHECK_INTERVALS: (Duration, Duration) =
@@ -230,7 +233,9 @@ impl Run {
             return stage.into_report(schedule, seed, None, None);
         }
         stage.remove_all_faults(&schedule);
-        let limit = schedule.converge_within_s.map_or(CONVERGE_WITHIN, Duration::from_secs);
+        let was_attacked = !stage.cluster.malicious_hosts.is_empty();
+        let default_limit = if was_attacked { CONVERGE_AFTER_ATTACK_WITHIN } else { CONVERGE_WITHIN };
+        let limit = schedule.converge_within_s.map_or(default_limit, Duration::from_secs);
         let timeout_error = |after: &str| {
             let after = after.to_owned();
             move |why: String| format!("{why} (still the case {limit:?} after {after})")

@@ -45,7 +45,7 @@ pub(super) fn add_satellite_links(
 impl Schedule {
     /// Returns the maximum duration of a run, including the recovery and stability phases.
     pub(crate) fn max_duration(&self) -> Duration {
-        let limit = self.converge_within_s.map_or(super::CONVERGE_WITHIN, Duration::from_secs);
+        let limit = self.converge_within_s.map_or(super::CONVERGE_AFTER_ATTACK_WITHIN, Duration::from_secs);
         let calm = self
             .calm_s
             .map_or(Duration::ZERO, |calm_s| super::stability::stability_phase_duration(calm_s) + limit);
