@@ -8,6 +8,8 @@
 
 pub mod backend;
 pub mod client;
+#[doc(hidden)]
+pub mod contacts;
 pub mod dashboard;
 #[doc(hidden)]
 pub mod drain;
