@@ -15,6 +15,8 @@ pub const PASSES_DEFAULT: u32 = 20;
 pub const PASSES_MAX: u32 = 2_000;
 /// Maximum number of stations in the parameter `without`.
 pub const LOST_STATIONS_MAX: usize = 128;
+/// The largest value of the parameter `bytes`.
+pub const ROUTE_BYTES_MAX: u64 = 1 << 40;
 
 /// The next passes in this zone, and the work that is planned for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +29,9 @@ pub struct ContactsView {
     pub passes: Vec<ContactView>,
     /// Whether `limit` has cut off further passes.
     pub has_more_passes: bool,
+    /// The reason why there are no passes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
     /// The batches that are assigned to nodes on scheduled links, by deadline.
     pub work: Vec<AssignedBatch>,
     /// The stations that are assumed to be lost. If there are any, `passes` shows the plan without them.
