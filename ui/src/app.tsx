@@ -6,7 +6,7 @@ import type { LiveStream } from "./live";
 import type { MeshState } from "./mesh-state";
 import { StatusIcon } from "./shape";
 import { findProblems, summarize } from "./summary";
-import type { JobView, Sky } from "./types";
+import type { Contacts, JobView, Sky } from "./types";
 import { EventSection, LatestEvent } from "./views/events";
 import { Header } from "./views/header";
 import { JobPage, Jobs } from "./views/jobs";
@@ -23,12 +23,13 @@ import { Workloads } from "./views/workloads";
 interface Props {
   live: LiveStream;
   sky: Sky | undefined;
+  contacts: Contacts | undefined;
   jobs: JobView[];
   clock: number;
   segments: string[];
 }
 
-export function App({ live, sky, jobs, clock, segments }: Props) {
+export function App({ live, sky, contacts, jobs, clock, segments }: Props) {
   const { mesh, connection } = live;
   if (connection.state === "refused") return <AccessDenied why={connection.why} fix={connection.fix} />;
   if (mesh.at === 0) return <Notice connection={connection} mesh={mesh} clock={clock} />;
@@ -72,7 +73,7 @@ export function App({ live, sky, jobs, clock, segments }: Props) {
           ) : (
             <>
               <Problems problems={problems} />
-              {sky && <Passes mesh={mesh} sky={sky} clock={clock} />}
+              {contacts && <Passes mesh={mesh} contacts={contacts} clock={clock} />}
               <Workloads mesh={mesh} clock={clock} />
               <Stores mesh={mesh} />
               <Nodes mesh={mesh} clock={clock} />

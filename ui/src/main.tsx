@@ -1,16 +1,18 @@
 // Entry point of the dashboard. Renders on every change, at most once per frame.
 
 import { render } from "preact";
-import { takeToken } from "./api";
+import { get, takeToken } from "./api";
 import { App } from "./app";
+import { loadContacts } from "./contacts";
 import { LiveStream } from "./live";
 import { Poller } from "./poller";
 import { routeSegments } from "./router";
-import type { JobView, Sky } from "./types";
+import type { Contacts, JobView, Sky } from "./types";
 
 /** Polling interval for orbits. A response covers hours of passes and more than one orbit. */
 const SKY_MS = 120_000;
 const JOBS_MS = 5_000;
+const CONTACTS_MS = 5_000;
 
 let isScheduled = false;
 
@@ -23,6 +25,7 @@ function draw(): void {
       <App
         live={live}
         sky={sky.value}
+        contacts={contacts.value}
         jobs={jobs.value ?? []}
         clock={Date.now()}
         segments={routeSegments()}
@@ -40,6 +43,7 @@ function changed(): void {
   if (now !== nodeGenerations && live.connection.state === "live") {
     nodeGenerations = now;
     void sky.poll();
+    if (!contacts.value) void contacts.poll();
   }
   draw();
 }
@@ -48,6 +52,7 @@ const root = document.createElement("div");
 const live = new LiveStream(changed);
 const sky = new Poller<Sky>("/v1/sky", SKY_MS, draw);
 const jobs = new Poller<JobView[]>("/v1/jobs", JOBS_MS, draw);
+const contacts = new Poller(() => loadContacts(live.mesh, get<Contacts>), CONTACTS_MS, draw);
 
 root.id = "app";
 document.body.append(root);

@@ -2,12 +2,17 @@
 
 import { get } from "./api";
 
+/** After a slow response, the next poll waits this many times as long, to limit the load on the node. */
+const PAUSE_FACTOR = 4;
+const PAUSE_MAX_MS = 30_000;
+
 export class Poller<T> {
   value: T | undefined;
   private timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
-    private readonly path: string,
+    /** A path, or a function that makes the requests. It returns `undefined` if there is nothing to fetch. */
+    private readonly source: string | (() => Promise<T | undefined>),
     private readonly intervalMs: number,
     private readonly changed: () => void,
   ) {}
@@ -15,15 +20,18 @@ export class Poller<T> {
   /** Fetches the value and schedules the next poll. */
   async poll(): Promise<void> {
     clearTimeout(this.timer);
+    const started = performance.now();
     if (!document.hidden) {
+      const request = typeof this.source === "string" ? get<T>(this.source) : this.source();
       // Errors are retried at the next poll. The live stream reports an unresponsive node.
-      const value = await get<T>(this.path).catch(() => undefined);
+      const value = await request.catch(() => undefined);
       if (value !== undefined) {
         this.value = value;
         this.changed();
       }
     }
     clearTimeout(this.timer);
-    this.timer = setTimeout(() => void this.poll(), this.intervalMs);
+    const pauseMs = Math.min(PAUSE_FACTOR * (performance.now() - started), PAUSE_MAX_MS);
+    this.timer = setTimeout(() => void this.poll(), Math.max(this.intervalMs, pauseMs));
   }
 }

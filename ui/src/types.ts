@@ -210,6 +210,33 @@ export interface Pass {
   elevation?: number;
 }
 
+export interface Contacts {
+  atMs: number;
+  passes: Contact[];
+  hasMorePasses: boolean;
+  work: AssignedBatch[];
+}
+
+export interface Contact {
+  node: string;
+  station: string;
+  beginsMs: number;
+  endsMs: number;
+  uploadBytesMax: number;
+  downloadBytesMax: number;
+  queued: { job: string; direction: "up" | "down"; bytes: number }[];
+}
+
+export interface AssignedBatch {
+  job: string;
+  worker: string;
+  stage: "upload" | "queued" | "running" | "download";
+  deadlineMs: number;
+  startsMs?: number | undefined;
+  resultMs?: number | undefined;
+  through?: string;
+}
+
 export interface JobView {
   name: string;
   state: "running" | "succeeded" | "failed" | "cancelled" | "indeterminate";

@@ -1,11 +1,10 @@
 // The dashboard's lists and detail pages, embedded in the demo page.
 
+import type { ComponentChildren } from "preact";
 import type { MeshState } from "../mesh-state";
-import type { Sky } from "../types";
 import { EventSection } from "../views/events";
 import { NodePage } from "../views/node";
 import { Nodes } from "../views/nodes";
-import { Passes } from "../views/passes";
 import { WorkloadPage } from "../views/workload";
 import { Workloads } from "../views/workloads";
 import type { DemoState } from "./state";
@@ -14,14 +13,13 @@ import { Timeline } from "./timeline";
 interface Props {
   mesh: MeshState;
   state: DemoState;
-  /** In simulated time, like `skyClock`. */
-  sky: Sky | undefined;
-  skyClock: number;
+  /** The timeline of passes. */
+  passes: ComponentChildren;
   clock: number;
   segments: string[];
 }
 
-export function Details({ mesh, state, sky, skyClock, clock, segments: [kind, name] }: Props) {
+export function Details({ mesh, state, passes, clock, segments: [kind, name] }: Props) {
   if (kind === "workloads" && name) {
     return <WorkloadPage key={name} mesh={mesh} name={name} clock={clock} />;
   }
@@ -34,7 +32,7 @@ export function Details({ mesh, state, sky, skyClock, clock, segments: [kind, na
         Overview
       </a>
       <Timeline log={state.log} />
-      {sky && <Passes mesh={mesh} sky={sky} clock={skyClock} />}
+      {passes}
       <Workloads mesh={mesh} clock={clock} />
       <Nodes mesh={mesh} clock={clock} />
       <EventSection mesh={mesh} clock={clock} />

@@ -6,6 +6,7 @@ import type { DemoState } from "./state";
 /** The demo's phases, in order. */
 const PHASES: [phase: string, title: string][] = [
   ["watching", "Detecting ships"],
+  ["urgent-job", "Urgent job"],
   ["station-lost", "Station lost"],
   ["satellite-dead", "Satellite crash"],
   ["cloud-cut-off", "Cloud disconnected"],

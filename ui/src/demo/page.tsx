@@ -5,7 +5,8 @@ import { MeshCanvas } from "../canvas/view";
 import { formatDuration } from "../format";
 import type { LiveStream } from "../live";
 import { StatusIcon } from "../shape";
-import type { Sky } from "../types";
+import type { Contacts, Sky } from "../types";
+import { Passes } from "../views/passes";
 import { Actions } from "./actions";
 import { Details } from "./details";
 import { Fleet } from "./fleet";
@@ -17,7 +18,7 @@ import { LastPhoto } from "./photo";
 import { PipelineComparison } from "./pipelines";
 import type { DemoPoller } from "./poller";
 import type { DemoState } from "./state";
-import { simTime, toSimTime } from "./time";
+import { contactsInSimTime, simTime } from "./time";
 import { Timeline } from "./timeline";
 
 /** Number of log lines shown beside the globe. */
@@ -27,11 +28,12 @@ interface Props {
   demo: DemoPoller;
   live: LiveStream;
   sky: Sky | undefined;
+  contacts: Contacts | undefined;
   clock: number;
   segments: string[];
 }
 
-export function Page({ demo, live, sky, clock, segments }: Props) {
+export function Page({ demo, live, sky, contacts, clock, segments }: Props) {
   const { state, accessError } = demo;
   const sidePanel = useRef<HTMLElement>(null);
   const route = segments.join("/");
@@ -64,6 +66,14 @@ export function Page({ demo, live, sky, clock, segments }: Props) {
   const [kind, name] = segments;
   const routeNode = kind === "nodes" ? name : undefined;
   const selected = routeNode ?? imagingNode;
+  const passes = contacts && (
+    <Passes
+      mesh={mesh}
+      contacts={contactsInSimTime(contacts, skyClock)}
+      clock={now - mesh.clockOffsetMs}
+      hasNoJobPages
+    />
+  );
   document.title = `${headline}: Orbweave`;
   return (
     <>
@@ -96,18 +106,17 @@ export function Page({ demo, live, sky, clock, segments }: Props) {
         </section>
         <section class="things" ref={sidePanel} aria-label={segments.length > 0 ? "Details" : "Results"}>
           {segments.length > 0 ? (
-            <Details
-              mesh={mesh}
-              state={state}
-              sky={sky && toSimTime(sky, skyClock)}
-              skyClock={now - mesh.clockOffsetMs}
-              clock={clock}
-              segments={segments}
-            />
+            <Details mesh={mesh} state={state} passes={passes} clock={clock} segments={segments} />
           ) : (
             <>
-              {latest ? <LastPhoto photo={latest} /> : <Fleet nodes={state.nodes} />}
-              <PipelineComparison ways={state.ways} speed={state.clock.speed} />
+              {phase === "urgent-job" ? (
+                passes
+              ) : (
+                <>
+                  {latest ? <LastPhoto photo={latest} /> : <Fleet nodes={state.nodes} />}
+                  <PipelineComparison ways={state.ways} speed={state.clock.speed} />
+                </>
+              )}
               {staleMs === undefined && state.actions.some((action) => action.state !== "unavailable") && (
                 <Actions actions={state.actions} isOver={phase === "over"} done={() => void demo.poll()} />
               )}
@@ -128,6 +137,7 @@ export function Page({ demo, live, sky, clock, segments }: Props) {
 
 /** The tier of the node that fails in each phase. */
 const FAULT_TIERS: Record<string, string> = {
+  "urgent-job": "ground",
   "station-lost": "ground",
   "satellite-dead": "satellite",
   "cloud-cut-off": "cloud",

@@ -1,6 +1,6 @@
 // Converts node time to the demo's faster simulated time.
 
-import type { Sky } from "../types";
+import type { Contacts, Sky } from "../types";
 
 /** One instant on both clocks, and the speed of simulated time. */
 export interface SimClock {
@@ -26,5 +26,25 @@ export function toSimTime(sky: Sky, clock: SimClock): Sky {
       stepMs: orbit.stepMs * clock.speed,
     })),
     passes: sky.passes.map((pass) => ({ ...pass, beginsMs: at(pass.beginsMs), endsMs: at(pass.endsMs) })),
+  };
+}
+
+/** Converts passes and planned work from node time to simulated time. */
+export function contactsInSimTime(contacts: Contacts, clock: SimClock): Contacts {
+  const at = (nodeMs: number) => simTime(clock, nodeMs);
+  return {
+    ...contacts,
+    atMs: at(contacts.atMs),
+    passes: contacts.passes.map((pass) => ({
+      ...pass,
+      beginsMs: at(pass.beginsMs),
+      endsMs: at(pass.endsMs),
+    })),
+    work: contacts.work.map(({ deadlineMs, startsMs, resultMs, ...batch }) => ({
+      ...batch,
+      deadlineMs: at(deadlineMs),
+      startsMs: startsMs && at(startsMs),
+      resultMs: resultMs && at(resultMs),
+    })),
   };
 }
