@@ -75,7 +75,13 @@ pub const PARTS: &[Part] = &[
         state: Some("Voters"),
         uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
-    Part { name: "jobs", state: Some("Jobs"), uses: &["common", "job", "protocol", "context"] },
+    Part { name: "contacts", state: Some("Contacts"), uses: &["protocol", "links"] },
+    Part {
+        name: "jobs",
+        state: Some("Jobs"),
+        uses: &["common", "job", "protocol", "context", "contacts", "links"],
+    },
+    Part { name: "relay", state: Some("Relay"), uses: &["job", "protocol", "context", "contacts", "jobs"] },
     Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },
     // The worker accesses the rest of the node through the same view as `jobs`.
     Part { name: "worker", state: Some("Worker"), uses: &["job", "protocol", "context", "jobs"] },

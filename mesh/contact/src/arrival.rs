@@ -122,6 +122,9 @@ impl<I: Ord + Clone> ContactPlan<I> {
                 self.contacts.get_mut(&route_hop.from).and_then(|by_to| by_to.get_mut(&route_hop.to));
             if let Some(planned) = by_start.and_then(|by_start| by_start.get_mut(&route_hop.contact_begins)) {
                 planned.reserved_until = route_hop.sent;
+                if planned.budget_bytes < u64::MAX {
+                    planned.budget_bytes = planned.budget_bytes.saturating_sub(shipment.bytes);
+                }
             }
         }
         Ok(())
@@ -184,7 +187,7 @@ impl PlannedContact {
         let ends = Micros::from(self.window.ends);
         // The end of a contact is exclusive, even for an empty shipment. A saturated time means "never", even
         // on a permanent link.
-        let fits = starts < ends && sent <= ends && sent.0 < u64::MAX;
+        let fits = starts < ends && sent <= ends && sent.0 < u64::MAX && bytes <= self.budget_bytes;
         fits.then(|| TransmissionTimes {
             send_start: starts,
             send_end: sent,
@@ -195,7 +198,8 @@ impl PlannedContact {
     /// Returns the number of bytes that the contact can carry between `from` and its end.
     fn remaining_capacity_bytes(&self, from: Micros) -> u64 {
         let us = Micros::from(self.window.ends).0.saturating_sub(from.0);
-        u64::try_from(u128::from(us) * u128::from(self.bytes_per_s) / 1_000_000).unwrap_or(u64::MAX)
+        let bytes = u128::from(us) * u128::from(self.bytes_per_s) / 1_000_000;
+        u64::try_from(bytes).unwrap_or(u64::MAX).min(self.budget_bytes)
     }
 }
 

@@ -76,6 +76,7 @@ mod earth;
 mod grid;
 mod ground;
 mod light;
+mod parts;
 mod plan;
 mod satellite;
 mod search;
@@ -93,6 +94,8 @@ pub use earth::{Geodetic, Moment};
 pub use grid::{Plane, planes, planes_grid};
 pub use ground::{GroundStation, Look, StationError};
 pub use light::{ATMOSPHERE_KM, DelayRange, LIGHT_KM_S, delay_us, line_of_sight};
+#[doc(hidden)]
+pub use parts::Part;
 pub use plan::{CONTACTS_MAX, Contact, ContactPlan, DELAY_US_MAX, Micros, PlanError, Reach};
 pub use satellite::{OrbitError, Satellite};
 pub use search::{Crosslink, Pass, STEP_MAX, STEPS_MAX, Search, SearchError, WINDOWS_MAX};

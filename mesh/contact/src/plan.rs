@@ -65,6 +65,8 @@ pub(crate) struct PlannedContact {
     pub(crate) bytes_per_s: u64,
     /// Time at which the last reserved transmission ends.
     pub(crate) reserved_until: Micros,
+    /// Number of bytes that may still be reserved, regardless of the time left.
+    pub(crate) budget_bytes: u64,
 }
 
 /// The reachability of a node according to a contact plan.
@@ -135,6 +137,17 @@ impl<I: Ord + Clone> ContactPlan<I> {
 
     /// Adds a contact with the given data rate. On error, the plan is unchanged.
     pub fn add(&mut self, contact: Contact<I>, bytes_per_s: u64) -> Result<(), PlanError> {
+        self.add_with_budget(contact, bytes_per_s, u64::MAX)
+    }
+
+    /// Like [`ContactPlan::add`], for a contact that may carry at most `budget_bytes`.
+    #[doc(hidden)]
+    pub fn add_with_budget(
+        &mut self,
+        contact: Contact<I>,
+        bytes_per_s: u64,
+        budget_bytes: u64,
+    ) -> Result<(), PlanError> {
         let window = contact.window;
         if contact.from == contact.to {
             return Err(PlanError::WithItself);
@@ -155,7 +168,8 @@ impl<I: Ord + Clone> ContactPlan<I> {
         if self.contact_count >= self.contacts_max {
             return Err(PlanError::Full { max: self.contacts_max });
         }
-        let planned = PlannedContact { window, bytes_per_s, reserved_until: window.begins.into() };
+        let planned =
+            PlannedContact { window, bytes_per_s, reserved_until: window.begins.into(), budget_bytes };
         self.senders_by_receiver.entry(contact.to.clone()).or_default().insert(contact.from.clone());
         let by_start = self.contacts.entry(contact.from).or_default().entry(contact.to).or_default();
         by_start.insert(window.begins, planned);

@@ -65,6 +65,10 @@ impl RecordKind {
     /// record's key names the workload. Signed by an operator key; never expires.
     #[doc(hidden)]
     pub const VOTER_CHANGE_REQUEST: Self = Self(15);
+    /// The record kind for a contact plan that an operator sends to a node. The record's key is the node's ID.
+    /// Signed by an operator key; never expires.
+    #[doc(hidden)]
+    pub const CONTACT_PLAN: Self = Self(16);
 
     /// Returns how far records of this kind are replicated. Unknown kinds stay within the zone, where their
     /// author has a node record.

@@ -505,6 +505,7 @@ fn expiry_rule(kind: RecordKind) -> ExpiryRule {
         | RecordKind::QUOTA
         | RecordKind::SECRET
         | RecordKind::ROSTER
+        | RecordKind::CONTACT_PLAN
         | RecordKind::VOTER_CHANGE_REQUEST => ExpiryRule::Never,
         // Claims, and kinds from a newer version.
         _ => ExpiryRule::ExpiresWith(ExpiryAnchor::NodeRecord),

@@ -4,6 +4,7 @@ use crate::durability::extension::DurabilityMessage;
 use crate::io::BatchId;
 use crate::letter::Letter;
 use crate::node::Node;
+use crate::protocol::assignment::AssignmentMessage;
 use orbweave_model::NodeId;
 
 impl Node {
@@ -36,8 +37,12 @@ impl Node {
                 self.dispatch_message(from, peer_message);
                 true
             }
-            Err(_) => DurabilityMessage::decode(bytes)
-                .is_ok_and(|message| self.on_durability_message(from, message)),
+            Err(_) => match DurabilityMessage::decode(bytes) {
+                Ok(message) => self.on_durability_message(from, message),
+                Err(_) => AssignmentMessage::decode(bytes)
+                    .map(|message| self.on_assignment_message(from, message))
+                    .is_ok(),
+            },
         }
     }
 
@@ -58,8 +63,14 @@ impl Node {
 
     /// Handles the messages that this node sent to itself, until none are left.
     pub(crate) fn drain_loopback_messages(&mut self) {
-        while let Some(peer_message) = self.ctx.next_loopback_message() {
-            self.dispatch_message(self.ctx.me, peer_message);
+        loop {
+            if let Some(peer_message) = self.ctx.next_loopback_message() {
+                self.dispatch_message(self.ctx.me, peer_message);
+            } else if let Some(message) = self.ctx.next_loopback_assignment_message() {
+                self.on_assignment_message(self.ctx.me, message);
+            } else {
+                return;
+            }
         }
     }
 }

@@ -3,14 +3,21 @@
 
 use crate::entry::Entry;
 use crate::node::Node;
+use crate::protocol::assignment::OnboardEntry;
 use orbweave_model::{limit, wire};
 
 impl Node {
     /// Decodes the entries read from disk and passes each to its subsystem.
     pub(crate) fn restore_entries(&mut self, entries: &mut dyn Iterator<Item = Vec<u8>>) {
-        let read = |bytes: Vec<u8>| wire::decode_open("an entry", &bytes, 2 * limit::LETTER_BYTES_MAX).ok();
+        let (what, bytes_max) = ("an entry", 2 * limit::LETTER_BYTES_MAX);
         let (mut jobs, mut messages) = (Vec::new(), Vec::new());
-        for entry in entries.filter_map(read) {
+        for bytes in entries {
+            let Ok(entry) = wire::decode_open(what, &bytes, bytes_max) else {
+                if let Ok(entry) = wire::decode_open::<OnboardEntry>(what, &bytes, bytes_max) {
+                    self.with_relay(|relay, ctx, view| relay.restore(ctx, view, entry));
+                }
+                continue;
+            };
             match entry {
                 Entry::Job(kept) => jobs.push(kept),
                 Entry::Vault(entry) => self.leases.restore_replica(entry),

@@ -12,7 +12,8 @@
 //!
 //! Drain the queues after every other call that changes the node, too. Orbweave's own drivers read the third queue
 //! with the unstable `poll_store_event`, which also returns typed errors and requests to fetch objects. Use only one
-//! of the two methods: they remove items from the same queue.
+//! of the two methods: they remove items from the same queue. They also drain `poll_transfer`, without which no job
+//! reaches a node on scheduled links.
 //!
 //! # Guarantees
 //!
@@ -46,6 +47,8 @@
 //! | [`secrets`] | decides which nodes hold and receive secrets |
 //! | `jobs` | coordinates jobs |
 //! | `worker` | runs batches of a job's tasks |
+//! | `contacts` | predicts passes, and chooses the satellite for a batch |
+//! | `relay` | carries batches to and from satellites |
 //! | [`messages`] | routes publish-subscribe messages |
 //!
 //! # Example
@@ -64,6 +67,8 @@
 mod agent;
 mod catalogue;
 mod common;
+#[doc(hidden)]
+pub mod contacts;
 mod context;
 mod cut_off;
 #[cfg(feature = "plants")]
@@ -90,6 +95,7 @@ mod protocol;
 mod reconcile;
 mod records;
 mod registers;
+mod relay;
 mod replica;
 pub mod report;
 pub mod secrets;
@@ -108,6 +114,8 @@ pub use agent::rollout;
 pub use event::{Event, EventKind};
 pub use io::{ExecutorEvent, Input, Output};
 pub use links::{fleet, standing};
+#[doc(hidden)]
+pub use node::ContactProfileError;
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
 pub use protocol::{

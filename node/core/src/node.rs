@@ -7,6 +7,7 @@ mod blobs;
 mod capacity;
 mod catalogue;
 mod config;
+mod contact_plans;
 mod coordinates;
 mod holders;
 mod incarnations;
@@ -20,6 +21,7 @@ mod reachability;
 mod records;
 mod refresh;
 mod registers;
+mod relay;
 mod renewal;
 mod restoring;
 mod revoking;
@@ -32,11 +34,13 @@ mod zones;
 
 pub(crate) use config::PersistedNodeState;
 pub use config::{NodeConfig, Restored, StartError};
+pub use contact_plans::ContactProfileError;
 pub use coordinates::RoundTrip;
 pub use objects::ContainerReport;
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
+use crate::contacts::Contacts;
 use crate::context::{AfterCommitAction, Context};
 use crate::identity::IdentityTracker;
 use crate::io::{BatchId, Input, Output, Write};
@@ -50,6 +54,7 @@ use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
+use crate::relay::Relay;
 use crate::sync::RecordSync;
 use crate::voters::{RemoteVoterTracker, VoterManager};
 use crate::worker::Worker;
@@ -103,6 +108,9 @@ pub struct Node {
     /// Known nodes that run an older release without support for rosters.
     nodes_without_roster_support: BTreeSet<NodeId>,
     pub(crate) job_worker: Worker,
+    contacts: Contacts,
+    own_contact_plan: contact_plans::OwnContactPlan,
+    relay: Relay,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
@@ -210,6 +218,8 @@ impl Node {
             zones_due,
             self.messages.next_timeout(),
             self.registers.next_due(),
+            self.jobs.next_planning_at(),
+            self.relay.next_due(),
             self.voter_manager.has_groups_to_review().then_some(self.ctx.now.mono),
             Some(self.record_sync.next_reconciliation_at()),
         ];
@@ -286,6 +296,8 @@ impl Node {
         self.with_leases(Leases::advance_slot_stores);
         self.with_leases(Leases::advance_voter_handovers);
         self.drain_loopback_messages();
+        self.advance_scheduled_jobs();
+        self.publish_contact_plan_if_changed();
         self.advance_changed_voter_groups();
         self.with_messages(Messages::advance);
         self.with_registers(Registers::advance);
@@ -321,6 +333,7 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
+        self.contacts.expire(self.ctx.wall_time());
         self.voter_manager.tick(self.ctx.now.mono);
         self.maintain_links_to_remote_voters();
         let load = self.current_load();

@@ -6,6 +6,7 @@ use crate::event::Event;
 use crate::io::{BatchId, CommandId, Output, Write};
 use crate::letter::Letter;
 use crate::message::LeaseRequest;
+use crate::protocol::assignment::AssignmentMessage;
 use crate::voting::Vote;
 use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
@@ -68,6 +69,7 @@ pub(super) struct Outbox {
     outputs: VecDeque<Output>,
     /// Messages from this node to itself.
     loopback_messages: VecDeque<Letter>,
+    loopback_assignment_messages: VecDeque<AssignmentMessage>,
     /// The disk writes of the next batch.
     pending_writes: Vec<Write>,
     messages_awaiting_next_write_batch: Vec<(NodeId, Letter)>,
@@ -110,6 +112,20 @@ impl Context {
         } else {
             self.emit(Output::Letter { to, bytes: message.encode() });
         }
+    }
+
+    /// Sends a message about a batch on scheduled links to a node, which may be this node itself.
+    pub fn send_assignment_message(&mut self, to: NodeId, message: AssignmentMessage) {
+        if to == self.me {
+            self.outbox.loopback_assignment_messages.push_back(message);
+        } else {
+            self.emit(Output::Letter { to, bytes: wire::encode(&message) });
+        }
+    }
+
+    /// Returns the next message about a batch on scheduled links that this node sent to itself.
+    pub fn next_loopback_assignment_message(&mut self) -> Option<AssignmentMessage> {
+        self.outbox.loopback_assignment_messages.pop_front()
     }
 
     /// Sends a message once the writes of the next batch are durable.

@@ -104,6 +104,18 @@ pub struct JobOptions {
     /// The resources outside the mesh that the tasks may access.
     #[n(15)]
     pub uses: Option<Uses>,
+    /// The expected running time of one task in milliseconds, for planning across contacts.
+    #[doc(hidden)]
+    #[n(16)]
+    pub expected_task_ms: Option<u64>,
+    /// The expected output size of one task in bytes, for planning across contacts.
+    #[doc(hidden)]
+    #[n(17)]
+    pub expected_output_bytes: Option<u64>,
+    /// The worker's folder whose objects are the input, as `NAME` or `NAME/PREFIX`.
+    #[doc(hidden)]
+    #[n(18)]
+    pub input_folder: Option<String>,
 }
 
 impl JobOptions {

@@ -38,7 +38,7 @@ const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
 /// at least this long, so that a clock jump cannot make it delete the job early.
 const CLOCK_CORRECTION_GRACE_PERIOD: Duration = Duration::from_secs(3_600);
 /// Time for which a job's data is retained after the job's deadline or completion.
-pub(super) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// The Paxos register of one batch: the accepted final result and its ballot.
 #[derive(Debug, Clone)]
@@ -236,18 +236,18 @@ impl Jobs {
         complete.iter().for_each(|name| self.persist_ticket(ctx, name));
     }
 
-    /// Fetches a batch's output from its worker or the other coordinators, and queues `pending` until it
+    /// Fetches a batch's output from `holder` or the other coordinators, and queues `pending` until it
     /// arrives. Returns `false` if the queue is full.
     pub(super) fn fetch_output_and_defer_conclusion(
         &mut self,
         ctx: &mut Context,
         job: &WorkloadName,
-        worker: NodeId,
+        holder: NodeId,
         output: Pack,
         pending: PendingConclusion,
     ) -> bool {
         let Some(coordinator) = self.coordinated_jobs.get(job) else { return false };
-        let mut providers = vec![worker];
+        let mut providers = vec![holder];
         providers.extend(coordinator.other_coordinators(ctx.me));
         let count: usize = self.pending_conclusions_by_output.values().map(Vec::len).sum();
         if count >= PENDING_CONCLUSIONS_MAX {
@@ -285,6 +285,7 @@ impl Jobs {
     pub(super) fn on_record_conclusion_request(
         &mut self,
         ctx: &mut Context,
+        view: &JobsView<'_>,
         from: NodeId,
         name: WorkloadName,
         report: LotReport,
@@ -314,7 +315,10 @@ impl Jobs {
                 // propose the recorded receipt again, so rejecting it here would block the batch forever.
                 if coordinator.is_valid_receipt(report.lot, &receipt) {
                     let pending = PendingConclusion::RecordResult(name.clone(), report, from);
-                    self.fetch_output_and_defer_conclusion(ctx, &name, worker, receipt.output, pending);
+                    // The leader has the output, which must not cross a radio link again.
+                    let holder =
+                        if view.mesh_queries.scheduled_node_health(worker).is_some() { from } else { worker };
+                    self.fetch_output_and_defer_conclusion(ctx, &name, holder, receipt.output, pending);
                 }
             }
             Conclusion::GivenUp(why) | Conclusion::NotRun(why) if why.len() > REASON_BYTES_MAX => {}

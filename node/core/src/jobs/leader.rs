@@ -7,6 +7,8 @@
 
 mod concluding;
 mod dispatch;
+mod reports;
+mod scheduled;
 
 use crate::context::Context;
 use crate::job::message::{JobMessage, Ran, StewardMessage};
@@ -17,7 +19,6 @@ use crate::jobs::source::SourceJobOutputs;
 use crate::jobs::view::JobsView;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
-use orbweave_state::membership::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -107,6 +108,9 @@ pub(crate) struct Leadership {
     workers_with_ticket: BTreeSet<NodeId>,
     /// The reason why the remaining batches are not being dispatched.
     pub wait_reason: Option<String>,
+    scheduled: scheduled::ScheduledBatches,
+    /// The reason why a node on scheduled links last refused a batch.
+    last_refusal: Option<String>,
 }
 
 impl Leadership {
@@ -135,12 +139,17 @@ impl Leadership {
             refusing_nodes_by_batch: BTreeMap::new(),
             workers_with_ticket: BTreeSet::new(),
             wait_reason: None,
+            scheduled: Default::default(),
+            last_refusal: None,
         }
     }
 
     /// Returns the dispatched batches and their workers.
     pub fn running_batches(&self) -> Vec<(u32, NodeId)> {
-        self.dispatched_batches.iter().map(|(batch, run)| (*batch, run.worker)).collect()
+        let scheduled =
+            self.scheduled.by_index.iter().filter(|(_, batch)| batch.assignment.stage.has_started());
+        let scheduled = scheduled.map(|(index, batch)| (*index, batch.assignment.worker));
+        self.dispatched_batches.iter().map(|(batch, run)| (*batch, run.worker)).chain(scheduled).collect()
     }
 
     fn worker_window_mut(&mut self, worker: NodeId) -> &mut WorkerFlowWindow {
@@ -353,7 +362,7 @@ impl Jobs {
             run.worker_last_seen = now;
         }
         if let Ran::Receipt(bytes) = response {
-            return self.on_receipt(ctx, view, &name, batch, bytes);
+            return self.on_receipt(ctx, view, (&name, batch), bytes, None);
         }
         if leadership.dispatched_batches.get(&batch).is_none_or(|run| run.worker != from) {
             return;
@@ -423,10 +432,7 @@ impl Jobs {
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         let longest = spec.max_batch_duration();
         for (batch, run) in leadership.dispatched_batches.clone() {
-            let is_alive = matches!(
-                view.mesh_queries.member_state(run.worker),
-                MemberState::Alive | MemberState::Suspect
-            );
+            let is_alive = view.is_alive(run.worker);
             // Regardless of the worker's reports, the batch should have finished by now.
             let is_late = now >= run.dispatched_at + longest;
             if is_alive && now < run.worker_last_seen + WORKER_TIMEOUT && !is_late {

@@ -3,6 +3,8 @@
 //! `steward`.
 
 mod coordinator;
+mod demand;
+mod describe;
 mod leader;
 mod source;
 mod submission;
@@ -10,11 +12,14 @@ mod tickets;
 pub(crate) mod view;
 mod workers;
 
+pub(crate) use coordinator::JOB_RETENTION;
+
 use crate::context::Context;
 use crate::io::CommandId;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::jobs::view::JobsView;
-use orbweave_model::{Hash, NodeId, Wall, WorkloadName};
+use crate::protocol::assignment::{BatchRef, TaskCost};
+use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,6 +37,12 @@ pub(crate) struct Jobs {
     /// Minimum time that this node keeps a job before deleting it, even if the job has expired. `None`
     /// selects the default.
     expiry_grace_period: Option<Duration>,
+    /// When batches on scheduled links must next be planned.
+    planning_at: Option<Mono>,
+    /// Submitted tickets whose deadline cannot be checked until more passes are predicted.
+    unchecked_submissions: Vec<(CommandId, Vec<u8>)>,
+    /// Concluded batches whose workers on scheduled links have not been told yet.
+    concluded_assignments: Vec<(BatchRef, NodeId, Option<TaskCost>)>,
 }
 
 impl Jobs {
@@ -87,7 +98,7 @@ impl Jobs {
         message: StewardMessage,
     ) {
         match message {
-            StewardMessage::Record(batch) => self.on_record_conclusion_request(ctx, from, job, batch),
+            StewardMessage::Record(batch) => self.on_record_conclusion_request(ctx, view, from, job, batch),
             StewardMessage::Recorded(batch, ballot) => {
                 self.on_conclusion_recorded(ctx, from, &job, batch, ballot)
             }

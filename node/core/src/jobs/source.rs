@@ -27,6 +27,8 @@ pub(crate) struct SourceJobOutputs {
     reports_by_coordinator: BTreeMap<NodeId, JobReport>,
     /// For each finished batch of the source job, the batch's output or the reason why there is none.
     outputs_by_batch: BTreeMap<u32, Result<Pack, String>>,
+    /// The worker that signed each output.
+    writers_by_batch: BTreeMap<u32, NodeId>,
     /// The task count and batch size of the source job, once known.
     task_count_and_batch_size: Option<(u32, u32)>,
 }
@@ -44,6 +46,11 @@ impl SourceJobOutputs {
             }
             packs => packs,
         }
+    }
+
+    /// Returns the worker that wrote the output of a batch of the source job.
+    pub fn writer_of(&self, batch: u32) -> Option<NodeId> {
+        self.writers_by_batch.get(&batch).copied()
     }
 
     fn source_packs_for_batch(&self, spec: &JobSpec, batch: u32) -> Option<Result<Vec<Pack>, String>> {
@@ -67,14 +74,21 @@ impl SourceJobOutputs {
         (0..).find(|batch| !self.outputs_by_batch.contains_key(batch)).unwrap_or(0)
     }
 
-    fn add_report(&mut self, spec: &JobSpec, report: JobReport) {
+    fn add_report(&mut self, ctx: &Context, (name, spec): (&WorkloadName, &JobSpec), report: JobReport) {
         self.task_count_and_batch_size = Some((spec.tasks, spec.lot));
         self.reports_by_coordinator.insert(report.steward, report);
         let reports: Vec<JobReport> = self.reports_by_coordinator.values().cloned().collect();
         for (batch, conclusion) in
             concluded(spec, &reports).into_iter().filter(|(batch, _)| *batch < spec.lots())
         {
-            self.outputs_by_batch.insert(batch, output_pack_of_conclusion(&conclusion));
+            let is_new =
+                self.outputs_by_batch.insert(batch, output_pack_of_conclusion(&conclusion)).is_none();
+            if is_new
+                && let Conclusion::Ran(receipt) = &conclusion
+                && let Ok((writer, _)) = Receipt::open(receipt, ctx.mesh, name, &*ctx.signature_verifier)
+            {
+                self.writers_by_batch.insert(batch, writer);
+            }
         }
     }
 }
@@ -175,7 +189,7 @@ impl Jobs {
         let identity = spec.identity(&ticket.id().author);
         for (name, _) in readers.into_iter().filter(|(_, wanted)| *wanted == identity) {
             let Some((leadership, _)) = self.leadership_mut(&name) else { continue };
-            leadership.source_job_outputs.add_report(&spec, report.clone());
+            leadership.source_job_outputs.add_report(ctx, (source, &spec), report.clone());
             self.dispatch_ready_batches(ctx, view, &name);
         }
     }

@@ -1,9 +1,11 @@
 //! Validates job tickets and their releases.
 
 use crate::context::Context;
-use crate::job::ticket::JobSpec;
+use crate::job::source::exceeds_input_limit;
+use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
 use crate::jobs::coordinator::JOB_RETENTION;
 use crate::jobs::view::JobsView;
+use crate::protocol::assignment::{BatchOrder, BatchRef};
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
 use orbweave_state::record::{Record, RecordError, RecordKind};
@@ -12,6 +14,14 @@ use std::sync::Arc;
 
 /// A job's name, its ticket, and the ticket's specification.
 type ParsedTicket = (WorkloadName, Record, Arc<JobSpec>);
+
+/// The content of a [`BatchOrder`].
+pub(crate) struct ParsedOrder {
+    pub batch: BatchRef,
+    pub spec: Arc<JobSpec>,
+    /// The component, followed by the batch's input.
+    pub blobs: Vec<Pack>,
+}
 
 /// The reason why a job's ticket is refused.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +39,10 @@ pub(crate) enum TicketError {
     NotAnOperator,
     #[error("the ticket does not name this node as a coordinator")]
     NotACoordinator,
+    #[error(
+        "the job has no such batch, or the batch's input exceeds the limit on its size or number of parts"
+    )]
+    InvalidBatch,
     #[error("the job has expired: its deadline and retention time have passed")]
     JobExpired,
     #[error(transparent)]
@@ -69,6 +83,36 @@ impl JobsView<'_> {
             return Err(TicketError::InvalidJob { name, flaw });
         }
         Ok((name, ticket, spec))
+    }
+
+    /// Parses the order for a batch on scheduled links, without checking its signers' permissions.
+    pub fn parse_order(&self, ctx: &Context, order: &BatchOrder) -> Result<ParsedOrder, TicketError> {
+        let (job, ticket, spec) = self.parse_ticket_without_authorization(ctx, &order.ticket)?;
+        let upstream = &order.upstream_outputs;
+        let upstream_max = if spec.source.is_some() { LOTS_MAX as usize } else { 0 };
+        if order.index >= spec.lots() || upstream.len() > upstream_max || exceeds_input_limit(upstream) {
+            return Err(TicketError::InvalidBatch);
+        }
+        let release = Release::read(&spec.release, &*ctx.signature_verifier)?;
+        let inputs = spec.inputs.get(order.index as usize).into_iter().chain(upstream).copied();
+        Ok(ParsedOrder {
+            batch: BatchRef { job, index: order.index, identity: spec.identity(&ticket.id().author) },
+            blobs: std::iter::once(Pack { hash: release.blake3, size: release.size }).chain(inputs).collect(),
+            spec,
+        })
+    }
+
+    /// Parses the order for a batch on scheduled links, and verifies its ticket and release.
+    pub fn verify_order(&self, ctx: &Context, order: &BatchOrder) -> Result<ParsedOrder, TicketError> {
+        let (_, _, spec) = self.verify_ticket(ctx, &order.ticket)?;
+        Release::verify_for_resume(
+            &spec.release,
+            self.authority,
+            self.rollback_guard,
+            ctx.wall_time(),
+            &*ctx.signature_verifier,
+        )?;
+        self.parse_order(ctx, order)
     }
 
     /// Verifies and returns the release of a job's component.

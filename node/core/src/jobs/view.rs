@@ -1,7 +1,10 @@
 //! The job subsystem's read-only view of the rest of the node.
 
+use crate::context::Context;
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
+use crate::protocol::assignment::AssignmentMessage;
+use crate::standing::Standing;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall};
 use orbweave_state::membership::MemberState;
 use orbweave_trust::{Authority, RollbackGuard};
@@ -15,6 +18,7 @@ pub(crate) struct JobsView<'a> {
     /// This node's own labels.
     pub labels: &'a Labels,
     pub is_leaving: bool,
+    pub is_on_scheduled_links: bool,
     /// When this node learned that it had lost its database: the time at which a peer reported an incarnation
     /// that is missing from the database.
     pub database_loss_detected_at: Option<Wall>,
@@ -26,9 +30,27 @@ pub(crate) struct JobsView<'a> {
     pub mesh_queries: &'a dyn MeshQueries,
 }
 
+impl JobsView<'_> {
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        matches!(self.mesh_queries.member_state(node), MemberState::Alive | MemberState::Suspect)
+    }
+
+    /// Sends a message to the linked ground nodes of this zone, and to this node.
+    pub fn announce(&self, ctx: &mut Context, message: &AssignmentMessage) {
+        for (node, _) in self.nodes.iter().filter(|(_, info)| !info.is_scheduled()) {
+            if *node == ctx.me || self.mesh_queries.is_linked(*node) {
+                ctx.send_assignment_message(*node, message.clone());
+            }
+        }
+    }
+}
+
 /// Queries about the mesh that are computed on demand, because they are rarely needed.
 pub(crate) trait MeshQueries {
     fn member_state(&self, node: NodeId) -> MemberState;
+    fn is_linked(&self, node: NodeId) -> bool;
+    /// Returns the health of a node on scheduled links, or `None` for any other node.
+    fn scheduled_node_health(&self, node: NodeId) -> Option<Standing>;
     /// Returns whether a node is open, cordoned or drained.
     fn cordon_state(&self, node: NodeId) -> Service;
     /// Returns the free resources that a node reported, if the report is recent.

@@ -3,7 +3,6 @@
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::JobSpec;
-use crate::jobs::coordinator::JobCoordinator;
 use crate::jobs::view::JobsView;
 use crate::node_info::NodeInfo;
 use orbweave_model::NodeId;
@@ -12,16 +11,17 @@ use orbweave_scheduler::policy::Policy;
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_scheduler::zones::room;
 use orbweave_state::membership::MemberState;
+use orbweave_trust::Release;
 use std::sync::Arc;
 
 impl JobsView<'_> {
     /// Returns those of `nodes` that meet a job's requirements for workers.
     pub(super) fn filter_eligible_workers(
         &self,
-        coordinator: &JobCoordinator,
+        spec: &JobSpec,
+        release: &Release,
         nodes: Vec<(NodeId, &NodeInfo)>,
     ) -> Vec<NodeId> {
-        let Some(release) = &coordinator.release else { return Vec::new() };
         let candidate =
             |(node, info): &(NodeId, &'_ NodeInfo)| (*node, info.denies.clone().unwrap_or_default());
         let denied: Vec<(NodeId, Vec<String>)> = nodes.iter().map(candidate).collect();
@@ -33,7 +33,7 @@ impl JobsView<'_> {
                 ..Candidate::new(*node, &info.labels, info.capacity)
             })
             .collect();
-        let (policy, spec) = (Policy::default(), &coordinator.spec);
+        let policy = Policy::default();
         let need = Need {
             workload: "",
             slot: 0,
@@ -70,8 +70,6 @@ impl JobsView<'_> {
         spec: &JobSpec,
         require_report: bool,
     ) -> Vec<NodeId> {
-        let is_alive =
-            |node| matches!(self.mesh_queries.member_state(node), MemberState::Alive | MemberState::Suspect);
         let fits = |(node, info): &(&NodeId, &Arc<NodeInfo>)| {
             let has_capacity = || {
                 self.mesh_queries
@@ -79,7 +77,7 @@ impl JobsView<'_> {
                     .map_or(!require_report, |free| room(&free, &spec.need) > 0)
             };
             **node != ctx.me
-                && is_alive(**node)
+                && self.is_alive(**node)
                 && spec.requires.matches(&info.labels)
                 && self.mesh_queries.cordon_state(**node) == Service::Open
                 && has_capacity()

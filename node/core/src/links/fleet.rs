@@ -15,11 +15,11 @@ use crate::event::{Event, EventKind};
 use crate::io::Output;
 use crate::link_plan::Chart;
 use crate::node_info::NodeInfo;
-use orbweave_contact::{GroundStation, Moment, Satellite, allocation};
+use orbweave_contact::{EDGE_MS, GroundStation, Moment, Satellite, allocation};
 use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rank;
 use orbweave_state::membership::MemberState;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Maximum number of ground nodes (hosts) that a node on scheduled links is attached to at a time.
@@ -44,6 +44,8 @@ pub(super) struct SatelliteFleet {
     last_ground_node_selection_period_start: Wall,
     /// When this node last checked whether any node's scheduled pass has started.
     last_pass_check_at: Wall,
+    /// Nodes that may come into reach of this node before the next reallocation period.
+    rising_nodes: BTreeSet<NodeId>,
 }
 
 /// The state of another node on scheduled links.
@@ -232,13 +234,20 @@ impl Links {
         let me = ctx.me;
         let stations = self.satellite_fleet.live_stations(|node| node == me || view.queries.is_alive(node));
         let own_station = self.satellite_fleet.stations.get(&me);
-        let moment = Moment::at(at);
+        let (moment, next_moment) = (Moment::at(at), Moment::at(at + SAMPLE));
+        let mut rising = BTreeSet::new();
         let (mut dial, mut silences, mut reached) = (Vec::new(), Vec::new(), Vec::new());
         for (&node, other) in &self.satellite_fleet.scheduled_nodes {
             let is_linked = self.is_linked(node);
             if !is_linked && other.is_served_by_ground_node((me, node), view, &moment, own_station, &stations)
             {
                 dial.push(node);
+            } else if !is_linked
+                && own_station.is_some()
+                && other.link_schedule.satellite.is_some()
+                && other.is_served_by_ground_node((me, node), view, &next_moment, own_station, &stations)
+            {
+                rising.insert(node);
             }
             if view.queries.may_have_surrogates(node) {
                 reached.push((node, if is_linked { now } else { other.last_in_reach_at(now, &stations) }));
@@ -252,6 +261,7 @@ impl Links {
                 silences.push((node, silence));
             }
         }
+        self.satellite_fleet.rising_nodes = rising;
         for (node, silence) in silences {
             if let Some(other) = self.satellite_fleet.scheduled_nodes.get_mut(&node) {
                 other.silent_time_counter = silence;
@@ -270,8 +280,8 @@ impl Links {
         }
     }
 
-    /// Dials the nodes whose scheduled pass started since the last tick. This cannot wait for the next
-    /// reallocation period, because the pass may be over by then.
+    /// Dials the nodes whose pass started since the last tick. Waiting for the next reallocation period would
+    /// waste a part of the pass, or all of it.
     fn dial_starting_passes(&mut self, ctx: &mut Context, view: &LinksView<'_>, now: Wall) {
         let since = std::mem::replace(&mut self.satellite_fleet.last_pass_check_at, now);
         let moment = Moment::at(now);
@@ -280,8 +290,22 @@ impl Links {
                 && !self.is_linked(**node)
                 && other.is_served_by_ground_node((ctx.me, **node), view, &moment, None, &[])
         };
-        let due: Vec<NodeId> =
+        let mut due: BTreeSet<NodeId> =
             self.satellite_fleet.scheduled_nodes.iter().filter(is_due).map(|(node, _)| *node).collect();
+        let fleet = &self.satellite_fleet;
+        if !fleet.rising_nodes.is_empty() {
+            let stations = fleet.live_stations(|node| node == ctx.me || view.queries.is_alive(node));
+            // A link may open slightly after the satellite has risen.
+            let (own_station, moment) =
+                (fleet.stations.get(&ctx.me), Moment::at(now - Duration::from_millis(EDGE_MS)));
+            due.extend(fleet.rising_nodes.iter().filter(|node| {
+                let is_served = |other: &ScheduledNode| {
+                    other.is_served_by_ground_node((ctx.me, **node), view, &moment, own_station, &stations)
+                };
+                !self.is_linked(**node) && fleet.scheduled_nodes.get(node).is_some_and(is_served)
+            }));
+        }
+        self.satellite_fleet.rising_nodes.retain(|node| !due.contains(node));
         for peer in due {
             let addresses = view.nodes.get(&peer).map(|info| info.socket_addresses()).unwrap_or_default();
             ctx.emit(Output::Dial { peer, addresses });
@@ -328,9 +352,19 @@ impl Links {
         self.satellite_fleet.last_ground_node_selection_period_start = Wall(0);
     }
 
+    /// Dials a node as soon as it is in reach in this reallocation period. Called when its plan has changed.
+    pub fn expect_contact(&mut self, node: NodeId) {
+        self.satellite_fleet.rising_nodes.insert(node);
+    }
+
+    /// Returns the health of a node on scheduled links, or `None` for any other node.
+    pub fn scheduled_node_health(&self, node: NodeId) -> Option<Standing> {
+        self.satellite_fleet.scheduled_nodes.get(&node).map(|other| other.health)
+    }
+
     /// Returns whether a node on scheduled links is lost, or `None` for any other node.
     pub fn is_scheduled_node_lost(&self, node: NodeId) -> Option<bool> {
-        self.satellite_fleet.scheduled_nodes.get(&node).map(|other| other.health == Standing::Lost)
+        self.scheduled_node_health(node).map(|health| health == Standing::Lost)
     }
 
     /// Returns the state of a node on scheduled links, or `None` for any other node.

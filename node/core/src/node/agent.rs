@@ -117,6 +117,9 @@ impl Node {
         let is_fetched = outcome.is_ok();
         if self.with_agent(|agent, ctx, catalogue| agent.on_prefetched(ctx, catalogue, hash, is_fetched)) {
             self.with_zones(|zones, _, view| zones.on_component_fetched(view, hash));
+            for node in self.links.linked_scheduled_peers().collect::<Vec<_>>() {
+                self.retry_placement_on(node);
+            }
         }
         self.on_job_blob_fetched(hash, outcome);
         let has_contact = self.can_reach_other_nodes();

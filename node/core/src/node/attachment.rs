@@ -108,6 +108,7 @@ impl Node {
         let mut records: Vec<&Record> = store.of_kind(RecordKind::TRUST).collect();
         records.extend(store.rivals(RecordKind::CERTIFICATE, &key));
         records.extend(store.rivals(RecordKind::CORDON, &key));
+        records.extend(store.rivals(RecordKind::CONTACT_PLAN, &key));
         records.extend(store.get(&record_id(RecordKind::NODE, &key, peer)));
         records.extend(store.of_kind(RecordKind::SUMMARY));
         for name in names {

@@ -2,6 +2,7 @@
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
+use crate::contacts::Contacts;
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::message::JobMessage;
@@ -12,6 +13,8 @@ use crate::links::Links;
 use crate::node::Node;
 use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
+use crate::relay::Relay;
+use crate::standing::Standing;
 use crate::worker::Worker;
 use crate::zones::Zones;
 use orbweave_model::{Hash, Mono, NodeId, Resources, Selector, Wall, WorkloadName};
@@ -20,13 +23,21 @@ use orbweave_trust::{Authority, Certificate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The subsystems that share the view of jobs.
+pub(super) struct JobSubsystems<'a> {
+    pub jobs: &'a mut Jobs,
+    pub worker: &'a mut Worker,
+    pub contacts: &'a mut Contacts,
+    pub relay: &'a mut Relay,
+}
+
 impl Node {
     /// Calls `act` on the job coordinator, with a view of the rest of the node.
     pub(crate) fn with_jobs<T>(
         &mut self,
         act: impl FnOnce(&mut Jobs, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
-        let (jobs, worker, ctx, refs) = self.borrow_job_subsystems();
+        let (JobSubsystems { jobs, worker, .. }, ctx, refs) = self.borrow_job_subsystems();
         let refs = NodeStateForJobs { job_worker: Some(worker), ..refs };
         act(jobs, ctx, &refs.view())
     }
@@ -36,11 +47,13 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Worker, &mut Context, &JobsView<'_>) -> T,
     ) -> T {
-        let (_, worker, ctx, refs) = self.borrow_job_subsystems();
+        let (JobSubsystems { worker, .. }, ctx, refs) = self.borrow_job_subsystems();
         act(worker, ctx, &refs.view())
     }
 
-    fn borrow_job_subsystems(&mut self) -> (&mut Jobs, &mut Worker, &mut Context, NodeStateForJobs<'_>) {
+    pub(super) fn borrow_job_subsystems(
+        &mut self,
+    ) -> (JobSubsystems<'_>, &mut Context, NodeStateForJobs<'_>) {
         let refs = NodeStateForJobs {
             now: self.ctx.now.mono,
             is_disk_writable: self.ctx.disk.is_writable(),
@@ -57,7 +70,13 @@ impl Node {
             zones: &self.zones,
             job_worker: None,
         };
-        (&mut self.jobs, &mut self.job_worker, &mut self.ctx, refs)
+        let subsystems = JobSubsystems {
+            jobs: &mut self.jobs,
+            worker: &mut self.job_worker,
+            contacts: &mut self.contacts,
+            relay: &mut self.relay,
+        };
+        (subsystems, &mut self.ctx, refs)
     }
 
     pub(crate) fn on_job_message(&mut self, from: NodeId, message: JobMessage) {
@@ -73,6 +92,9 @@ impl Node {
             }
             JobMessage::Ran(job, batch, ran) => {
                 let (is_coordinator, key) = (self.jobs.is_coordinator_of(&job), (job, batch));
+                if from == self.ctx.me && self.relay.on_worker_response(&mut self.ctx, &key, &ran) {
+                    return;
+                }
                 let was_forwarded = self.with_worker(|worker, ctx, view| {
                     worker.on_batch_response(ctx, view, from, &key, &ran, is_coordinator)
                 });
@@ -98,6 +120,7 @@ impl Node {
 
     /// Passes the result of a blob fetch to the worker and the job coordinator.
     pub(crate) fn on_job_blob_fetched(&mut self, hash: Hash, outcome: &Result<(), String>) {
+        self.relay.on_blob_fetched(&self.ctx, hash, outcome.is_ok());
         self.with_worker(|worker, ctx, view| worker.on_blob_fetch_finished(ctx, view, hash, outcome.is_ok()));
         self.with_jobs(|jobs, ctx, view| jobs.on_blob_fetched(ctx, view, hash, outcome));
     }
@@ -108,6 +131,12 @@ impl Node {
         self.with_worker(Worker::tick);
     }
 
+    /// Returns the folder whose objects are the input of a job that this node runs, as `NAME` or `NAME/PREFIX`.
+    #[doc(hidden)]
+    pub fn job_input_folder(&self, job: &WorkloadName) -> Option<String> {
+        self.job_worker.input_folder(job)
+    }
+
     /// Returns job reports from this node's persisted state. If `name` is given, reports on that job;
     /// otherwise reports on the newest jobs that this node coordinates.
     pub fn jobs(&self, name: Option<&WorkloadName>) -> Vec<JobReport> {
@@ -115,7 +144,7 @@ impl Node {
     }
 }
 
-struct NodeStateForJobs<'a> {
+pub(super) struct NodeStateForJobs<'a> {
     now: Mono,
     /// Whether the disk accepts writes.
     is_disk_writable: bool,
@@ -135,12 +164,13 @@ struct NodeStateForJobs<'a> {
 }
 
 impl NodeStateForJobs<'_> {
-    fn view(&self) -> JobsView<'_> {
+    pub fn view(&self) -> JobsView<'_> {
         JobsView {
             authority: self.authority,
             rollback_guard: self.catalogue.rollback_guard(),
             labels: &self.own_node_info.labels,
             is_leaving: self.is_leaving,
+            is_on_scheduled_links: self.own_node_info.is_scheduled(),
             database_loss_detected_at: self.state_lost_at,
             nodes: self.nodes,
             gateways: self.zones.ranked_gateways(),
@@ -159,6 +189,14 @@ impl MeshQueries for NodeStateForJobs<'_> {
         } else {
             self.membership.state(node)
         }
+    }
+
+    fn is_linked(&self, node: NodeId) -> bool {
+        self.links.is_linked(node)
+    }
+
+    fn scheduled_node_health(&self, node: NodeId) -> Option<Standing> {
+        self.links.scheduled_node_health(node)
     }
 
     fn cordon_state(&self, node: NodeId) -> Service {

@@ -80,9 +80,11 @@ impl Node {
             if self.on_ground_node_link_up(peer) {
                 self.send_node_record(peer);
             }
-            return;
+            return self.with_relay(|relay, ctx, view| relay.on_radio_link_changed(ctx, view, peer, true));
         }
         if self.links.is_on_scheduled_links(peer) {
+            self.with_relay(|relay, ctx, view| relay.on_radio_link_changed(ctx, view, peer, true));
+            self.retry_placement_on(peer);
             self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             return self.send_node_record(peer);
         }
@@ -90,6 +92,7 @@ impl Node {
             self.send_node_record(peer);
             self.on_same_zone_link_up(peer, is_reconnect);
             self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
+            self.jobs.on_ground_link_up(&mut self.ctx, peer);
             self.membership.announce(self.ctx.now.mono, peer);
         } else if self.links.is_in_other_zone(peer) {
             self.send_node_record(peer);
@@ -153,6 +156,9 @@ impl Node {
         for id in self.record_sync.on_link_down(peer) {
             self.on_record_exchange_finished(id, false);
         }
+        if self.is_on_scheduled_links() || self.links.is_on_scheduled_links(peer) {
+            self.with_relay(|relay, ctx, view| relay.on_radio_link_changed(ctx, view, peer, false));
+        }
         if self.is_on_scheduled_links() {
             self.on_ground_node_link_down(peer);
         } else if self.links.is_on_scheduled_links(peer) {
@@ -192,7 +198,7 @@ impl Node {
     }
 
     pub(crate) fn on_node_info(&mut self, node: NodeId, body: &NodeRecordBody, published_at: Wall) {
-        let info = &body.info;
+        let info = &self.apply_contact_profile(node, body);
         let uses_swim = !info.is_scheduled() && !self.is_on_scheduled_links();
         if uses_swim {
             self.membership.set_known_generation(node, info.generation);

@@ -1,6 +1,7 @@
 //! Connects the placer, which offers vacant slots to nodes, and the reconcile queue to the rest of the node,
 //! and applies their decisions.
 
+use crate::durability::extension::DurabilityMessage;
 use crate::message::{Answer, Load};
 use crate::node::Node;
 use crate::placer::MEMBER_FLAP_WINDOW;
@@ -10,6 +11,8 @@ use orbweave_model::{NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::candidate::Candidate;
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::rivals::{Holding, Phase};
+use orbweave_state::record::RecordKind;
+use std::collections::BTreeSet;
 
 impl Node {
     /// Returns the placer's view of the rest of the node.
@@ -84,6 +87,7 @@ impl Node {
                     && self.can_fetch_component(best.node, &batch.0)
             });
             let Some(best) = best else {
+                self.stage_component_for_passes(&batch.0);
                 round.mark_unplaceable(batch);
                 continue;
             };
@@ -100,6 +104,43 @@ impl Node {
             || self.prefetch_components_for_peers(name).first() == Some(&true)
     }
 
+    /// Fetches the component of a workload that waits for a node on scheduled links, if this node may be the
+    /// next to meet such a node.
+    fn stage_component_for_passes(&mut self, name: &WorkloadName) {
+        let spec = self.catalogue.workloads().get(name).map(|desired| &desired.spec);
+        let Some(spec) = spec.filter(|spec| !spec.requires.is_empty() && spec.exclusive.is_none()) else {
+            return;
+        };
+        let is_awaited = |node: NodeId| {
+            self.nodes.get(&node).is_some_and(|info| spec.requires.matches(&info.labels))
+                && self.links.may_host_next_contact(&self.ctx, node, self.membership.alive())
+        };
+        if self.links.scheduled_nodes().any(is_awaited) {
+            self.prefetch_components_for_peers(name);
+        }
+    }
+
+    /// Places the vacant slots that a node on scheduled links may take without further delay, because its
+    /// contact is short.
+    pub(super) fn retry_placement_on(&mut self, node: NodeId) {
+        let Some(info) = self.nodes.get(&node) else { return };
+        let fits = |name: &WorkloadName| {
+            let requires = self.catalogue.workloads().get(name).map(|desired| &desired.spec.requires);
+            requires.is_some_and(|requires| !requires.is_empty() && requires.matches(&info.labels))
+        };
+        self.placer.retry_now(self.ctx.now.mono, node, fits);
+    }
+
+    /// Sends a node on scheduled links the workloads that it was offered. A reconciliation would take longer.
+    fn send_offered_workloads(&mut self, node: NodeId) {
+        for name in self.placer.workloads_offered_to(node).collect::<BTreeSet<_>>() {
+            for record in self.records.store().rivals(RecordKind::WORKLOAD, name.as_str()) {
+                let message = DurabilityMessage::SignedRecord(record.bytes().to_vec().into());
+                self.ctx.emit(super::voters::durability_message_output(node, &message));
+            }
+        }
+    }
+
     /// Handles a candidate's response to an offer.
     pub(crate) fn on_offer_response(&mut self, from: NodeId, response: &Answer) {
         let name = self.name(from);
@@ -107,6 +148,9 @@ impl Node {
             let kept = self.placer_view().active_slot_count();
             self.placer.on_hand_over_response(&mut self.ctx, from, &name, response, kept);
         } else if self.placer.on_offer_response(&mut self.ctx, from, &name, response) {
+            if self.links.is_on_scheduled_links(from) {
+                self.send_offered_workloads(from);
+            }
             self.sync_with(from);
         }
     }

@@ -198,6 +198,7 @@ impl Node {
                 self.nodes.remove(&node);
                 self.nodes_without_roster_support.remove(&node);
                 self.links.remove_link_plan(node);
+                self.contacts.set_profile(node, None, false);
                 self.partition_detector.clear_member_absence(node);
                 self.enqueue_workloads_claimed_by(node);
                 if node != self.ctx.me {
@@ -247,6 +248,11 @@ impl Node {
             RecordKind::CORDON => {
                 if let Ok(node) = id.key.parse::<NodeId>() {
                     self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
+                }
+            }
+            RecordKind::CONTACT_PLAN => {
+                if let Ok(node) = id.key.parse::<NodeId>() {
+                    self.resolve_contact_plan(node);
                 }
             }
             RecordKind::QUOTA => {
@@ -444,6 +450,7 @@ impl Node {
         self.own_node_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
         let body = self.own_node_info.encode_with(self.identity_tracker.own_incarnation);
         let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
+        let body = self.append_contact_settings(body);
         let body = self.append_can_admit_field(&body);
         self.publish_record(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }

@@ -1,5 +1,6 @@
 //! Node startup: creates a node from its configuration and persisted state.
 
+use super::contact_plans::OwnContactPlan;
 use super::reachability::AddressChangeLimiter;
 use super::{Node, NodeConfig, PersistedNodeState, Restored, StartError, refresh, restoring};
 use crate::agent::Agent;
@@ -139,6 +140,9 @@ impl Node {
         let mut node = Self {
             ctx,
             admission_key: config.admission,
+            own_contact_plan: OwnContactPlan::new(&info),
+            contacts: Default::default(),
+            relay: Default::default(),
             own_node_info: info,
             wire_version: config.speaks,
             gossip_enabled: config.gossip,

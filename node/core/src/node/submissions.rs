@@ -3,7 +3,7 @@
 use crate::context::AfterCommitAction;
 use crate::io::CommandId;
 use crate::leases::VoterChangeError;
-use crate::node::Node;
+use crate::node::{ContactProfileError, Node};
 use crate::protocol::body::WorkloadRecordBody;
 use crate::records::{AuthorisationError, AuthorisationView};
 use crate::workload::{SpecError, WorkloadSpec};
@@ -71,6 +71,8 @@ pub(crate) enum SubmitError {
     InvalidRelease(#[from] ReleaseError),
     #[error(transparent)]
     InvalidVoterChange(#[from] VoterChangeError),
+    #[error(transparent)]
+    InvalidContactPlan(#[from] ContactProfileError),
 }
 
 impl Node {
@@ -84,7 +86,9 @@ impl Node {
             );
         }
         if Record::peek_kind(bytes) == Some(RecordKind::JOB) {
-            return self.with_jobs(|jobs, ctx, view| jobs.submit(ctx, view, id, bytes));
+            return self.with_planning(|jobs, ctx, view, contacts| {
+                jobs.check_and_submit(ctx, view, contacts, id, bytes)
+            });
         }
         match self.validate_submission(bytes) {
             Ok(record) => self.stage_record(record, vec![AfterCommitAction::ReplyToCommand(id)]),
@@ -240,6 +244,9 @@ impl Node {
             self.validate_store_voters(&record, &spec)?;
             let name = record.id().key.parse::<WorkloadName>()?;
             self.validate_submitted_release(&name, &spec)?;
+        }
+        if record.id().kind == RecordKind::CONTACT_PLAN {
+            self.validate_contact_plan(&record)?;
         }
         if self.records.is_outdated(&self.ctx, &record) {
             let what = match record.id().kind {

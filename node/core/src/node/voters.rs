@@ -152,7 +152,8 @@ impl Node {
 
     /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
     pub(crate) fn on_durability_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
-        if !self.supports_rosters() {
+        let is_record = matches!(message, DurabilityMessage::SignedRecord(_));
+        if !self.supports_rosters() && !(is_record && self.wire_version == WireVersion::Current) {
             return false;
         }
         self.remote_voters.on_message_received(self.ctx.now.mono, from);

@@ -121,6 +121,22 @@ impl Placer {
         self.vacancies.iter().map(|((name, _), _)| name)
     }
 
+    /// Makes the vacant slots of the selected workloads due, unless an offer is pending, and forgets that
+    /// `node` refused them.
+    pub fn retry_now(&mut self, now: Mono, node: NodeId, is_selected: impl Fn(&WorkloadName) -> bool) {
+        let selected = self
+            .vacancies
+            .iter()
+            .filter(|((name, _), vacancy)| vacancy.pending_offer.is_none() && is_selected(name));
+        for batch in selected.map(|(batch, _)| batch.clone()).collect::<Vec<_>>() {
+            self.vacancies.update(&batch, |vacancy| {
+                vacancy.refusals_by_node.remove(&node);
+                vacancy.last_refuser_with_outdated_records = None;
+                (vacancy.next_attempt_at, vacancy.attempt_count) = (now, 0);
+            });
+        }
+    }
+
     /// Returns the workloads whose vacant slots were recently offered to `node`.
     pub fn workloads_offered_to(&self, node: NodeId) -> impl Iterator<Item = &WorkloadName> {
         self.vacancies

@@ -53,7 +53,9 @@ impl Vacancy {
 
     /// Returns whether the slots were recently offered to `node`.
     pub(super) fn was_offered_to(&self, node: NodeId) -> bool {
-        self.refusals_by_node.contains_key(&node) || self.offered_to() == Some(node)
+        self.refusals_by_node.contains_key(&node)
+            || self.offered_to() == Some(node)
+            || self.last_refuser_with_outdated_records == Some(node)
     }
 
     /// Marks each candidate that refused recently with the reason for its refusal.

@@ -4,6 +4,7 @@
 use crate::claim::Claim;
 use crate::messaging::Topics;
 use crate::node_info::{Life, NodeInfo};
+use crate::protocol::contact_profile::{ContactProfile, ContactSettings};
 use crate::protocol::register::StoreVoters;
 use crate::protocol::support::has_roster_support;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
@@ -22,6 +23,10 @@ pub(crate) struct NodeRecordBody {
     pub incarnation: Option<Life>,
     /// Whether the record's author supports rosters, and so takes part in electing new voters.
     pub supports_rosters: bool,
+    /// The node's contact settings, or `None` if it runs an older release.
+    pub contact_settings: Option<ContactSettings>,
+    /// The node's contact plan, with its capacity.
+    pub contact_profile: Option<Arc<ContactProfile>>,
     /// The node's well-formed addresses.
     pub addresses: Arc<[SocketAddr]>,
     certificate: OnceLock<Arc<Certificate>>,
@@ -32,7 +37,11 @@ impl NodeRecordBody {
         record.read(|body| {
             let info = NodeInfo::decode(body)?;
             let addresses = info.socket_addresses().into();
+            let contact_settings = ContactSettings::of_node_record(body);
+            let capacity = contact_settings.and_then(|settings| settings.capacity).unwrap_or_default();
             Ok(Self {
+                contact_settings,
+                contact_profile: info.plan.clone().map(|plan| Arc::new(ContactProfile { plan, capacity })),
                 info: Arc::new(info),
                 incarnation: Life::decode(body)?,
                 supports_rosters: has_roster_support(body),

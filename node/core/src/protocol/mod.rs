@@ -3,8 +3,10 @@
 //! makes no decisions.
 
 pub mod allotment;
+pub(crate) mod assignment;
 pub(crate) mod body;
 pub mod claim;
+pub(crate) mod contact_profile;
 pub mod cordon;
 pub mod entry;
 pub mod event;

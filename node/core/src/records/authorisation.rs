@@ -10,6 +10,7 @@ use crate::durability::VoterChangeRequest;
 use crate::durability::roster::Roster;
 use crate::node_info::NodeInfo;
 use crate::protocol::body::{self, NodeRecordBody, WorkloadRecordBody};
+use crate::protocol::contact_profile::ContactProfile;
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use crate::summary::Summary;
@@ -47,6 +48,8 @@ pub(crate) enum AuthorisationError {
     MayNotDeploy,
     #[error("the author is not authorised to cordon or drain nodes")]
     MayNotCordon,
+    #[error("the author is not authorised to set contact plans")]
+    MayNotSetContactPlans,
     #[error("the author is not authorised to set quotas")]
     MayNotSetQuotas,
     #[error("the author is not authorised to set secrets")]
@@ -97,9 +100,11 @@ pub(crate) enum AuthorisationError {
 /// Returns the role that the author of a record needs, for the record kinds that users sign.
 fn required_role(kind: RecordKind) -> Option<Roles> {
     match kind {
-        RecordKind::WORKLOAD | RecordKind::CORDON | RecordKind::SECRET | RecordKind::VOTER_CHANGE_REQUEST => {
-            Some(Roles::OPERATE)
-        }
+        RecordKind::WORKLOAD
+        | RecordKind::CORDON
+        | RecordKind::CONTACT_PLAN
+        | RecordKind::SECRET
+        | RecordKind::VOTER_CHANGE_REQUEST => Some(Roles::OPERATE),
         RecordKind::QUOTA | RecordKind::CERTIFICATE => Some(Roles::ADMIT),
         _ => None,
     }
@@ -169,6 +174,11 @@ impl AuthorisationView<'_> {
                 require_role(Roles::OPERATE, AuthorisationError::MayNotCordon)?;
                 key.parse::<NodeId>()?;
                 Cordon::decode(record.body()).map(drop).map_err(Into::into)
+            }
+            RecordKind::CONTACT_PLAN => {
+                require_role(Roles::OPERATE, AuthorisationError::MayNotSetContactPlans)?;
+                key.parse::<NodeId>()?;
+                record.read(ContactProfile::decode).map(drop).map_err(Into::into)
             }
             RecordKind::QUOTA => {
                 require_role(Roles::ADMIT, AuthorisationError::MayNotSetQuotas)?;

@@ -85,6 +85,10 @@ impl Worker {
         self.known_jobs.get(job).map(|known| known.ticket.as_slice())
     }
 
+    pub fn input_folder(&self, job: &WorkloadName) -> Option<String> {
+        self.known_jobs.get(job)?.options.input_folder.clone()
+    }
+
     /// Handles a job coordinator's request to run a batch on this node.
     pub fn on_run_request(
         &mut self,
@@ -124,7 +128,7 @@ impl Worker {
             ));
         }
         let known = self.known_jobs.get(&key.0).ok_or(Ran::Unknown)?;
-        if !view.may_dispatch(from, &known.spec) || key.1 >= known.spec.lots() {
+        if !(from == ctx.me || view.may_dispatch(from, &known.spec)) || key.1 >= known.spec.lots() {
             return Err(Ran::Unable("the sender is not allowed to dispatch this batch".to_owned()));
         }
         let (now, stewards) = (ctx.now.mono, &known.spec.stewards);

@@ -81,6 +81,10 @@ impl Jobs {
         }
         let worker = leadership.unassign_batch(batch);
         let is_finished = leadership.concluded_batches.len() as u64 == u64::from(spec.lots());
+        if let Some(ended) = leadership.scheduled.by_index.remove(&batch) {
+            self.concluded_assignments.push((ended.assignment.batch, ended.assignment.worker, ended.cost));
+            self.plan_no_later_than(ctx.now.mono);
+        }
         if let Some(worker) = worker {
             ctx.send(worker, JobMessage::Over(name.clone(), batch));
         }
@@ -95,14 +99,15 @@ impl Jobs {
     }
 
     /// Handles a worker's receipt for a batch. The receipt is proposed as the final result only after the
-    /// batch's output has been fetched, because the worker may disappear at any time.
+    /// batch's output has been fetched, because the worker may disappear at any time. The output of a worker on
+    /// scheduled links is fetched from the `station` that downloaded it.
     pub(super) fn on_receipt(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
-        name: &WorkloadName,
-        batch: u32,
+        (name, batch): (&WorkloadName, u32),
         bytes: ByteVec,
+        station: Option<NodeId>,
     ) {
         let opened = Receipt::open(&bytes, ctx.mesh, name, &*ctx.signature_verifier);
         let Ok((worker, receipt)) = opened else { return };
@@ -126,8 +131,13 @@ impl Jobs {
         {
             let incoming =
                 PendingConclusion::ProposeReceipt { job: name.clone(), batch, worker, receipt: bytes };
-            if !self.fetch_output_and_defer_conclusion(ctx, name, worker, receipt.output, incoming)
-                && let Some((leadership, _)) = self.leadership_mut(name)
+            if !self.fetch_output_and_defer_conclusion(
+                ctx,
+                name,
+                station.unwrap_or(worker),
+                receipt.output,
+                incoming,
+            ) && let Some((leadership, _)) = self.leadership_mut(name)
             {
                 // The worker will send the receipt again.
                 leadership.output_fetches_in_progress.remove(&(batch, worker));

@@ -1,17 +1,39 @@
 //! Dispatches the batches of a job: to the leader's own node first, then to the less busy of two random
-//! nodes. A worker's window grows with each batch that it finishes, until it reports that it is busy.
+//! nodes. Nodes that hold a large input go before all others. A worker's window grows with each batch that it finishes, until it reports that it is busy.
 
-use super::{DispatchedBatch, REFUSED_DISPATCH_ROUNDS_MAX};
+use super::{DispatchedBatch, Leadership, REFUSED_DISPATCH_ROUNDS_MAX};
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::message::JobMessage;
 use crate::job::outcome::Conclusion;
+use crate::job::ticket::JobSpec;
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::JobCoordinator;
 use crate::jobs::view::JobsView;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
 use rand::RngExt;
+
+/// Size from which an input is worth running its batch on a node that has it.
+const LARGE_INPUT_BYTES_MIN: u64 = 256 * 1024;
+
+impl Leadership {
+    /// Returns the nodes that hold a batch's input, if it is large: the worker that wrote it, and then the
+    /// coordinators that store it.
+    fn input_holders(&self, spec: &JobSpec, batch: u32) -> Vec<Vec<NodeId>> {
+        let upstream =
+            self.source_job_outputs.input_for_batch(spec, batch).and_then(Result::ok).unwrap_or_default();
+        let bytes = spec.inputs.get(batch as usize).into_iter().chain(&upstream).map(|pack| pack.size);
+        match &spec.source {
+            _ if bytes.fold(0, u64::saturating_add) < LARGE_INPUT_BYTES_MIN => Vec::new(),
+            Some(source) if upstream.len() == 1 => {
+                vec![self.source_job_outputs.writer_of(batch).into_iter().collect(), source.stewards.clone()]
+            }
+            Some(source) => vec![source.stewards.clone()],
+            None => vec![spec.stewards.clone()],
+        }
+    }
+}
 
 impl Jobs {
     /// Dispatches as many ready batches as the workers' windows allow.
@@ -46,18 +68,27 @@ impl Jobs {
             return;
         }
         let mut workers = self.eligible_workers(ctx, view, coordinator);
-        if workers.is_empty() {
+        let needs_scheduled =
+            workers.is_empty() && view.scheduled_nodes_with_labels(&coordinator.spec).next().is_some();
+        if workers.is_empty() && !needs_scheduled {
             let is_backing_off = |node: &NodeId| {
                 leadership.refusing_workers_skipped_until.get(node).is_some_and(|until| *until > now)
             };
             workers = view.gateways_for_forwarding(&coordinator.spec);
             workers.retain(|node| !is_backing_off(node));
         }
+        if let Some((leadership, _)) = self.leadership_mut(name) {
+            leadership.scheduled.needs_workers = needs_scheduled;
+            if needs_scheduled {
+                let review_at = leadership.scheduled.review_at;
+                return self.plan_no_later_than(review_at.max(now));
+            }
+        }
         if workers.is_empty() {
             return self.handle_no_available_workers(ctx, name);
         }
         loop {
-            let Some((leadership, _)) = self.leadership_mut(name) else { return };
+            let Some((leadership, spec)) = self.leadership_mut(name) else { return };
             leadership.is_refused_by_all_workers = false;
             let Some(batch) = leadership.batches_ready_to_dispatch.first().copied() else { return };
             let has_capacity = |worker: &NodeId| {
@@ -66,9 +97,13 @@ impl Jobs {
                     .get(worker)
                     .is_none_or(|w| w.batches_in_flight < w.batches_in_flight_max && w.paused_until <= now)
             };
-            let ready: Vec<NodeId> = workers.iter().copied().filter(has_capacity).collect();
+            let mut ready: Vec<NodeId> = workers.iter().copied().filter(has_capacity).collect();
             if ready.is_empty() {
                 return;
+            }
+            let holds_input = |tier: &Vec<NodeId>| ready.iter().any(|worker| tier.contains(worker));
+            if let Some(holders) = leadership.input_holders(spec, batch).into_iter().find(holds_input) {
+                ready.retain(|worker| holders.contains(worker));
             }
             let used = |worker: &NodeId| {
                 leadership.worker_windows.get(worker).map_or(0, |window| window.batches_in_flight)
@@ -164,6 +199,11 @@ impl Jobs {
                     .is_none_or(|until| *until <= ctx.now.mono)
         };
         let all = view.nodes.iter().filter(|(node, _)| is_available(node));
-        view.filter_eligible_workers(coordinator, all.map(|(node, info)| (*node, &**info)).collect())
+        let Some(release) = &coordinator.release else { return Vec::new() };
+        view.filter_eligible_workers(
+            &coordinator.spec,
+            release,
+            all.map(|(node, info)| (*node, &**info)).collect(),
+        )
     }
 }

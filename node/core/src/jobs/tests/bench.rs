@@ -51,6 +51,14 @@ impl MeshQueries for Zone {
         if self.unreachable.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }
 
+    fn is_linked(&self, node: NodeId) -> bool {
+        !self.unreachable.contains(&node)
+    }
+
+    fn scheduled_node_health(&self, _: NodeId) -> Option<crate::standing::Standing> {
+        None
+    }
+
     fn cordon_state(&self, node: NodeId) -> Service {
         if self.cordoned.contains(&node) { Service::Cordoned } else { Service::Open }
     }
@@ -95,6 +103,7 @@ fn view<'a>(
         rollback_guard: guard,
         labels,
         is_leaving: false,
+        is_on_scheduled_links: false,
         database_loss_detected_at: None,
         nodes: &zone.nodes,
         gateways: &[],

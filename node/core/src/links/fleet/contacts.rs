@@ -2,6 +2,7 @@
 //! link to it.
 
 use super::{CONTACT_LOOKAHEAD, HOSTS, SAMPLE, ScheduledNode};
+use crate::context::Context;
 use crate::links::Links;
 use orbweave_contact::{Contact, DelayRange, GroundStation, Moment, Window, allocation};
 use orbweave_model::{NodeId, Wall};
@@ -16,6 +17,29 @@ const PREDICTED_CONTACTS_MAX: usize = 16;
 const PROPAGATION_DELAY_US_MAX: u64 = 15_000;
 
 impl Links {
+    /// Returns whether this node may be a host in the next contact of `node`. For an orbit, any station may.
+    pub fn may_host_next_contact(
+        &self,
+        ctx: &Context,
+        node: NodeId,
+        alive: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let fleet = &self.satellite_fleet;
+        let Some(plan) = fleet.scheduled_nodes.get(&node).map(|other| &other.link_schedule) else {
+            return false;
+        };
+        let is_host = |host: Option<NodeId>| match host {
+            Some(host) => host == ctx.me,
+            None => rank::is_placer(ctx.me, &node.short(), 0, alive, HOSTS, |_| true),
+        };
+        (plan.satellite.is_some() && fleet.stations.contains_key(&ctx.me))
+            || plan
+                .passes
+                .iter()
+                .find(|pass| pass.ends > ctx.wall_time())
+                .is_some_and(|pass| is_host(pass.host))
+    }
+
     /// Returns the next contacts between a node on scheduled links and its hosts, considering only hosts in
     /// `alive`.
     ///
