@@ -115,6 +115,18 @@ pub const PROVIDES: &str = "orbweave.dev/provides";
 /// The prefix of the node labels that advertise a directory available to workloads. The directory's name
 /// follows the prefix.
 pub const HAS_FOLDER: &str = "orbweave.dev/folder/";
+
+/// The node label that marks support for jobs whose input is a directory. Older nodes would run such a job
+/// with empty input. No directory can have this name, and older releases hide labels with this prefix.
+#[doc(hidden)]
+pub const FOLDER_INPUT_LABEL: &str = "orbweave.dev/folder/.job-input";
+
+/// Returns the labels that a node needs to run a job whose input is `NAME` or `NAME/PREFIX`.
+#[doc(hidden)]
+pub fn input_folder_labels(input_folder: &str) -> [String; 2] {
+    let name = input_folder.split_once('/').map_or(input_folder, |(name, _)| name);
+    [format!("{HAS_FOLDER}{name}"), FOLDER_INPUT_LABEL.to_owned()]
+}
 /// The node label that indicates support for mounting files into guests. On older nodes, guests would find no
 /// files.
 pub const HAS_FILES: &str = "orbweave.dev/files";

@@ -30,6 +30,9 @@ pub enum ContactProfileError {
     /// The node runs an older release.
     #[error("the node runs an older release, which accepts no contact plan from an operator: upgrade it")]
     OutdatedNode,
+    /// The plan in effect was written later.
+    #[error("the node already has a plan that was written later, at {0} UTC: check this machine's clock")]
+    Superseded(Wall),
 }
 
 /// A contact profile, with the time at which it was written.
@@ -183,6 +186,12 @@ impl Node {
             node.and_then(|node| self.nodes.get_key_value(&node)).ok_or(ContactProfileError::UnknownNode)?;
         if self.contacts.is_outdated(*node) {
             return Err(ContactProfileError::OutdatedNode);
+        }
+        let published = self.node_record_of(*node).and_then(|record| NodeRecordBody::from_record(record).ok());
+        let published_at = published.and_then(|body| body.contact_settings?.plan_written_at);
+        let sent_at = self.operator_profile(*node, info.is_scheduled()).map(|(_, written_at)| written_at);
+        if let Some(later) = published_at.max(sent_at).filter(|at| *at > record.hlc().wall) {
+            return Err(ContactProfileError::Superseded(later));
         }
         if profile.plan.is_scheduled() == info.is_scheduled() {
             Ok(())
