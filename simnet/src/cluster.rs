@@ -3,6 +3,8 @@
 mod admission;
 pub(crate) mod adversary;
 mod clones;
+pub(crate) mod contact_setup;
+mod contact_transfers;
 mod control;
 pub(crate) mod data;
 mod event;
@@ -30,6 +32,8 @@ use crate::trace::OutputHasher;
 use crate::transfer::{TransferCompletionTimer, Transfers};
 use crate::world::World;
 use adversary::Adversary;
+use contact_setup::JobShape;
+use contact_transfers::ContactTransfers;
 use data::StorageClients;
 use event::HostEvent;
 use exclusive_counters::ExclusiveWorkCounters;
@@ -120,6 +124,9 @@ pub struct Cluster {
     pub(crate) gossip: Gossip,
     pub(crate) bytes_interner: BytesInterner,
     pub(crate) blob_transfers: Transfers,
+    pub(crate) contact_transfers: ContactTransfers,
+    /// The running time and output size of jobs, by name, where they differ from the default.
+    pub(crate) job_shapes: BTreeMap<String, JobShape>,
     /// Blobs that belong to jobs.
     pub(crate) job_blobs: BTreeSet<Hash>,
     pub(crate) exclusive_work_counters: ExclusiveWorkCounters,
@@ -187,6 +194,8 @@ impl Cluster {
             reconciliation_streams: BTreeMap::new(),
             bytes_interner: BytesInterner::default(),
             blob_transfers: Transfers::default(),
+            contact_transfers: ContactTransfers::default(),
+            job_shapes: BTreeMap::new(),
             job_blobs: BTreeSet::new(),
             exclusive_work_counters: ExclusiveWorkCounters::default(),
             message_log: MessageLog::default(),

@@ -9,18 +9,21 @@ pub type WallClock = Rc<dyn Fn() -> f64>;
 #[derive(Default)]
 pub(crate) struct ProcessingTimer {
     clock: Option<WallClock>,
+    /// The only host whose node is measured, or `None` for all hosts.
+    pub only_host: Option<usize>,
     total_seconds: f64,
 }
 
 impl ProcessingTimer {
     /// Creates a timer that measures with `clock`.
     pub fn with_clock(clock: WallClock) -> Self {
-        Self { clock: Some(clock), total_seconds: 0.0 }
+        Self { clock: Some(clock), only_host: None, total_seconds: 0.0 }
     }
 
-    /// Calls `decide` and adds its duration to the total.
-    pub fn measure(&mut self, decide: impl FnOnce()) {
-        let Some(clock) = &self.clock else { return decide() };
+    /// Calls `decide` on behalf of a host and adds its duration to the total.
+    pub fn measure(&mut self, host: usize, decide: impl FnOnce()) {
+        let is_measured = self.only_host.is_none_or(|only| only == host);
+        let Some(clock) = self.clock.as_ref().filter(|_| is_measured) else { return decide() };
         let start = clock();
         decide();
         self.total_seconds += clock() - start;

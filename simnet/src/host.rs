@@ -4,6 +4,7 @@ use crate::clock::ClockModel;
 use crate::dice::Dice;
 use crate::disk::Disk;
 use crate::peer_links::PeerLinks;
+use orbweave_core::contacts::LinkCapacity;
 use orbweave_core::link_plan::LinkPlan;
 use orbweave_core::{Event, Input, Node};
 use orbweave_model::{Hash, InstanceId, Labels, Mono, NodeId, Now, Resources, WorkloadName};
@@ -134,6 +135,12 @@ pub struct Host {
     /// The peers to which the host has a link, with their incarnations.
     pub(crate) links: PeerLinks,
     pub(crate) stored_blobs: BTreeSet<Hash>,
+    /// The length of the stored prefix of each incomplete blob. Like complete blobs, these survive restarts.
+    pub(crate) partial_blobs: BTreeMap<Hash, u64>,
+    /// The blobs that a resumable transfer is fetching.
+    pub(crate) transferring_blobs: BTreeSet<Hash>,
+    /// The capacity that the host's contacts file states.
+    pub(crate) link_capacity: Option<LinkCapacity>,
     /// Job blobs that the node allows peers to fetch.
     pub(crate) shared_job_blobs: BTreeSet<Hash>,
     /// Hashes of the components that have been compiled.
@@ -175,6 +182,9 @@ impl Host {
             clock_set_at: Mono(0),
             links: PeerLinks::default(),
             stored_blobs: BTreeSet::new(),
+            partial_blobs: BTreeMap::new(),
+            transferring_blobs: BTreeSet::new(),
+            link_capacity: None,
             shared_job_blobs: BTreeSet::new(),
             compiled_components: BTreeSet::new(),
             queued_inputs: VecDeque::new(),

@@ -30,6 +30,8 @@ mod disk;
 pub mod emulate;
 mod executor;
 mod fault;
+#[doc(hidden)]
+pub mod fleet;
 mod gossip;
 mod history;
 mod host;
@@ -51,6 +53,8 @@ use orbweave_links::lookup;
 
 pub use clock::ClockModel;
 pub use cluster::Cluster;
+#[doc(hidden)]
+pub use cluster::contact_setup::JobShape;
 pub use disk::{Disk, DiskModel};
 pub use executor::ExecutorModel;
 pub use fault::Faults;

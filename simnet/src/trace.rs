@@ -1,6 +1,7 @@
 //! Hashes all node outputs. Only fixed-size fields and wire bytes are hashed, so the result is the same on
 //! every machine.
 
+use orbweave_core::contacts::Transfer;
 use orbweave_core::durability::StoreEvent;
 use orbweave_core::io::Write;
 use orbweave_core::messages::MessageOutput;
@@ -146,6 +147,17 @@ impl OutputHasher {
         self.add_u64(time.0);
         self.add_u64(u64::from(host));
         self.add_tag(24).add_bytes(format!("{output:?}").as_bytes());
+        self.flush_if_full();
+    }
+
+    /// Adds a transfer request of a host's node to the hash.
+    pub fn add_transfer(&mut self, time: Mono, host: u32, transfer: &Transfer) {
+        self.output_count += 1;
+        self.add_u64(time.0);
+        self.add_u64(u64::from(host));
+        self.add_tag(25).add_id(transfer.hash.as_bytes()).add_id(transfer.from.as_bytes());
+        self.add_u64(transfer.size);
+        self.add_u64(transfer.bytes_max);
         self.flush_if_full();
     }
 

@@ -75,6 +75,7 @@ impl Cluster {
         };
         let node = Node::new(config, host.disk.restored(), host.now(time));
         host.node = Some(node.expect("the host's genesis document and certificate are valid"));
+        self.load_contacts_file(i);
         self.open_endpoint(i);
         self.start_storage_client(i);
         self.observe(i, &Observed::Started);
@@ -104,6 +105,7 @@ impl Cluster {
         host.instances.clear();
         host.lots.clear();
         host.shared_job_blobs.clear();
+        host.transferring_blobs.clear();
         host.queued_inputs.clear();
         self.abort_transfers(i);
         self.drop_all_links(i);

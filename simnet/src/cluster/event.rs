@@ -1,11 +1,12 @@
 //! The events that a host schedules for itself. [`step`](super::step) dispatches them when they are due.
 
 use orbweave_core::ExecutorEvent;
+use orbweave_core::contacts::Transfer;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::io::{LotOutput, SyncId};
 use orbweave_core::messages::{DeliveryId, MessageId};
 use orbweave_core::register::StoreOutcome;
-use orbweave_model::{Hash, InstanceId, WorkloadName};
+use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 
 /// A delayed event on a host.
 #[derive(Debug)]
@@ -13,6 +14,8 @@ pub(crate) enum HostEvent {
     /// A disk transaction has finished.
     DiskSynced,
     BlobFetched(Hash, Result<(), String>),
+    /// A step of a resumable transfer to the host has ended.
+    TransferStep(Box<ActiveTransfer>),
     ComponentCompiled(Hash),
     InstanceStateChanged(InstanceId, ExecutorEvent),
     /// An instance of exclusive work increments its counter.
@@ -43,6 +46,19 @@ pub(crate) enum HostEvent {
     TransportTimer,
     /// A peer responded with a renewed certificate.
     CertificateRenewed(Vec<u8>),
+}
+
+/// A resumable transfer in progress.
+#[derive(Debug)]
+pub(crate) struct ActiveTransfer {
+    pub request: Transfer,
+    /// The sending host and its incarnation, if the transfer needs a link and had one at its start.
+    pub sender: Option<(usize, u32)>,
+    pub received_bytes: u64,
+    /// The bytes that arrive at the end of the current step.
+    pub step_bytes: u64,
+    /// When the sender last responded.
+    pub advanced_at: Mono,
 }
 
 /// A scheduled action of a host's storage client.

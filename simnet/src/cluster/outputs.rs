@@ -15,8 +15,8 @@ use std::time::Duration;
 const START_FAILURE_REASON: &str = "the instance cannot start on this host";
 /// Environment variable that makes an instance fail to start on every host.
 pub(crate) const START_FAILURE_ENV_VAR: &str = "BAD";
-/// Duration of one task of a job.
-const TASK_DURATION: Duration = Duration::from_millis(20);
+/// Duration and output size of one task of a job that has no shape of its own.
+const TASK_COST_DEFAULT: (Duration, u64) = (Duration::from_millis(20), 64);
 /// Number of round trips per blob fetch: one for the request and one for the end of the response.
 const FETCH_ROUND_TRIPS: u32 = 2;
 
@@ -172,13 +172,19 @@ impl Cluster {
         };
         let has_inputs = needs.iter().all(has);
         let rounds = (run.tasks.len() as u32).div_ceil(run.width.max(1));
-        let took = self.faults.executor.sample_start_time(&mut self.hosts[i].rng) + TASK_DURATION * rounds;
+        let shape = self.job_shapes.get(run.job.as_str());
+        let (task_time, task_bytes) =
+            shape.map_or(TASK_COST_DEFAULT, |shape| (shape.running_time, shape.output_bytes));
+        let took = self.faults.executor.sample_start_time(&mut self.hosts[i].rng) + task_time * rounds;
         let key = (run.job.clone(), run.lot);
         self.hosts[i].lots.insert(key.clone(), self.time);
         let outcome = if has_inputs {
             // Each execution produces a different output, which reveals whose result was accepted.
             let output = Hash::of(format!("{} {:?} {i} {:?}", run.job, run.tasks, self.time).as_bytes());
-            Ok(LotOutput { output: Pack { hash: output, size: 64 * run.tasks.len() as u64 }, failed: 0 })
+            Ok(LotOutput {
+                output: Pack { hash: output, size: task_bytes * run.tasks.len() as u64 },
+                failed: 0,
+            })
         } else {
             Err("no reachable provider has the batch's component or input".to_owned())
         };

@@ -63,7 +63,7 @@ impl Cluster {
             );
             let now = host.now(self.time);
             if let Some(node) = host.node.as_mut() {
-                self.processing_timer.measure(|| node.handle_timeout(now));
+                self.processing_timer.measure(i as usize, || node.handle_timeout(now));
             }
             self.drain_outputs(i as usize);
         } else {
@@ -115,6 +115,7 @@ impl Cluster {
                 }
                 self.feed(i, Input::Blob { hash, outcome });
             }
+            HostEvent::TransferStep(transfer) => self.advance_contact_transfer(i, transfer),
             HostEvent::ComponentCompiled(hash) => drop(self.hosts[i].compiled_components.insert(hash)),
             HostEvent::InstanceStateChanged(instance, event) => {
                 let Some(known) = self.hosts[i].instances.get_mut(&instance) else { return };
@@ -189,7 +190,7 @@ impl Cluster {
         }
         let Some(node) = host.node.as_mut() else { return };
         let leaves = matches!(input, Input::Leave);
-        self.processing_timer.measure(|| node.handle(now, input));
+        self.processing_timer.measure(i, || node.handle(now, input));
         if leaves {
             self.observe(i, &Observed::Leaving);
         }
@@ -214,6 +215,10 @@ impl Cluster {
                 StoreEvent::Completed { id, result } => self.on_store_response(i, id, result),
                 StoreEvent::FetchObject(fetch) => self.fetch_object(i, &fetch),
             }
+        }
+        while let Some(transfer) = self.hosts[i].node.as_mut().and_then(|node| node.poll_transfer()) {
+            self.output_trace.add_transfer(self.time, i as u32, &transfer);
+            self.start_contact_transfer(i, transfer);
         }
         self.observe(i, &Observed::Settled);
         self.exit_if_duplicate(i);

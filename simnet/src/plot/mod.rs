@@ -15,6 +15,10 @@ mod marks;
 mod panels;
 mod recording;
 mod style;
+mod time_to_result;
+
+#[doc(hidden)]
+pub use time_to_result::render_time_to_result;
 
 use crate::run::{Report, Run};
 use crate::schedule::Schedule;

@@ -28,7 +28,7 @@ pub(super) fn build_cluster(schedule: &Schedule, seed: u64) -> Cluster {
     let faults = Faults { link: link_model(net.inside), gossip, ..defaults };
     let links = super::satellites::add_satellite_links(schedule, &plans, build_topology(net, site));
     let mut cluster = Cluster::across(links, hosts, seed, faults);
-    super::satellites::preload_satellite_records(&mut cluster, schedule);
+    cluster.preload_satellite_records();
     cluster
 }
 

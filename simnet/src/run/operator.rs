@@ -176,6 +176,7 @@ impl ActiveRun {
         let host = &mut self.cluster.hosts[i];
         host.disk = Disk::default();
         host.stored_blobs.clear();
+        host.partial_blobs.clear();
     }
 
     /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could

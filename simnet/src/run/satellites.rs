@@ -1,23 +1,18 @@
-//! Sets up simulated satellites: builds their links, stores their initial node records on the ground hosts,
-//! and tracks their time in contact.
+//! Sets up simulated satellites: builds their links, and tracks their time in contact.
 
 use crate::cluster::Cluster;
 use crate::link::{Body, SkyLinks, Topology};
-use crate::schedule::{Place, Schedule};
+use crate::schedule::Schedule;
 use crate::world::BEGIN;
 use orbweave_core::EventKind;
 use orbweave_core::link_plan::LinkPlan;
-use orbweave_core::node_info::NodeInfo;
-use orbweave_model::{Hlc, Mono};
-use orbweave_state::record::{Record, RecordKind};
+use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Margin by which satellite contacts are computed beyond the latest possible end of a run.
 const CONTACT_HORIZON_MARGIN: Duration = Duration::from_secs(120);
-/// Age that the satellites' preloaded node records have at the start of a run.
-const PRELOADED_RECORD_AGE: Duration = Duration::from_secs(60);
 
 /// Returns the ground topology `land`, extended with satellite links if the schedule has a `[sky]` table.
 pub(super) fn add_satellite_links(
@@ -76,41 +71,6 @@ pub(super) fn contact_plans(schedule: &Schedule) -> Vec<Option<LinkPlan>> {
         (first..first + count).map(move |k| sky.as_ref().and_then(|sky| sky.plan(place, k, BEGIN)))
     };
     schedule.hosts.iter().flat_map(group_plans).collect()
-}
-
-/// Stores each satellite's node record on the ground hosts of the same mesh (island). This is realistic
-/// because every satellite was once on the ground, so the other nodes have its orbit before the run starts.
-pub(super) fn preload_satellite_records(cluster: &mut Cluster, schedule: &Schedule) {
-    let places: Vec<Place> =
-        schedule.hosts.iter().flat_map(|group| group.names().into_iter().map(|_| group.place)).collect();
-    let mut records = Vec::new();
-    for (i, _) in places.iter().enumerate().filter(|(_, place)| **place == Place::Orbit) {
-        let host = &cluster.hosts[i];
-        let info = NodeInfo {
-            generation: 0,
-            addresses: vec![cluster.host_address(i).to_string()],
-            zone: host.options.zone.clone(),
-            labels: host.options.labels.clone(),
-            capacity: host.options.capacity,
-            certificate: host.certificate.clone().into(),
-            version: "0.0.0".into(),
-            plan: host.options.plan.clone(),
-            lives_ms: Some(7 * 24 * 3_600_000),
-            denies: None,
-            coordinate: None,
-            left: None,
-        };
-        let hlc = Hlc { wall: BEGIN - PRELOADED_RECORD_AGE, count: 0 };
-        let (key, id) = (&host.key, host.id.to_string());
-        let record = Record::sign(key, cluster.world.mesh, RecordKind::NODE, &id, hlc, info.encode());
-        records.push((cluster.island_by_host[i], record));
-    }
-    for (i, _) in places.iter().enumerate().filter(|(_, place)| **place != Place::Orbit) {
-        let zone = cluster.island_by_host[i];
-        for (_, record) in records.iter().filter(|(island, _)| *island == zone) {
-            cluster.plant(i, record);
-        }
-    }
 }
 
 /// Tracks the time during which each satellite has at least one link.

@@ -34,6 +34,7 @@ pub use data::{DataAction, DataKind, StorageTestPlan, TimedOperatorAction};
 pub use file::ScenarioError;
 pub use kind::Kind;
 pub use options::FaultOptions;
+pub(crate) use orbit::read_catalogue;
 pub use orbit::{Place, Shell, Sky};
 pub use parts::{Expect, Expectation, Hosts, Kills, Medium, Net, Sight, Window};
 #[doc(hidden)]

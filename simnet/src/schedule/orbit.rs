@@ -8,6 +8,9 @@ use orbweave_core::link_plan::{LinkPlan, Orbit, Site, WalkerSlot};
 use orbweave_model::Wall;
 use serde::{Deserialize, Serialize};
 
+/// Maximum age of an element set in a catalogue, relative to the newest set.
+const CATALOGUE_AGE_MS_MAX: u64 = 14 * 24 * 3_600_000;
+
 /// The location of a group of hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -188,26 +191,45 @@ impl Schedule {
 
 /// Parses two-line elements and resets their epoch to the start of the run.
 fn read_elements(text: &str) -> Result<Vec<(String, String)>, String> {
+    let sets = read_element_sets(text)?.into_iter();
+    Ok(sets.map(|(_, line1, line2)| (tle_line_with_epoch(line1, 0), line2.to_owned())).collect())
+}
+
+/// Parses a catalogue, and returns its orbits in order of their ascending nodes. All epochs move by the same
+/// amount, so that the newest is the start of the run and the satellites keep their relative positions. Sets
+/// that are more than [`CATALOGUE_AGE_MS_MAX`] older are omitted.
+pub(crate) fn read_catalogue(text: &str) -> Result<Vec<Orbit>, String> {
+    let mut sets = read_element_sets(text)?;
+    sets.sort_by(|(a, ..), (b, ..)| a.node_deg.total_cmp(&b.node_deg));
+    let newest = sets.iter().map(|(elements, ..)| elements.epoch().0).max().unwrap_or(0);
+    let orbit = |(elements, line1, line2): (Elements, &str, &str)| {
+        let age_ms = Some(newest - elements.epoch().0).filter(|age_ms| *age_ms <= CATALOGUE_AGE_MS_MAX)?;
+        Some(Orbit::Elements { line1: tle_line_with_epoch(line1, age_ms), line2: line2.to_owned() })
+    };
+    Ok(sets.into_iter().filter_map(orbit).collect())
+}
+
+/// Parses two-line elements, and returns each set with its lines.
+fn read_element_sets(text: &str) -> Result<Vec<(Elements, &str, &str)>, String> {
     let lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let sets = Elements::parse_all(text).map_err(|e| e.to_string())?;
     let first = lines.iter().filter(|line| line.starts_with("1 "));
     let second = lines.iter().filter(|line| line.starts_with("2 "));
-    let pairs: Vec<(String, String)> = first
-        .zip(second)
-        .map(|(line1, line2)| (tle_line_with_run_epoch(line1), (*line2).to_owned()))
-        .collect();
+    let pairs: Vec<(&str, &str)> = first.copied().zip(second.copied()).collect();
     if pairs.len() == sets.len() {
-        Ok(pairs)
+        Ok(sets.into_iter().zip(pairs).map(|(elements, (line1, line2))| (elements, line1, line2)).collect())
     } else {
         Err("a satellite name starts with \"1 \" or \"2 \", like an element line".into())
     }
 }
 
-/// Returns line 1 of a two-line element set, with its epoch replaced by the start of the run (year 2027, day
-/// 15.33333333).
-fn tle_line_with_run_epoch(line: &str) -> String {
+/// Returns line 1 of a two-line element set, with its epoch set to `age_ms` before the start of the run (year
+/// 2027, day 15.33333333).
+fn tle_line_with_epoch(line: &str, age_ms: u64) -> String {
     let (head, tail) = (line.get(..18).unwrap_or_default(), line.get(32..68).unwrap_or_default());
-    let line = format!("{head}27015.33333333{tail}");
+    // The epoch counts in units of 10⁻⁸ days, or 864 µs.
+    let day = 1_533_333_333 - age_ms * 1_000 / 864;
+    let line = format!("{head}27{:03}.{:08}{tail}", day / 100_000_000, day % 100_000_000);
     let digit = |c: char| c.to_digit(10).unwrap_or(u32::from(c == '-'));
     let sum: u32 = line.chars().map(digit).sum();
     format!("{line}{}", sum % 10)

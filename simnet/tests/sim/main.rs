@@ -19,6 +19,7 @@ mod placement;
 mod quotas;
 mod rebalancing;
 mod rollouts;
+mod satellite_jobs;
 mod trust;
 mod versions;
 mod zones;

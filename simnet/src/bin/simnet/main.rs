@@ -7,6 +7,7 @@
 mod print;
 
 mod emulate;
+mod fleet;
 mod generator;
 mod multi_seed;
 mod plants;
@@ -55,6 +56,10 @@ enum Command {
     Plot(PlotArguments),
     /// Inject known defects into the nodes and count the seeds needed to detect each
     Plants(plants::DefectSearchArguments),
+    /// Compare the scheduling of jobs on satellites with first-fit and with an oracle
+    Jobs(fleet::JobsArguments),
+    /// Measure the real time that a node needs to assign a job to a satellite
+    Planning(fleet::PlanningArguments),
 }
 
 #[derive(Args)]
@@ -195,6 +200,8 @@ fn main() -> ExitCode {
         Command::Shrink(a) => a.drawn.generator().and_then(|source| shrinking::run(a.seed, &source)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Plants(a) => plants::run(&a),
+        Command::Jobs(a) => fleet::compare_schedulers(&a),
+        Command::Planning(a) => fleet::measure_planning(&a),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,

@@ -48,6 +48,6 @@ pub fn read_scenario(path: &Path) -> Result<Scenario, String> {
     Ok(Scenario { schedule: schedule.load(|name| read_text(&dir.join(name)))?, paths, data })
 }
 
-fn read_text(path: &Path) -> Result<String, String> {
+pub fn read_text(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|e| format!("cannot read {}: {e}", path.display()))
 }
