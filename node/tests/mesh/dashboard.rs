@@ -1,6 +1,8 @@
 //! Tests the dashboard in a real browser, against real nodes.
 
-use crate::support::{Browser, Keys, Mesh, Node, acquire_all_permits, is_nightly, manifest, now_ms, secs};
+use crate::support::{
+    Browser, Keys, Mesh, Node, acquire_all_permits, component_path, is_nightly, manifest, now_ms, secs,
+};
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_model::{Hlc, Wall};
 use orbweave_node::api::client::Item;
@@ -78,6 +80,44 @@ async fn page_matches_the_api_and_updates_when_a_node_is_killed() {
     let delay = started.elapsed();
     println!("the page says that its own node is dead {delay:?} after that was killed");
     assert!(delay < UPDATE_DELAY_MAX, "{delay:?}");
+    assert_eq!(page.errors, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timeline_shows_passes_and_planned_work_once_a_node_is_scheduled() {
+    let Some(mut page) = Browser::start().await else { return };
+    let _permit = acquire_all_permits().await;
+    let mut mesh = Mesh::start(&[("svalbard", &[]), ("sat", &["--label=tier=orbit"])]).await;
+    page.open(&dashboard_url(&mesh.nodes[0]).await).await;
+    page.wait_for("document.querySelectorAll('[data-node]').length === 2").await;
+    assert_eq!(page.evaluate("document.querySelector('.passes')").await, Value::Null);
+
+    // A full table, with a pass of ten minutes every hour. The test ends long before the first.
+    let first = now_ms() + 20 * 60_000;
+    let utc = |ms: u64| format!("{}Z", Wall(ms).to_string().replace(' ', "T"));
+    let pass = |begins: u64| json!({ "begins": utc(begins), "ends": utc(begins + 600_000) });
+    let passes: Vec<Value> = (0..64).map(|hour| pass(first + hour * 3_600_000)).collect();
+    let file = mesh.root.path().join("contacts.yaml");
+    std::fs::write(&file, json!({ "passes": passes }).to_string()).unwrap();
+    mesh.nodes[1].kill();
+    mesh.nodes[1].flags.push(format!("--contacts={}", file.display()));
+    mesh.nodes[1].up().await;
+    let row = "document.querySelector('[data-passes]')";
+    page.wait_for(&format!("{row}?.innerText.includes('svalbard in')")).await;
+    assert_eq!(page.evaluate(&format!("{row}.querySelectorAll('.pass').length")).await, 2);
+
+    let (ground, component) = (&mesh.nodes[0], component_path("hash-input").display().to_string());
+    let flags = ["--name=urgent", "--requires=tier=orbit", "--deadline=1h", "--detach"];
+    ground.run(&[&["job", "run", &component], &flags[..]].concat()).await.ok();
+    let work = "document.querySelector('[data-work=urgent][data-late=false]')";
+    let text = page.wait_for(&format!("{work}?.innerText")).await;
+    let contacts: Value = ground.get("/v1/contacts").await;
+    let result = Wall(contacts["work"][0]["resultMs"].as_u64().unwrap()).to_string();
+    let expected = format!("to be uploaded, result at {} through svalbard", &result[11..16]);
+    assert!(text.as_str().unwrap().contains(&expected), "{text} lacks {expected}");
+    let marks =
+        page.evaluate(&format!("[...{work}.querySelectorAll('[aria-label]')].map((e) => e.className)")).await;
+    assert_eq!(marks, json!(["up", "down", "run", "result", "deadline"]));
     assert_eq!(page.errors, Vec::<String>::new());
 }
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 /// Approximate duration of the demo, in real time.
-const DEMO_DURATION: Duration = Duration::from_secs(130);
+const DEMO_DURATION: Duration = Duration::from_secs(145);
 /// Maximum number of recent log lines sent to the page.
 const LOG_LINES_MAX: usize = 100;
 /// Time without requests from the demo's web page after which the page counts as closed. An open page polls
@@ -109,7 +109,7 @@ struct Inner {
     photo_delivery_log: PhotoDeliveryLog,
     guarantee_counters: GuaranteeCounters,
     log_lines: Vec<(u64, String)>,
-    /// Whether viewers of the web page may trigger faults. Set once all services are running.
+    /// Whether viewers of the web page may trigger faults. Set once the urgent job has ended.
     fault_actions_enabled: bool,
     running_fault_action: Option<FaultAction>,
     completed_fault_actions: Vec<FaultAction>,

@@ -10,7 +10,11 @@ macro_rules! embed_component {
     };
 }
 
-const COMPONENTS: [(&str, &[u8]); 3] = [
+/// The file name of the urgent job's component, which prints the SHA-256 of its input.
+pub const JOB_COMPONENT: &str = "hash-input.wasm";
+
+const COMPONENTS: [(&str, &[u8]); 4] = [
+    embed_component!("hash-input.wasm"),
     embed_component!("sea-alert.wasm"),
     embed_component!("publish-request.wasm"),
     embed_component!("print-message.wasm"),

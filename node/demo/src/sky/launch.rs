@@ -77,7 +77,7 @@ impl Launcher<'_> {
         let launch = self.board.elapsed_ms() + countdown;
         for satellite in member_indices_in_tier(SATELLITE_TIER) {
             self.board.set_node_state(satellite, NodeState::Starting);
-            let contacts = write_contacts_file(root, self.board, satellite, Some(launch))?;
+            let contacts = write_contacts_file(root, self.board, satellite, launch)?;
             if let Some(node) = self.fleet.nodes.get_mut(satellite) {
                 node.extra_flags.push(format!("--contacts={}", contacts.display()));
             }
@@ -143,15 +143,14 @@ impl Launcher<'_> {
     }
 }
 
-/// Writes the contact file that lists a satellite's passes. The satellite's node reads the file at startup.
-pub fn write_contacts_file(
+/// Writes the contact file that lists a satellite's passes and data rates.
+fn write_contacts_file(
     root: &Path,
     board: &StatusBoard,
     satellite: usize,
-    launch: Option<u64>,
+    launch: u64,
 ) -> Result<PathBuf, DemoError> {
-    let text =
-        board.orbit_simulation.format_contacts_file(satellite, board.elapsed_ms(), launch, &board.node_ids);
+    let text = board.orbit_simulation.format_contacts_file(satellite, launch, &board.node_ids);
     files::write_atomically(root, &format!("{}.contacts.yaml", MEMBERS[satellite].name), text.as_bytes())
 }
 

@@ -3,8 +3,8 @@
 //! user would configure them.
 //!
 //! Each photo takes two routes: a component on the satellite detects the ships and sends a few bytes, and the
-//! whole photo is also sent to the ground. The demo then fails nodes and checks that the mesh's guarantees
-//! hold.
+//! whole photo is also sent to the ground. The demo then runs an urgent job, fails nodes, and checks that the
+//! mesh's guarantees hold.
 
 mod alert_sink;
 mod board;
@@ -19,6 +19,7 @@ mod scenes;
 mod script;
 mod server;
 mod tally;
+mod urgent_job;
 
 use super::error::DemoError;
 use super::fleet::Fleet;
@@ -89,7 +90,7 @@ pub async fn run(args: DemoArgs) -> Result<(), DemoError> {
 
 fn print_access_instructions(fleet: &Fleet, timeline: &Timeline) {
     timeline.print_without_timestamp(
-        "\nThe nodes keep running; the satellites have passes for a few more minutes. To reach them:",
+        "\nThe nodes keep running; the satellites have passes for about half an hour. To reach them:",
     );
     for (_, node) in fleet.healthy_nodes() {
         timeline.print_without_timestamp(&format!(
@@ -151,11 +152,10 @@ async fn run_script(
         "Each satellite detects ships on board and sends a few bytes. For comparison, the whole photo is \
          also sent down.",
     );
-    board.enable_fault_actions();
     let _progress = progress::spawn_progress_reporter(board.clone(), journal.clone(), timeline.clone());
 
     let mut story = Story { fleet, board: &board, show: timeline, cameras: &cameras, launch };
-    story.run_script(&mut clicks).await?;
+    let urgent_job = story.run_script(&mut clicks).await?;
     board.announce_phase(
         "well",
         "All nodes have recovered",
@@ -176,6 +176,7 @@ async fn run_script(
         on_board: board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard)),
         bent_pipe: board.with_photo_delivery_log(|tally| tally.route_stats(Way::BentPipe)),
         promises: guarantees,
+        urgent_job,
     };
     timeline.print_without_timestamp(&results.format_summary());
     let _ = outcome.set(results);

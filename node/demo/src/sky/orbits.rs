@@ -23,16 +23,13 @@ const PASS_PREDICTION_PERIOD: Duration = Duration::from_secs(40 * 60);
 const ELEVATION_MIN_DEG: f64 = 5.0;
 /// Minimum duration of a usable pass, in real time: four minutes of simulated time.
 const PASS_DURATION_MIN_MS: u64 = 4_000;
-/// Maximum number of passes in a satellite's contact file. The satellite publishes its passes in one record,
-/// which must fit in a datagram. Otherwise no node would receive the passes before the first contact.
-const CONTACT_FILE_PASSES_MAX: usize = 8;
-/// Maximum time that a satellite needs to restart.
-const SATELLITE_RESTART_MAX_MS: u64 = 5_000;
+/// Maximum number of passes that a contact file may list.
+const CONTACT_FILE_PASSES_MAX: usize = 64;
 /// Maximum number of upcoming satellite passes sent to the demo's web page.
 const PASSES_SHOWN_MAX: usize = 60;
-/// A satellite's downlink rate, in bits per second of real time. The rate per simulated second is a sixtieth
-/// of this.
-const DOWNLINK_BITS_PER_SECOND: u64 = 4_000_000;
+/// A satellite's data rate in each direction, in bits per second of real time. The rate per simulated second
+/// is a sixtieth of this.
+const RADIO_BITS_PER_SECOND: u64 = 4_000_000;
 /// One-way latency from a satellite to the ground station's computers.
 const DOWNLINK_DELAY_MS: u64 = 8;
 /// Simulated time between two points of an orbit's track.
@@ -120,36 +117,18 @@ impl OrbitSimulation {
         self.passes.iter().rfind(|pass| pass.satellite == satellite && pass.begins <= at)
     }
 
-    /// Returns the contents of a contact file with a satellite's passes after `from`. Until `launch`, the
+    /// Returns the contents of a contact file with a satellite's passes and data rates. Until `launch`, the
     /// satellite is on the ground and reachable by all nodes.
-    pub fn format_contacts_file(
-        &self,
-        satellite: usize,
-        from: u64,
-        launch: Option<u64>,
-        ids: &[NodeId],
-    ) -> String {
-        let on_ground =
-            launch.map(|launch| json!({ "begins": self.format_utc(0), "ends": self.format_utc(launch) }));
-        let passes = self.passes_after(satellite, launch.unwrap_or(from)).map(|pass| {
+    pub fn format_contacts_file(&self, satellite: usize, launch: u64, ids: &[NodeId]) -> String {
+        let on_ground = json!({ "begins": self.format_utc(0), "ends": self.format_utc(launch) });
+        let passes = self.passes_after(satellite, launch).map(|pass| {
             let with = ids.get(pass.station).map(ToString::to_string);
             json!({ "begins": self.format_utc(pass.begins), "ends": self.format_utc(pass.ends), "with": with })
         });
-        let passes: Vec<Value> = on_ground.into_iter().chain(passes.take(CONTACT_FILE_PASSES_MAX)).collect();
-        json!({ "passes": passes }).to_string()
-    }
-
-    /// Returns whether a satellite should be restarted now to load a new contact file. Its current file was
-    /// written at `written_at`.
-    ///
-    /// The satellite must stay out of contact for long enough to restart. The current file must also include
-    /// the next contact, because other nodes receive the new passes during that contact.
-    pub fn needs_new_contacts_file(&self, satellite: usize, written_at: u64, now: u64) -> bool {
-        let scheduled: Vec<Pass> =
-            self.passes_after(satellite, written_at).take(CONTACT_FILE_PASSES_MAX).collect();
-        let remaining = scheduled.iter().filter(|pass| pass.ends > now).count();
-        let next = scheduled.iter().find(|pass| pass.ends > now);
-        (1..=2).contains(&remaining) && next.is_some_and(|pass| pass.begins > now + SATELLITE_RESTART_MAX_MS)
+        let passes: Vec<Value> =
+            std::iter::once(on_ground).chain(passes).take(CONTACT_FILE_PASSES_MAX).collect();
+        let rate = format!("{}Mbit/s", RADIO_BITS_PER_SECOND / 1_000_000);
+        json!({ "passes": passes, "link": { "uplink": rate, "downlink": rate } }).to_string()
     }
 
     /// Returns the contents of a link emulation file. After the launch, satellites are reachable only during
@@ -179,7 +158,7 @@ impl OrbitSimulation {
                     let contacts: Vec<Value> = std::iter::once(on_ground.clone()).chain(passes).collect();
                     links.push(json!({
                         "between": [name, ground], "class": "orbit", "contacts": contacts,
-                        "bits-per-s": DOWNLINK_BITS_PER_SECOND, "delay-ms": DOWNLINK_DELAY_MS,
+                        "bits-per-s": RADIO_BITS_PER_SECOND, "delay-ms": DOWNLINK_DELAY_MS,
                     }));
                 }
             }
@@ -296,31 +275,44 @@ mod tests {
         let ids: Vec<NodeId> = (0..MEMBERS.len() as u8).map(|i| NodeId([i; 32])).collect();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file.yaml");
-        std::fs::write(&path, sky.format_contacts_file(8, 0, Some(30_500), &ids)).unwrap();
-        let passes = orbweave_input::manifest::contacts::read(&path).unwrap().passes.unwrap();
+        std::fs::write(&path, sky.format_contacts_file(8, 30_500, &ids)).unwrap();
+        let profile = orbweave_input::manifest::contacts::read_profile(&path).unwrap();
+        let (passes, capacity) = (profile.plan.passes.unwrap(), profile.capacity);
         assert_eq!((passes[0].begins, passes[0].ends, passes[0].host), (NOW, Wall(NOW.0 + 30_500), None));
         std::fs::write(&path, sky.format_links_file(Some(30_500), &["oregon"])).unwrap();
         let plan = orbweave_input::manifest::links::read(&path).unwrap();
         let station = passes[1].host.and_then(|host| ids.iter().position(|id| *id == host)).unwrap();
         let is_theirs =
             |line: &&orbweave_links::LinkLine| line.between == ["flock-4v-20", MEMBERS[station].name];
-        let contacts = plan.links.iter().find(is_theirs).unwrap().contacts.clone().unwrap();
+        let link = plan.links.iter().find(is_theirs).unwrap();
+        let rate = link.bits_per_s.map(|bits| bits / 8);
+        assert_eq!([capacity.uplink_bytes_per_s, capacity.downlink_bytes_per_s], [rate; 2]);
+        let contacts = link.contacts.clone().unwrap();
         assert_eq!((contacts[0].from_ms, contacts[0].to_ms), (0, 30_500));
         assert_eq!(NOW.0 + contacts[1].from_ms, passes[1].begins.0);
     }
 
     #[test]
-    fn new_passes_are_loaded_between_contacts_before_the_old_ones_run_out() {
+    fn one_contact_file_covers_the_longest_demo() {
         let sky = OrbitSimulation::starting_at(NOW).unwrap();
-        let scheduled: Vec<Pass> = sky.passes_after(8, 20_000).take(CONTACT_FILE_PASSES_MAX).collect();
-        let due = (20_000..scheduled[CONTACT_FILE_PASSES_MAX - 1].ends)
-            .step_by(500)
-            .filter(|now| sky.needs_new_contacts_file(8, 20_000, *now));
-        let due: Vec<u64> = due.collect();
-        let between =
-            scheduled[CONTACT_FILE_PASSES_MAX - 3].ends..scheduled[CONTACT_FILE_PASSES_MAX - 1].begins;
-        assert!(!due.is_empty() && due.iter().all(|now| between.contains(now)), "{due:?} {scheduled:?}");
-        assert!(due.iter().all(|now| scheduled.iter().all(|pass| *now < pass.begins || *now >= pass.ends)));
+        for satellite in member_indices_in_tier(SATELLITE_TIER) {
+            let last = sky.passes_after(satellite, 0).take(CONTACT_FILE_PASSES_MAX - 1).last().unwrap();
+            assert!(Duration::from_millis(last.begins) > DEMO_DURATION_MAX, "{last:?}");
+        }
+    }
+
+    #[test]
+    fn another_station_has_a_pass_soon_after_any_time_at_which_the_urgent_job_may_start() {
+        let sky = OrbitSimulation::starting_at(NOW).unwrap();
+        for (at, lost) in
+            (15..150).flat_map(|s| member_indices_in_tier(GROUND_TIER).map(move |i| (s * 1_000, i)))
+        {
+            let is_usable = |pass: &Pass| pass.station != lost && pass.ends >= pass.begins.max(at) + 5_000;
+            assert!(
+                sky.passes.iter().any(|pass| is_usable(pass) && pass.begins < at + 20_000),
+                "{at} {lost}"
+            );
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::board::GuaranteeCounters;
 use super::tally::DetectionRouteStats;
+use super::urgent_job::UrgentJobReport;
 use serde::Serialize;
 
 /// The measurements of one run, as printed in the last line of `--headless`.
@@ -18,6 +19,8 @@ pub struct Outcome {
     pub bent_pipe: DetectionRouteStats,
     /// The counters that show whether the mesh's guarantees held.
     pub promises: GuaranteeCounters,
+    /// The plans and the result of the urgent job.
+    pub urgent_job: UrgentJobReport,
 }
 
 impl Outcome {
@@ -51,7 +54,8 @@ impl Outcome {
                 ),
             ),
         ];
-        rules.into_iter().filter(|(holds, _)| !holds).map(|(_, fault)| fault).collect()
+        let failed = rules.into_iter().filter(|(holds, _)| !holds).map(|(_, fault)| fault);
+        failed.chain(self.urgent_job.failure()).collect()
     }
 
     /// Formats the measurements as a human-readable table.
@@ -84,7 +88,8 @@ impl Outcome {
         } = self.promises;
         text + &format!(
             "\nAlerts lost: {alerts_lost}. Unverified code run: {unverified_run}. Healthy work restarted: \
-             {healthy_restarted}. Forgeries refused: {forgeries_refused} of {forgeries_offered}."
+             {healthy_restarted}. Forgeries refused: {forgeries_refused} of {forgeries_offered}.\n{}",
+            self.urgent_job.format_summary()
         )
     }
 }
@@ -101,7 +106,9 @@ mod tests {
             forgeries_refused: 26,
             ..GuaranteeCounters::default()
         };
-        let outcome = Outcome { nodes: 13, took_ms: 1, on_board: stats, bent_pipe: stats, promises };
+        let urgent_job = crate::sky::urgent_job::tests::SUCCESS;
+        let outcome =
+            Outcome { nodes: 13, took_ms: 1, on_board: stats, bent_pipe: stats, promises, urgent_job };
         assert_eq!(outcome.failed_checks(), Vec::<String>::new());
         let promises = GuaranteeCounters {
             alerts_lost: 1,
@@ -111,6 +118,8 @@ mod tests {
             forgeries_offered: 26,
         };
         let none = DetectionRouteStats::default();
-        assert_eq!(Outcome { on_board: none, bent_pipe: none, promises, ..outcome }.failed_checks().len(), 6);
+        let urgent_job = UrgentJobReport::default();
+        let failed = Outcome { on_board: none, bent_pipe: none, promises, urgent_job, ..outcome };
+        assert_eq!(failed.failed_checks().len(), 7);
     }
 }

@@ -4,9 +4,10 @@
 use super::alert_sink::ALERT_SERVICE_NAME;
 use super::board::{FaultAction, NodeState, StatusBoard};
 use super::camera::Camera;
-use super::launch::{write_contacts_file, write_link_emulation_file};
-use super::members::{CLOUD_TIER, MEMBER_COUNT, MEMBERS, SATELLITE_TIER, member_indices_in_tier};
+use super::launch::write_link_emulation_file;
+use super::members::{CLOUD_TIER, MEMBERS};
 use super::orbits::DEMO_DURATION_MAX;
+use super::urgent_job::UrgentJobReport;
 use crate::attack;
 use crate::error::DemoError;
 use crate::fleet::Fleet;
@@ -20,12 +21,15 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// Interval between checks of whether the page is still open.
 const VIEWER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The real time after the satellites' launch at which the urgent job is submitted. Early in the demo, a pass
+/// begins every few seconds, so another satellite can soon take over.
+const URGENT_JOB_AT: Duration = Duration::from_secs(8);
 /// The scripted fault actions, each with the real time after the satellites' launch at which it runs.
 const FAULT_SCRIPT: [(Duration, FaultAction); 4] = [
-    (Duration::from_secs(16), FaultAction::CutStationPower),
-    (Duration::from_secs(42), FaultAction::KillSatellite),
-    (Duration::from_secs(60), FaultAction::DisconnectCloudNode),
-    (Duration::from_secs(82), FaultAction::SubmitForgedRelease),
+    (Duration::from_secs(34), FaultAction::CutStationPower),
+    (Duration::from_secs(58), FaultAction::KillSatellite),
+    (Duration::from_secs(74), FaultAction::DisconnectCloudNode),
+    (Duration::from_secs(94), FaultAction::SubmitForgedRelease),
 ];
 /// Index in `MEMBERS` of the ground station that loses power in the demo. That station has the most passes.
 const FAILING_STATION_INDEX: usize = 3;
@@ -49,10 +53,16 @@ pub struct Story<'a> {
 }
 
 impl Story<'_> {
-    /// Runs the scripted fault actions. An action that a viewer triggered before its scheduled time is not
-    /// repeated.
-    pub async fn run_script(&mut self, clicks: &mut mpsc::Receiver<FaultAction>) -> Result<(), DemoError> {
+    /// Runs the urgent job and then the scripted fault actions. An action that a viewer triggered before its
+    /// scheduled time is not repeated.
+    pub async fn run_script(
+        &mut self,
+        clicks: &mut mpsc::Receiver<FaultAction>,
+    ) -> Result<UrgentJobReport, DemoError> {
         let started = Instant::now();
+        sleep(URGENT_JOB_AT).await;
+        let urgent_job = self.run_urgent_job().await?;
+        self.board.enable_fault_actions();
         let mut completed = BTreeSet::new();
         for (at, planned) in FAULT_SCRIPT {
             while !completed.contains(&planned) {
@@ -65,7 +75,7 @@ impl Story<'_> {
                 completed.insert(next);
             }
         }
-        Ok(())
+        Ok(urgent_job)
     }
 
     /// Runs the fault actions that viewers request, for as long as the web page is open.
@@ -74,26 +84,11 @@ impl Story<'_> {
         clicks: &mut mpsc::Receiver<FaultAction>,
     ) -> Result<(), DemoError> {
         self.board.reset_fault_actions();
-        let mut passes_written_at = [self.launch; MEMBER_COUNT];
         while self.board.is_web_page_open() && self.board.elapsed_ms() < DEMO_DURATION_MAX.as_millis() as u64
         {
             tokio::select! {
                 Some(clicked) = clicks.recv() => self.run_fault_action(clicked).await?,
                 () = sleep(VIEWER_POLL_INTERVAL) => {}
-            }
-            for satellite in member_indices_in_tier(SATELLITE_TIER) {
-                let now = self.board.elapsed_ms();
-                if self.board.orbit_simulation.needs_new_contacts_file(
-                    satellite,
-                    passes_written_at[satellite],
-                    now,
-                ) {
-                    write_contacts_file(self.fleet.root_dir(), self.board, satellite, None)?;
-                    self.board.mark_faulted(satellite);
-                    self.fleet.kill_and_wait(satellite).await?;
-                    self.restart_node(satellite).await?;
-                    passes_written_at[satellite] = now;
-                }
             }
         }
         Ok(())
@@ -202,14 +197,15 @@ impl Story<'_> {
     }
 
     /// Kills a node with SIGKILL and marks it as faulted.
-    async fn kill_node(&mut self, node: usize) -> Result<(), DemoError> {
+    pub async fn kill_node(&mut self, node: usize) -> Result<(), DemoError> {
         self.board.mark_faulted(node);
         self.fleet.kill_and_wait(node).await?;
         self.board.set_node_state(node, NodeState::Dead);
         Ok(())
     }
 
-    async fn restart_node(&mut self, node: usize) -> Result<(), DemoError> {
+    /// Starts a killed node, and waits until it responds.
+    pub async fn restart_node(&mut self, node: usize) -> Result<(), DemoError> {
         self.board.set_node_state(node, NodeState::Starting);
         self.fleet.start_member(node)?;
         self.fleet.wait_until_ready(node, self.show).await?;
