@@ -1,5 +1,6 @@
 //! Commands that administer the mesh: tickets, trust, quotas and node maintenance.
 
+pub(crate) mod contact_plan;
 pub(crate) mod cordon;
 pub(crate) mod drain;
 pub(crate) mod quota;

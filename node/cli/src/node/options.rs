@@ -8,11 +8,11 @@ use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
 use orbweave_host::api::server::MetricsTokenFile;
 use orbweave_host::driver::network::{listen_tcp, wildcard_address};
-use orbweave_host::driver::{self, LinksFile, ListenerOptions, Setup, UpOptions};
+use orbweave_host::driver::{self, ContactsFile, LinksFile, ListenerOptions, Setup, UpOptions};
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
-use orbweave_input::manifest::contacts;
+use orbweave_input::manifest::{ManifestError, contacts};
 use orbweave_model::{Resources, limit};
 use orbweave_net::PeerAddress;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
@@ -81,13 +81,15 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
             power_milliwatt: settings.power.map(|power| power.0),
         },
         denies: settings.denies.iter().flatten().map(ToString::to_string).collect(),
-        plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(|error| {
-            Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
-        })?,
+        plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(contacts_failure)?,
         admin: settings.admin_address.map(|address| address.0).or(admin_tcp),
         certificate: certificate_files(settings)?,
         proxies: TrustedProxies(proxies),
     })
+}
+
+fn contacts_failure(error: ManifestError) -> Failure {
+    Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
 }
 
 /// Returns the default TLS certificate and key files: those of `--tls-cert`, or else of the first `--sni-cert`.
@@ -120,6 +122,8 @@ fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
 pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Setup, Failure> {
     let mut setup = Setup::default();
     (setup.links, setup.compile) = (load_emulated_links(settings)?, settings.compile_options());
+    setup.contacts =
+        settings.contacts.as_deref().map(ContactsFile::read).transpose().map_err(contacts_failure)?;
     setup.policy.allowed = settings.allowed_networks.clone().unwrap_or_default();
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();

@@ -207,6 +207,7 @@ impl Collector for MetricsSnapshot {
         self.write_workload_metrics(&mut out)?;
         stores::write_store_metrics(&self.voter_groups, &mut out)?;
         self.write_message_metrics(&mut out)?;
+        self.write_contact_metrics(&mut out)?;
         self.write_counters(&mut out)
     }
 }
@@ -381,6 +382,20 @@ impl MetricsSnapshot {
             "orbweave_messages_oldest_seconds",
             "Age of the oldest message queued on this node for a workload",
             oldest,
+        )
+    }
+
+    fn write_contact_metrics(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
+        let count = |key: &str| self.status.counters.get(key).copied().unwrap_or_default() as f64;
+        out.write_unlabelled_gauge(
+            "orbweave_assigned_batches",
+            "Job batches of the zone that are assigned to nodes on scheduled links",
+            count("contacts.assignedBatches"),
+        )?;
+        out.write_unlabelled_gauge(
+            "orbweave_late_batches",
+            "Assigned batches that are predicted to miss their deadline",
+            count("contacts.lateBatches"),
         )
     }
 

@@ -1,12 +1,14 @@
 //! Self-diagnosis of a running node. Gathers the facts that [`crate::doctor`] evaluates, and queries peers
 //! for their time and for whether they can reach this node.
 
+pub mod contacts;
 pub mod diagnosis;
 mod expiry;
 pub mod monitor;
 mod trust;
 
 use crate::clock::{MeshClock, wall_now};
+use crate::doctor::contacts::unusable_file_finding;
 use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
 use crate::executor::compiling;
@@ -74,6 +76,8 @@ pub struct Diagnostics {
     pub disk_fault: SharedFailureReason,
     /// The shared cell that holds the error message while the link emulation file is invalid.
     pub link_emulation_fault: SharedFailureReason,
+    /// The shared cell that holds the error message while the contacts file is invalid.
+    pub contacts_file_fault: SharedFailureReason,
 }
 
 /// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
@@ -111,6 +115,7 @@ struct HealthFacts {
     voter_groups: Vec<GroupView>,
     workload_stop_reasons: RevocationStopReasons,
     expiring_credentials: ExpiringCredentials,
+    contact_findings: Vec<Finding>,
 }
 
 impl HealthFacts {
@@ -139,6 +144,7 @@ impl HealthFacts {
             voter_groups: view::groups::monitored_voter_groups(node),
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
+            contact_findings: contacts::findings(node, &members),
             member_versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
             member_addresses: others().flat_map(|m| m.info.socket_addresses()).collect(),
             own_certificate: own.map(|own| verify(&own.info.certificate)),
@@ -250,6 +256,8 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(stores::findings(&facts.voter_groups));
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
     found.extend(links::stationless(&facts.satellites_without_station));
+    found.extend(handle.contacts_file_fault.get().map(|reason| unusable_file_finding(&reason)));
+    found.extend(facts.contact_findings.iter().cloned());
     found.extend(mesh::crowded(&facts.message_queues, facts.has_scheduled_links));
     // The link to a killed process stays up after the watchers have declared the node down. An isolated node
     // cannot determine whether other members are down.

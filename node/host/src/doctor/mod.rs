@@ -5,6 +5,7 @@
 //! A finding describes a problem and its location, and ends with the command that fixes it.
 
 pub mod clock;
+pub(crate) mod contacts;
 pub mod disk;
 pub mod files;
 pub mod identity;

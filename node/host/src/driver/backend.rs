@@ -41,9 +41,10 @@ impl Backend for NodeHandle {
     async fn status(&self) -> Status {
         let id = self.id();
         let query = self.ask(move |node| {
-            (node.name(id), view::member_counts(node), node.record_count(), node.messages_given_up())
+            let batches = diagnostics::contacts::count_batches(node);
+            (node.name(id), view::member_counts(node), node.record_count(), node.messages_given_up(), batches)
         });
-        let (name, members, records, abandoned) = query.await.unwrap_or_default();
+        let (name, members, records, abandoned, (assigned, late)) = query.await.unwrap_or_default();
         let mut findings = diagnostics::findings(&self.0.diagnostics).await;
         findings.retain(Finding::is_wrong);
         let conflicts = self.routes().conflicts().into_iter().map(RouteConflict::from).collect();
@@ -51,6 +52,8 @@ impl Backend for NodeHandle {
         let mut counters = self.status_counters();
         counters.insert("records".to_owned(), records as u64);
         counters.insert("messages.givenUp".to_owned(), abandoned);
+        counters.insert("contacts.assignedBatches".to_owned(), assigned);
+        counters.insert("contacts.lateBatches".to_owned(), late);
         Status {
             node: self.id(),
             name,

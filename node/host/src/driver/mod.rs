@@ -21,6 +21,8 @@ pub mod network {
 
 pub use crate::disk::room_to_start;
 pub use crate::executor::CompileOptions;
+#[doc(hidden)]
+pub use crate::peers::contacts_file::ContactsFile;
 pub use crate::peers::emulation::LinksFile;
 pub use crate::storage::{Storage, StorageError};
 pub use handle::NodeHandle;
@@ -190,6 +192,7 @@ async fn run_node(
         voter_replacement_delay: replace_after,
         unused_blob_retention: reclaim_after,
         listeners: front_options,
+        contacts,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -242,7 +245,7 @@ async fn run_node(
         // The network layer discovers the remaining addresses once it runs.
         addresses: Some(ports.mesh).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
         denies: options.denies.clone(),
-        plan: options.plan.clone(),
+        plan: contacts.as_ref().map(ContactsFile::plan).or(options.plan.as_ref()).cloned(),
         version: orbweave_api::version::current().to_owned(),
         speaks: WireVersion::Current,
         gossip: options.gossip,
@@ -250,6 +253,9 @@ async fn run_node(
         check: Arc::new(Strict),
     };
     let mut node = storage.start_node(config, restored, now)??;
+    if let Some(contacts) = &contacts {
+        contacts.apply_to(&mut node, now);
+    }
     let reclaim_after = reclaim_after.unwrap_or(reclaim::UNUSED_BLOB_RETENTION_DEFAULT);
     node.set_job_expiry_grace_period(reclaim_after);
     if let Some(delay) = replace_after {
@@ -337,6 +343,10 @@ async fn run_node(
             net.clone(),
             parts.link_emulation_fault.clone(),
         ));
+    }
+    if let Some(contacts) = contacts {
+        let fault = parts.diagnostics.contacts_file_fault.clone();
+        tokio::spawn(contacts.watch_for_changes(parts.actor.clone(), fault));
     }
     let _ = ready.send(handle);
     let result = actor.run(receivers, events).await;

@@ -1,6 +1,7 @@
 //! Options for starting a node.
 
 use crate::executor::CompileOptions;
+use crate::peers::contacts_file::ContactsFile;
 use crate::peers::emulation::LinksFile;
 use crate::peers::network::NetworkOptions;
 use orbweave_api::types::{NodeSettings, Ports};
@@ -76,6 +77,9 @@ pub struct Setup {
     /// Separate listen addresses, additional certificates and the redirect to HTTPS.
     #[doc(hidden)]
     pub listeners: ListenerOptions,
+    /// The contacts file, which replaces [`UpOptions::plan`] and is reloaded when it changes.
+    #[doc(hidden)]
+    pub contacts: Option<ContactsFile>,
 }
 
 impl UpOptions {

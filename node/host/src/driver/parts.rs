@@ -148,6 +148,7 @@ impl NodeParts {
             settings,
             disk_fault: disk_fault.clone(),
             link_emulation_fault: links_fault.clone(),
+            contacts_file_fault: SharedFailureReason::default(),
         };
         Self {
             ingress,

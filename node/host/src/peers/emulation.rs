@@ -1,5 +1,6 @@
 //! Link emulation, configured by a file that is reloaded when it changes.
 
+use super::file_watch::FileWatch;
 use crate::clock::wall_now;
 use crate::inbox::ActorHandle;
 use crate::journal::SharedFailureReason;
@@ -7,10 +8,8 @@ use orbweave_core::Node;
 use orbweave_input::manifest::{ManifestError, links};
 use orbweave_links::{Member, Plan};
 use orbweave_net::{EmulatedLinks, Net};
-use orbweave_platform::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// Interval at which the link emulation file is checked for changes.
@@ -20,23 +19,16 @@ const FILE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone)]
 pub struct LinksFile {
     path: PathBuf,
-    last_read_metadata: FileChangeMetadata,
+    watch: FileWatch,
     link_plan: Plan,
-}
-
-/// File metadata that is used to detect changes: inode, length and change time.
-type FileChangeMetadata = Option<[u64; 4]>;
-
-fn read_file_change_metadata(path: &Path) -> FileChangeMetadata {
-    let meta = std::fs::metadata(path).ok()?;
-    Some([meta.ino(), meta.len(), meta.ctime().cast_unsigned(), meta.ctime_nsec().cast_unsigned()])
 }
 
 impl LinksFile {
     /// Reads and parses the file at `path`.
     pub fn read(path: &Path) -> Result<Self, ManifestError> {
-        let stamp = read_file_change_metadata(path);
-        Ok(Self { path: path.to_owned(), last_read_metadata: stamp, link_plan: links::read(path)? })
+        let mut watch = FileWatch::default();
+        watch.add(path);
+        Ok(Self { path: path.to_owned(), watch, link_plan: links::read(path)? })
     }
 
     /// Returns the path of the file.
@@ -65,15 +57,14 @@ impl LinksFile {
                 () = actor.wait_until_stopped() => return,
             }
             links.out_of_contact().into_iter().for_each(|peer| net.hang_up(peer));
-            let (path, before) = (self.path.clone(), self.last_read_metadata);
-            let reload = move || {
-                let found = read_file_change_metadata(&path);
-                let is_updated = found != before && found.is_none_or(|[_, length, ..]| length > 0);
-                is_updated.then(|| (found, links::read(&path)))
+            let path = self.path.clone();
+            let reload = move |watch: &mut FileWatch| {
+                watch.add(&path);
+                (!watch.has_empty_file()).then(|| links::read(&path))
             };
-            let Ok(changed) = spawn_blocking(reload).await else { return };
-            let Some((found, read)) = changed else { continue };
-            self.last_read_metadata = found;
+            let Some(Some(read)) = self.watch.reload_if_changed(Duration::ZERO, reload).await else {
+                continue;
+            };
             match read {
                 Ok(plan) => {
                     tracing::info!("reloaded the emulated links from {}", self.path.display());

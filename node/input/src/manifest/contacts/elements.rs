@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+/// The fix for a file that has the elements of several satellites.
+pub(super) const CATALOGUE_ADVICE: &str = "select it in a separate contacts file, with `catalogue: FILE` and \
+                                           `satellite: NAME-OR-NUMBER`";
 /// Maximum number of satellite names that an error lists.
 const LISTED_SATELLITES_MAX: usize = 3;
 /// Maximum number of characters that are quoted from a satellite catalogue's error response.
@@ -34,8 +37,8 @@ impl FromStr for TwoLineElementSet {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if omm::is_omm(text) {
-            if !text.trim_start().starts_with(['{', '[']) {
-                return from_omm_messages(&omm::parse_omm_messages(text));
+            if !omm::is_json(text) {
+                return from_omm_messages(&omm::messages(text).collect::<Vec<_>>());
             }
             let tree = tree::parse(text)
                 .map_err(|error| format!("this OMM is not valid JSON: {}", error.message))?;
@@ -115,8 +118,7 @@ pub(super) fn orbital_elements_from_tree(tree: &YamlNode) -> Option<Result<TwoLi
 fn multiple_satellites_error<'a>(count: usize, names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.take(LISTED_SATELLITES_MAX).collect();
     format!(
-        "found elements of {count} satellites ({}…), but a node is one satellite: keep only this node's \
-         elements",
+        "found elements of {count} satellites ({}…), but a node is one satellite: {CATALOGUE_ADVICE}",
         names.join(", ")
     )
 }

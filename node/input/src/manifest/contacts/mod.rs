@@ -1,6 +1,8 @@
 //! Parses contacts files, which specify when a node can be reached: an orbit or a list of passes for a node
-//! on scheduled links, or a site for a ground station.
+//! on scheduled links, or a site for a ground station. They also give the capacity of its contacts.
 
+mod capacity;
+mod catalogue;
 mod elements;
 mod notice;
 mod omm;
@@ -12,13 +14,15 @@ mod warnings;
 pub use warnings::remarks;
 
 use super::tree::{self, YamlNode};
-use super::{ManifestError, de, field, read_and_parse_file};
+use super::{ManifestError, de, field, parent_dir, read_and_parse_file};
+use capacity::LinkFields;
 use elements::TwoLineElementSet;
+use orbweave_core::contacts::{ContactProfile, LinkCapacity};
 use orbweave_core::link_plan::{LinkPlan, Orbit, Site, WalkerSlot};
 use orbweave_model::Wall;
 use passes::ValidatedPass;
 use serde::{Deserialize, Deserializer};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -27,15 +31,31 @@ use time::format_description::well_known::Rfc3339;
 /// `LinkPlan::chart` enforces stricter limits.
 const NUMERIC_FIELD_VALUE_MAX: u32 = 1_000_000;
 /// The top-level fields of a contacts file.
-const TOP_LEVEL_FIELDS: [&str; 5] = ["tle", "omm", "walker", "site", "passes"];
+const TOP_LEVEL_FIELDS: [&str; 8] =
+    ["tle", "omm", "walker", "catalogue", "satellite", "site", "passes", "link"];
 
 /// Reads a contacts file, which describes when a node can be reached, and returns its contact plan. Performs
 /// the same validation as a node does at startup.
 pub fn read(path: &Path) -> Result<LinkPlan, ManifestError> {
-    read_and_parse_file(path, parse_contacts_file)
+    read_profile(path).map(|profile| profile.plan)
 }
 
-fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
+/// Like [`read`], but also returns the capacity of the node's contacts.
+#[doc(hidden)]
+pub fn read_profile(path: &Path) -> Result<ContactProfile, ManifestError> {
+    read_and_parse_file(path, |text| parse_profile(text, &parent_dir(path)))
+}
+
+/// Returns the path of the catalogue that a contacts file refers to, even if the catalogue is missing or the
+/// other fields are invalid.
+#[doc(hidden)]
+pub fn catalogue_path(path: &Path) -> Option<PathBuf> {
+    let tree = read_and_parse_file(path, tree::parse).ok()?;
+    Some(parent_dir(path).join(tree.get("catalogue")?.scalar_text()?))
+}
+
+/// Parses a contacts file whose paths are relative to `dir`.
+fn parse_profile(text: &str, dir: &Path) -> Result<ContactProfile, ManifestError> {
     let parsed = tree::parse(text);
     if notice::is_catalogue_error_response(text, parsed.as_ref().ok()) {
         return Err(ManifestError::new(elements::format_catalogue_error_response(text)));
@@ -43,6 +63,11 @@ fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
     let tree = match parsed {
         Ok(tree) => tree,
         Err(error) if has_contacts_fields(text) => return Err(error),
+        // Only the beginning of such a file has been read.
+        Err(_) if text.len() > tree::MANIFEST_BYTES_MAX && elements::looks_like_orbital_elements(text) => {
+            let message = "found elements of many satellites, but a node is one satellite";
+            return Err(ManifestError::new(format!("{message}: {}", elements::CATALOGUE_ADVICE)));
+        }
         Err(_) if elements::looks_like_orbital_elements(text) || text.trim_start().starts_with('<') => {
             return plan_from_orbital_elements(text.parse());
         }
@@ -55,33 +80,81 @@ fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
     if tree.scalar_text().is_some() {
         return plan_from_orbital_elements(text.parse());
     }
-    link_plan_from_tree(&tree)
+    profile_from_tree(&tree, dir)
 }
 
-/// Deserializes and validates the fields of a contacts file, which may be embedded in another file.
+/// Deserializes and validates an orbit, a site or passes that are embedded in another file.
 pub(super) fn link_plan_from_tree(tree: &YamlNode) -> Result<LinkPlan, ManifestError> {
+    let unsupported =
+        ["catalogue", "satellite", "link"].into_iter().find_map(|name| Some((name, tree.get(name)?)));
+    if let Some((name, node)) = unsupported {
+        let error = ManifestError::new("this field is only allowed in a contacts file");
+        return Err(error
+            .help("write `tle`, `omm`, `walker` or `site` here")
+            .with_field_prefix(name, node.position));
+    }
+    profile_from_tree(tree, Path::new("")).map(|profile| profile.plan)
+}
+
+fn profile_from_tree(tree: &YamlNode, dir: &Path) -> Result<ContactProfile, ManifestError> {
     let file: ContactsFile = de::deserialize_node(tree)?;
-    let orbit = match (file.tle, file.walker) {
-        (Some(_), Some(_)) => return Err(ManifestError::new("both `tle` and `walker` specify an orbit")),
-        (Some(lines), None) => Some(lines.into()),
-        (None, walker) => walker.map(|walker| Orbit::Walker(walker.into())),
-    };
+    let orbit = orbit_of(&file, tree, dir)?;
     let passes = file
         .passes
         .map(|passes| passes::sort_passes_and_check_overlap(passes, tree.get("passes")))
         .transpose()?;
     let site = file.site.map(Site::from);
     let plan = LinkPlan { orbit, site, passes };
-    if plan == LinkPlan::default() {
-        let help = "specify an orbit (`tle` or `walker`), `passes`, or a `site`";
+    let capacity = file.link.map(LinkCapacity::from).unwrap_or_default();
+    // A ground node needs no site to serve listed passes, so its file may have only `link`.
+    if plan == LinkPlan::default() && capacity == LinkCapacity::default() {
+        let help = "specify an orbit (`tle`, `walker` or `catalogue`), `passes`, or a `site`";
         return Err(ManifestError::new("specifies no contacts").help(help));
     }
     // Validate each part separately, so that an error points to the right field.
     let LinkPlan { orbit, site, .. } = plan.clone();
-    validate_plan(LinkPlan { orbit, ..LinkPlan::default() }, tree, &["tle", "omm", "walker"])?;
+    validate_plan(LinkPlan { orbit, ..LinkPlan::default() }, tree, &["tle", "omm", "walker", "satellite"])?;
     validate_plan(LinkPlan { site, ..LinkPlan::default() }, tree, &["site"])?;
     validate_plan(plan.clone(), tree, &["passes"])?;
-    Ok(plan)
+    Ok(ContactProfile { plan, capacity })
+}
+
+/// Returns the orbit from the one field that specifies it, if any.
+fn orbit_of(file: &ContactsFile, tree: &YamlNode, dir: &Path) -> Result<Option<Orbit>, ManifestError> {
+    let given = [
+        ("tle", file.tle.is_some()),
+        ("walker", file.walker.is_some()),
+        ("catalogue", file.catalogue.is_some()),
+    ];
+    let mut given = given.into_iter().filter_map(|(name, is_given)| is_given.then_some(name));
+    if let (Some(one), Some(other)) = (given.next(), given.next()) {
+        return Err(ManifestError::new(format!("both `{one}` and `{other}` specify an orbit")));
+    }
+    let at = |name: &str, error: ManifestError| {
+        error.with_field_prefix(name, tree.get(name).unwrap_or(tree).position)
+    };
+    match (&file.catalogue, &file.satellite) {
+        (Some(path), Some(satellite)) => {
+            let path = dir.join(path);
+            let text = catalogue::read_text(&path).map_err(|error| at("catalogue", error))?;
+            let elements =
+                catalogue::select(&text, &path, satellite).map_err(|error| at("satellite", error))?;
+            Ok(Some(elements.into()))
+        }
+        (Some(_), None) => {
+            let error =
+                ManifestError::new("no satellite is selected").help("add `satellite: NAME-OR-NUMBER`");
+            Err(at("catalogue", error))
+        }
+        (None, Some(_)) => {
+            let error =
+                ManifestError::new("there is no catalogue to select from").help("add `catalogue: FILE`");
+            Err(at("satellite", error))
+        }
+        (None, None) => {
+            Ok(file.tle.clone().map(Orbit::from).or(file.walker.map(|walker| Orbit::Walker(walker.into()))))
+        }
+    }
 }
 
 /// Returns whether `text` contains a top-level field name of a contacts file, even if it is otherwise
@@ -97,10 +170,10 @@ fn has_contacts_fields(text: &str) -> bool {
 
 fn plan_from_orbital_elements(
     elements: Result<TwoLineElementSet, String>,
-) -> Result<LinkPlan, ManifestError> {
+) -> Result<ContactProfile, ManifestError> {
     let plan = LinkPlan { orbit: Some(elements.map_err(ManifestError::new)?.into()), ..LinkPlan::default() };
     plan.chart("this node").map_err(ManifestError::new)?;
-    Ok(plan)
+    Ok(ContactProfile { plan, capacity: LinkCapacity::default() })
 }
 
 /// Validates the orbit, site and passes of `plan`. An error is attributed to the first of `fields` that
@@ -120,12 +193,15 @@ struct ContactsFile {
     #[serde(default, alias = "omm", deserialize_with = "elements::deserialize_tle")]
     tle: Option<TwoLineElementSet>,
     walker: Option<WalkerConstellationFields>,
+    catalogue: Option<String>,
+    satellite: Option<String>,
     site: Option<GroundSiteFields>,
     passes: Option<Vec<ValidatedPass>>,
+    link: Option<LinkFields>,
 }
 
 /// A satellite's position in a Walker constellation, as written in the `walker` field of a contacts file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct WalkerConstellationFields {
     #[serde(default)]

@@ -3,6 +3,7 @@
 
 use crate::manifest::tree::{YamlNode, YamlValue};
 use orbweave_contact::Elements;
+use serde_json::Value;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -10,6 +11,10 @@ use time::format_description::well_known::Rfc3339;
 /// The fields of one orbit mean-elements message (OMM), keyed by their standard names.
 pub(super) type OmmFields = BTreeMap<String, String>;
 
+/// Maximum size of a message in JSON or CSV. Real ones have less than 2 KiB.
+const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+/// Maximum number of fields of a message in XML or `KEY = VALUE` form.
+const MESSAGE_FIELDS_MAX: usize = 1_024;
 /// Name of the mean motion field, whose presence identifies a text as an orbit mean-elements message (OMM).
 const MEAN_MOTION_FIELD: &str = "MEAN_MOTION";
 /// The fields of an orbit mean-elements message (OMM) that specify its reference system and model, each with
@@ -27,16 +32,24 @@ pub(super) fn is_omm(text: &str) -> bool {
     text.contains(MEAN_MOTION_FIELD)
 }
 
-/// Parses orbit mean-elements messages (OMMs) from XML, CSV or `KEY = VALUE` text. For JSON, use
-/// `omm_messages_from_tree`.
-pub(super) fn parse_omm_messages(text: &str) -> Vec<OmmFields> {
+/// Returns whether `text` starts like a JSON object or array.
+pub(super) fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
+}
+
+/// Parses orbit mean-elements messages (OMMs) one at a time, so that a large catalogue needs little memory.
+/// Skips invalid JSON objects; `omm_messages_from_tree` is the strict alternative.
+pub(super) fn messages(text: &str) -> Box<dyn Iterator<Item = OmmFields> + '_> {
+    if is_json(text) {
+        return Box::new(parse_json_messages(text));
+    }
     if text.trim_start().starts_with('<') {
-        return parse_xml_messages(text);
+        return Box::new(parse_xml_messages(text));
     }
     let header = text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     match header.contains(MEAN_MOTION_FIELD).then(|| header.chars().find(|c| ",;\t".contains(*c))).flatten() {
-        Some(separator) => parse_csv_messages(text, separator),
-        None => parse_key_value_messages(text),
+        Some(separator) => Box::new(parse_csv_messages(text, separator)),
+        None => Box::new(parse_key_value_messages(text)),
     }
 }
 
@@ -56,31 +69,52 @@ pub(super) fn omm_messages_from_tree(tree: &YamlNode) -> Vec<OmmFields> {
     }
 }
 
+/// Parses each innermost JSON object separately, since a message has no nested objects.
+fn parse_json_messages(text: &str) -> impl Iterator<Item = OmmFields> {
+    let objects = text.split('{').filter_map(|part| Some(part.split_once('}')?.0));
+    objects.filter(|fields| fields.len() <= MESSAGE_BYTES_MAX).filter_map(|fields| {
+        let fields: BTreeMap<String, Value> = serde_json::from_str(&format!("{{{fields}}}")).ok()?;
+        let fields = fields.into_iter().filter_map(|(name, value)| match value {
+            Value::String(text) => Some((name, text)),
+            Value::Number(number) => Some((name, number.to_string())),
+            _ => None,
+        });
+        Some(fields.collect::<OmmFields>()).filter(|message| message.contains_key(MEAN_MOTION_FIELD))
+    })
+}
+
 /// Parses XML by collecting the elements that contain text. Each `omm` element starts a new message.
-fn parse_xml_messages(text: &str) -> Vec<OmmFields> {
-    let mut messages = Vec::new();
-    for part in text.split('<').skip(1) {
+fn parse_xml_messages(text: &str) -> impl Iterator<Item = OmmFields> {
+    let elements = text.split('<').skip(1).map(|part| {
         let (tag, value) = part.split_once('>').unwrap_or((part, ""));
         let tag = tag.split([' ', '\t', '\n', '/']).next().unwrap_or_default();
-        let tag = tag.rsplit(':').next().unwrap_or_default();
-        if tag == "omm" {
-            messages.push(OmmFields::new());
-        } else if let Some(message) = messages.last_mut()
-            && !value.trim().is_empty()
-        {
-            message.insert(tag.to_owned(), value.trim().to_owned());
-        }
-    }
-    messages
+        (tag.rsplit(':').next().unwrap_or_default(), value.trim())
+    });
+    let fields = elements.skip_while(|(tag, _)| *tag != "omm");
+    group_fields(fields.filter(|(tag, value)| *tag == "omm" || !value.is_empty()), "omm")
+}
+
+/// Groups fields into messages. Each field with the name `first_name` starts a new message.
+fn group_fields<'a>(
+    fields: impl Iterator<Item = (&'a str, &'a str)>,
+    first_name: &'static str,
+) -> impl Iterator<Item = OmmFields> {
+    let mut fields = fields.peekable();
+    std::iter::from_fn(move || {
+        let first = fields.next()?;
+        let rest = std::iter::from_fn(|| fields.next_if(|(name, _)| *name != first_name));
+        let message = std::iter::once(first).chain(rest).take(MESSAGE_FIELDS_MAX);
+        Some(message.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    })
 }
 
 /// Parses CSV with a header row. If the separator is not a comma, as in some spreadsheet exports, commas are
 /// read as decimal points.
-fn parse_csv_messages(text: &str, separator: char) -> Vec<OmmFields> {
-    let cells = |line: &str| -> Vec<String> {
+fn parse_csv_messages(text: &str, separator: char) -> impl Iterator<Item = OmmFields> {
+    let cells = move |line: &str| -> Vec<String> {
         let mut cells = vec![String::new()];
         let mut is_quoted = false;
-        for character in line.trim().chars() {
+        for character in line.trim().chars().take(MESSAGE_BYTES_MAX) {
             match character {
                 '"' => is_quoted = !is_quoted,
                 _ if character == separator && !is_quoted => cells.push(String::new()),
@@ -92,24 +126,17 @@ fn parse_csv_messages(text: &str, separator: char) -> Vec<OmmFields> {
     };
     let mut rows = text.lines().filter(|line| !line.trim().is_empty()).map(cells);
     let names = rows.next().unwrap_or_default();
-    rows.map(|row| names.iter().map(|name| name.trim().to_owned()).zip(row).collect()).collect()
+    rows.map(move |row| names.iter().map(|name| name.trim().to_owned()).zip(row).collect())
 }
 
 /// Parses `KEY = VALUE` lines, ignoring trailing units. Each `CCSDS_OMM_VERS` starts a new message.
-fn parse_key_value_messages(text: &str) -> Vec<OmmFields> {
-    let mut messages = vec![OmmFields::new()];
-    for (key, value) in text.lines().filter_map(|line| line.split_once('=')) {
-        let (key, value) = (key.trim(), value.split('[').next().unwrap_or_default().trim());
-        let has_fields = messages.last().is_some_and(|message| !message.is_empty());
-        if key == "CCSDS_OMM_VERS" && has_fields {
-            messages.push(OmmFields::new());
-        }
-        messages.last_mut().into_iter().for_each(|message| {
-            message.insert(key.to_owned(), value.to_owned());
-        });
-    }
-    messages.retain(|message| message.contains_key(MEAN_MOTION_FIELD));
-    messages
+fn parse_key_value_messages(text: &str) -> impl Iterator<Item = OmmFields> {
+    let fields = text.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| match key.trim() {
+        // Brackets in a name are not a unit.
+        key @ "OBJECT_NAME" => (key, value.trim()),
+        key => (key, value.split('[').next().unwrap_or_default().trim()),
+    });
+    group_fields(fields, "CCSDS_OMM_VERS").filter(|message| message.contains_key(MEAN_MOTION_FIELD))
 }
 
 /// Returns the satellite's name or identifier, for display.

@@ -1,3 +1,5 @@
+mod profiles;
+
 use super::*;
 use orbweave_contact::Elements;
 
@@ -18,6 +20,10 @@ const CSV: &str = "OBJECT_NAME,OBJECT_ID,EPOCH,MEAN_MOTION,ECCENTRICITY,INCLINAT
                    MEAN_MOTION_DOT,MEAN_MOTION_DDOT\r\nISS \
                    (ZARYA),1998-067A,2026-07-30T20:40:53.573952,15.49272805,\
                    .0007096,51.6314,83.9591,355.3737,4.7185,0,U,25544,999,57852,.17005E-3,.9023E-4,0\r\n";
+
+fn parse_contacts_file(text: &str) -> Result<LinkPlan, ManifestError> {
+    parse_profile(text, Path::new("")).map(|profile| profile.plan)
+}
 
 fn parse_error(text: &str) -> String {
     parse_contacts_file(text).unwrap_err().to_string()
