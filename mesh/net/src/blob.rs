@@ -8,9 +8,11 @@ mod chunks;
 mod error;
 mod reclaim;
 mod reopening;
+mod slices;
 mod sweeper;
 
 pub use chunks::BlobPieces;
+pub use slices::SliceOutcome;
 
 use crate::counters::{AtomicCounters, increment};
 use crate::limit::{BLOB_FETCHES_MAX, BLOB_SERVE_DEADLINE, BLOB_SERVES_MAX, BLOB_STALL_MAX};
@@ -195,7 +197,8 @@ impl BlobStore {
         };
         let is_complete = self.is_complete(hash).await?;
         let id = link.connection.stable_id() as u64;
-        let pair = provider::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send), EventSender::DEFAULT);
+        let send = SendAdapter { stream: send, may_end_early: !is_complete };
+        let pair = provider::StreamPair::new(id, RecvAdapter(recv), send, EventSender::DEFAULT);
         let served = provider::handle_get(pair, (*self.store.current_store()).clone(), request).await;
         if served.is_err() && is_complete {
             self.integrity_tracker.mark_possibly_damaged(hash);
@@ -255,7 +258,7 @@ impl BlobStore {
         }
         let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
         let id = link.connection.stable_id() as u64;
-        let pair = get::StreamPair::new(id, RecvAdapter(recv), SendAdapter(send));
+        let pair = get::StreamPair::new(id, RecvAdapter(recv), SendAdapter::new(send));
         let progress = store.remote().fetch(pair, HashAndFormat::raw(to_iroh_hash(hash))).stream();
         let mut progress = std::pin::pin!(progress);
         loop {
@@ -312,7 +315,7 @@ async fn fetch_verified_size(link: &Link, hash: Hash) -> Result<u64, PeerFetchEr
     let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
     let request =
         GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
-    let pair = get::StreamPair::new(0, RecvAdapter(recv), SendAdapter(send));
+    let pair = get::StreamPair::new(0, RecvAdapter(recv), SendAdapter::new(send));
     let connected = AtConnected::new(pair.t0, pair.recv, pair.send, request, Default::default());
     let ConnectedNext::StartRoot(root) = connected.next().await.map_err(peer_fetch_error)? else {
         return Err(peer_fetch_error("the response does not start with the requested blob"));
@@ -346,15 +349,26 @@ fn to_stream_code(code: VarInt) -> u32 {
 
 /// Adapts a [`SendStream`] to the stream trait of iroh-blobs.
 #[derive(Debug)]
-struct SendAdapter(SendStream);
+struct SendAdapter {
+    stream: SendStream,
+    /// Set while a partial blob is served. The stream then finishes at the first missing block, because a
+    /// reset would discard the blocks that are still in transit.
+    may_end_early: bool,
+}
+
+impl SendAdapter {
+    fn new(stream: SendStream) -> Self {
+        Self { stream, may_end_early: false }
+    }
+}
 
 impl iroh_blobs::util::SendStream for SendAdapter {
     async fn send_bytes(&mut self, bytes: Bytes) -> io::Result<()> {
-        self.0.write_chunk(bytes).await
+        self.stream.write_chunk(bytes).await
     }
 
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all(bytes).await
+        self.stream.write_all(bytes).await
     }
 
     async fn sync(&mut self) -> io::Result<()> {
@@ -362,17 +376,25 @@ impl iroh_blobs::util::SendStream for SendAdapter {
     }
 
     fn reset(&mut self, reason: VarInt) -> io::Result<()> {
-        self.0.reset(to_stream_code(reason));
+        if !self.may_end_early {
+            self.stream.reset(to_stream_code(reason));
+        }
         Ok(())
     }
 
     async fn stopped(&mut self) -> io::Result<Option<VarInt>> {
-        Ok(self.0.stopped().await?.and_then(|code| VarInt::from_u64(code).ok()))
+        Ok(self.stream.stopped().await?.and_then(|code| VarInt::from_u64(code).ok()))
     }
 
     fn id(&self) -> u64 {
-        self.0.id()
+        self.stream.id()
     }
+}
+
+/// Fails a read that receives nothing. A slow link is not an error, even if one block takes long to cross it.
+async fn unless_stalled<T>(read: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let stalled = |_| io::Error::other(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()));
+    timeout(BLOB_STALL_MAX, read).await.map_err(stalled)?
 }
 
 /// Adapts a [`RecvStream`] to the stream trait of iroh-blobs.
@@ -384,7 +406,7 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
         // The length may come from the peer, so the buffer grows only with the data actually received.
         let mut buffer = BytesMut::with_capacity(len.min(READ_PREALLOCATION_BYTES_MAX));
         while buffer.len() < len {
-            match self.0.borrow_mut().read_chunk(len - buffer.len()).await? {
+            match unless_stalled(self.0.borrow_mut().read_chunk(len - buffer.len())).await? {
                 Some(chunk) => buffer.extend_from_slice(&chunk),
                 None => break,
             }
@@ -404,7 +426,7 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
     }
 
     async fn recv_exact(&mut self, target: &mut [u8]) -> io::Result<()> {
-        self.0.borrow_mut().read_exact(target).await
+        unless_stalled(self.0.borrow_mut().read_exact(target)).await
     }
 
     fn stop(&mut self, reason: VarInt) -> io::Result<()> {

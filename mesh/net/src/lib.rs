@@ -74,6 +74,8 @@ pub mod traversal;
 mod tunnel;
 
 pub use blob::BlobPieces;
+#[doc(hidden)]
+pub use blob::SliceOutcome;
 pub use counters::Counters;
 pub use emulated::EmulatedLinks;
 pub use error::{FetchError, NetError};

@@ -8,7 +8,7 @@ mod linking;
 mod path_task;
 mod tunnel_listener;
 
-use crate::blob::{BlobPieces, BlobStore};
+use crate::blob::{BlobPieces, BlobStore, SliceOutcome};
 use crate::counters::{AtomicCounters, increment};
 use crate::discovery::{self, Discovery};
 use crate::emulated::EmulatedLinks;
@@ -392,6 +392,15 @@ impl Net {
     ) -> Result<(), FetchError> {
         let links = providers.iter().map(|node| (*node, self.shared.links.get(node)));
         self.shared.blobs.fetch(hash, size_max, links.collect()).await
+    }
+
+    /// Fetches at most `bytes_max` of the first missing bytes of a blob of `size` bytes, in whole blocks of
+    /// 16 KiB. The peer may have only a prefix of the blob. Blocks that arrived survive a failure and a crash.
+    /// With a `bytes_max` of 0, this only reports what is missing.
+    #[doc(hidden)]
+    pub async fn fetch_blob_slice(&self, hash: Hash, size: u64, from: NodeId, bytes_max: u64) -> SliceOutcome {
+        let link = self.shared.links.get(&from);
+        self.shared.blobs.fetch_slice(hash, size, link.as_deref(), bytes_max).await
     }
 
     /// Closes the link to a peer and removes the peer from libp2p's allow-list. [`Gate::admit`] decides

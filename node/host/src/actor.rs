@@ -271,7 +271,12 @@ impl Actor {
         match report {
             Report::ObjectFetched(id, outcome) => self.node.on_object_fetched(self.now(), id, outcome),
             Report::AddressesChanged(addresses) => self.node.set_addresses(self.now(), addresses),
+            Report::ContactsFileChanged(profile, written_at, reply) => {
+                let result = self.node.set_contact_profile(self.now(), *profile, written_at);
+                let _ = reply.send(result.map_err(|error| error.to_string()));
+            }
             Report::PeerSeenIndirectly(peer) => self.node.on_peer_seen_indirectly(self.now(), peer),
+            Report::TransferEnded(hash, outcome) => self.node.on_transfer_ended(self.now(), hash, outcome),
         }
     }
 
@@ -412,7 +417,10 @@ impl Actor {
                     self.context.net.send_datagram(to, Bytes::from(bytes));
                 }
                 Output::Letter { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
-                Output::RunLot(lot) => self.batch_executor.run(*lot),
+                Output::RunLot(lot) => {
+                    let input_folder = self.node.job_input_folder(&lot.job);
+                    self.batch_executor.run(*lot, input_folder);
+                }
                 Output::StopLot { job, lot } => self.batch_executor.stop(job, lot),
                 Output::Vault { id, result } => {
                     if let Some(reply) = self.pending_slot_store_operations.remove(&id) {
@@ -476,6 +484,9 @@ impl Actor {
                 }
                 StoreEvent::FetchObject(fetch) => self.fetch_object(*fetch),
             }
+        }
+        while let Some(transfer) = self.node.poll_transfer() {
+            self.batch_executor.transfer(transfer);
         }
         if std::mem::take(&mut self.routes_changed) {
             self.context.authorizer.set_components(self.node.components());

@@ -1,12 +1,13 @@
 //! The input queues of the [actor](crate::actor), and the handle through which other subsystems send to them.
 
 use orbweave_api::ApiError;
+use orbweave_core::contacts::TransferOutcome;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::messages::{MessageId, Publication, PublishError};
 use orbweave_core::register::StoreOutcome;
 use orbweave_core::vault::{Operation, Outcome};
 use orbweave_core::{Input, Node};
-use orbweave_model::{MeshId, NodeId, WorkloadName};
+use orbweave_model::{Hash, MeshId, NodeId, WorkloadName};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -45,6 +46,11 @@ pub enum Report {
     AddressesChanged(Vec<String>),
     /// Another member still receives traffic from the given peer, so that peer is alive.
     PeerSeenIndirectly(NodeId),
+    /// The contacts file has changed. Contains its content, the time at which it was written, and the channel
+    /// for the result.
+    ContactsFileChanged(Box<orbweave_core::contacts::ContactProfile>, orbweave_model::Wall, oneshot::Sender<Result<(), String>>),
+    /// The result of a [`Transfer`](orbweave_core::contacts::Transfer) of the given blob.
+    TransferEnded(Hash, TransferOutcome),
 }
 
 /// The sending end of the actor's message queue.

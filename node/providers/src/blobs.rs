@@ -44,6 +44,12 @@ impl ContainerBackends {
         BucketClient::new((name, used), network, secrets, &self.upload_part_permits)
     }
 
+    /// Opens an allowed directory. If the node has none with this name, every operation fails.
+    pub fn open_dir(&self, name: &str) -> Arc<dyn Container> {
+        let allowed_dir = self.allowed_dirs_by_name.get(name).cloned();
+        Arc::new(DirContainer { dir_name: name.to_owned(), allowed_dir })
+    }
+
     /// Opens the containers that a workload's manifest declares.
     pub fn open_containers(
         &self,
@@ -60,8 +66,7 @@ impl ContainerBackends {
                 return mesh?.container(&egress.workload_name, name);
             }
             if let Some(name) = &used.folder {
-                let location = self.allowed_dirs_by_name.get(name).cloned();
-                return Some(Arc::new(DirContainer { dir_name: name.clone(), allowed_dir: location }));
+                return Some(self.open_dir(name));
             }
             // A container of a type that this node does not support is omitted: see `Containers::open`.
             let bucket = self.open_bucket(name, used, (egress, tls), secrets)?;

@@ -194,6 +194,12 @@ impl NodeProviders {
         self.new_workload(format!("job/{job}"), &uses).into_providers(self.0.file_space.as_ref())
     }
 
+    /// Opens the directory that the operator allows as `name`. If there is none, every operation fails.
+    #[doc(hidden)]
+    pub fn open_folder(&self, name: &str) -> Arc<dyn Container> {
+        self.0.container_backends.open_dir(name)
+    }
+
     fn new_workload(&self, name: String, uses: &Uses) -> Arc<WorkloadProviders> {
         let egress = Arc::new(WorkloadEgress::new(name, &self.0.egress));
         let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory_store_budget)));

@@ -7,3 +7,4 @@ mod emulated;
 mod links;
 mod paths;
 mod reach;
+mod slices;

@@ -1,17 +1,21 @@
 //! The job executor: fetches a batch's component and input, runs its tasks, and stores their output.
 
+mod folder;
 mod input;
 mod output;
 mod program_cache;
+mod transfer;
 
 use super::load_component;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::secrets::{self, SecretsHandle};
 use bytes::Bytes;
+use folder::InputFolder;
 use futures::StreamExt;
 use input::TaskInput;
 use orbweave_core::Input;
+use orbweave_core::contacts::Transfer;
 use orbweave_core::io::{LotInput, LotOutput, RunLot};
 use orbweave_core::job::pack::{Inputs, TaskOutput};
 use orbweave_core::job::ticket::{OUTPUTS_BYTES_MAX, Pack};
@@ -26,6 +30,7 @@ use output::{BatchOutputFile, OutputLimitExceeded};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 use tokio::task::AbortHandle;
 
 /// Maximum number of bytes of each output stream that a running task keeps in memory. Larger outputs spill to
@@ -37,6 +42,8 @@ const INPUT_IN_MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// identify a task and stay the same across retries, so external systems can use them to recognize a retry.
 const JOB_NAME_ENV_VAR: &str = "ORBWEAVE_JOB";
 const TASK_NUMBER_ENV_VAR: &str = "ORBWEAVE_TASK";
+/// The name of the environment variable that names the object of the input folder that a run reads.
+const OBJECT_NAME_ENV_VAR: &str = "ORBWEAVE_OBJECT";
 
 type JobProgramCache = program_cache::ProgramCache<Service>;
 
@@ -70,8 +77,9 @@ impl BatchExecutor {
         }
     }
 
-    /// Runs a batch in the background, and reports the outcome to the node.
-    pub fn run(&mut self, lot: RunLot) {
+    /// Runs a batch in the background, and reports the outcome to the node. `input_folder` is the job's
+    /// `NAME` or `NAME/PREFIX`, if it reads a directory of this node.
+    pub fn run(&mut self, lot: RunLot, input_folder: Option<String>) {
         self.running_batches.retain(|_, task| !task.is_finished());
         let key = (lot.job.clone(), lot.lot);
         let (runtime, handle, ready) =
@@ -80,10 +88,15 @@ impl BatchExecutor {
         let task = tokio::spawn(async move {
             let _guard = guard;
             let (job, number) = (lot.job.clone(), lot.lot);
-            let outcome = run_batch(&runtime, &handle, &ready, lot).await;
+            let outcome = run_batch(&runtime, &handle, &ready, lot, input_folder).await;
             handle.actor.send_input(Input::Lot { job, lot: number, outcome }).await;
         });
         self.running_batches.insert(key, task.abort_handle());
+    }
+
+    /// Fetches a slice of a blob in the background, and reports the outcome to the node.
+    pub fn transfer(&self, transfer: Transfer) {
+        transfer::spawn(self.context.clone(), transfer);
     }
 
     /// Aborts all batches.
@@ -104,7 +117,11 @@ async fn run_batch(
     handle: &JobContext,
     programs: &JobProgramCache,
     lot: RunLot,
+    input_folder: Option<String>,
 ) -> Result<LotOutput, String> {
+    if input_folder.is_some() && !(lot.tasks == (0..1) && matches!(lot.input, LotInput::None)) {
+        return Err("a job with an input folder must have one task and no other input".to_owned());
+    }
     let service = load_program(runtime, handle, programs, &lot).await?;
     let _secrets = secrets::acquire_job_secrets(&handle.secrets, &lot.job, &lot.uses).await?;
     let inputs = match &lot.input {
@@ -135,6 +152,7 @@ async fn run_batch(
         spill_dir: folder,
         combined_output_file: Arc::new(Mutex::new(pack)),
         batch: &lot,
+        input_folder: input_folder.map(|selection| InputFolder::new(&handle.providers, &selection)),
     };
     let running_ref = &running;
     let tasks = lot.tasks.clone().zip(inputs);
@@ -224,6 +242,7 @@ struct RunningBatch<'a> {
     spill_dir: PathBuf,
     combined_output_file: Arc<Mutex<BatchOutputFile>>,
     batch: &'a RunLot,
+    input_folder: Option<InputFolder>,
 }
 
 impl RunningBatch<'_> {
@@ -248,22 +267,21 @@ impl RunningBatch<'_> {
         input: &TaskInput,
     ) -> Result<(TaskOutput, [Written; 2]), String> {
         let batch = self.batch;
-        let mut args = vec![self.service.name().to_owned()];
-        args.extend(batch.args.iter().cloned());
-        let mut env = batch.env.clone();
-        env.push((JOB_NAME_ENV_VAR.to_owned(), batch.job.to_string()));
-        env.push((TASK_NUMBER_ENV_VAR.to_owned(), number.to_string()));
-        let program = Program { args, env, ..Program::default() };
         let output =
             || Output::in_folder(&self.spill_dir, batch.output_bytes_max, OUTPUT_IN_MEMORY_BYTES_MAX);
         let (stdout, stderr) = (output(), output());
-        let (stdin, read_failure) = input.open(&self.context.net);
-        let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
-        let result = self.service.run_with(program, stdio, batch.task_time).await;
-        if let Some(why) = read_failure.get() {
-            return Err(format!("cannot read all input of task {number}: {why}"));
-        }
-        let mut failure = result.as_ref().err().map(|error| format_call_error(error, batch));
+        let (result, object) = if let Some(folder) = &self.input_folder {
+            self.run_per_object(number, folder, [&stdout, &stderr]).await
+        } else {
+            let (stdin, read_failure) = input.open(&self.context.net);
+            let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
+            let result = self.service.run_with(self.program(number), stdio, batch.task_time).await;
+            if let Some(why) = read_failure.get() {
+                return Err(format!("cannot read all input of task {number}: {why}"));
+            }
+            (result.map_err(|error| format_call_error(&error, batch)), None)
+        };
+        let mut failure = result.as_ref().err().cloned();
         for (output, name) in [(&stderr, "standard error"), (&stdout, "standard output")] {
             match output.failure() {
                 None => {}
@@ -275,9 +293,61 @@ impl RunningBatch<'_> {
                 }
             }
         }
+        if let (Some(folder), Some(object)) = (&self.input_folder, object) {
+            failure = failure.map(|why| folder.failure_at(&object, &why));
+        }
         let status = result.ok().filter(|_| failure.is_none());
         let end = TaskOutput { status, failure, ..TaskOutput::default() };
         Ok((end, [stdout, stderr].map(|output| output.finish().unwrap_or_default())))
+    }
+
+    /// Runs the program once per object of the folder, until a run fails. The runs share the task's outputs
+    /// and time limit. Returns the task's exit status or failure, and the object at which it failed.
+    async fn run_per_object(
+        &self,
+        number: u32,
+        folder: &InputFolder,
+        [stdout, stderr]: [&Output; 2],
+    ) -> (Result<i32, String>, Option<String>) {
+        let (batch, started) = (self.batch, Instant::now());
+        let time_left = || batch.task_time.saturating_sub(started.elapsed());
+        let timed_out = || format_call_error(&CallError::DeadlineExceeded, batch);
+        let names = match tokio::time::timeout(time_left(), folder.list()).await {
+            Ok(Ok(names)) => names,
+            Ok(Err(why)) => return (Err(why), None),
+            Err(_) => return (Err(timed_out()), None),
+        };
+        for name in names {
+            let run = async {
+                let opened = tokio::time::timeout(time_left(), folder.open(&name)).await;
+                let (stdin, read_failure) = opened.map_err(|_| timed_out())??;
+                let mut program = self.program(number);
+                program.env.push((OBJECT_NAME_ENV_VAR.to_owned(), name.clone()));
+                let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
+                let result = self.service.run_with(program, stdio, time_left()).await;
+                match (read_failure.get(), result) {
+                    (Some(why), _) => Err(format!("cannot read all of it: {why}")),
+                    (None, Ok(0)) => Ok(()),
+                    (None, Ok(status)) => Err(format!("the program exited with status {status}")),
+                    (None, Err(error)) => Err(format_call_error(&error, batch)),
+                }
+            };
+            let result: Result<(), String> = run.await;
+            if let Err(why) = result {
+                return (Err(why), Some(name));
+            }
+        }
+        (Ok(0), None)
+    }
+
+    /// Returns the arguments and the environment of a task.
+    fn program(&self, number: u32) -> Program {
+        let mut args = vec![self.service.name().to_owned()];
+        args.extend(self.batch.args.iter().cloned());
+        let mut env = self.batch.env.clone();
+        env.push((JOB_NAME_ENV_VAR.to_owned(), self.batch.job.to_string()));
+        env.push((TASK_NUMBER_ENV_VAR.to_owned(), number.to_string()));
+        Program { args, env, ..Program::default() }
     }
 
     /// Adds a task's outcome to the batch's combined output, together with the task's output streams if they

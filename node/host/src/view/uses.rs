@@ -2,20 +2,25 @@
 
 use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
-use orbweave_model::uses::{ContainerUse, Destination, HAS_FILES, HAS_FOLDER, PROVIDES, SHARED_STORES_LABEL};
+use orbweave_model::uses::{
+    ContainerUse, Destination, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER, PROVIDES, SHARED_STORES_LABEL,
+};
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// Returns the labels that this node advertises: the operator's labels plus internal ones. The internal
-/// labels indicate support for providers, guest files, named directories and shared stores.
+/// labels indicate support for providers, guest files, named directories, shared stores, and jobs that read a
+/// named directory.
 pub fn advertised_labels<'f>(
     labels: &Labels,
     has_files: bool,
     dirs: impl Iterator<Item = &'f String>,
 ) -> Labels {
     let free_slots = limit::LABELS_MAX.saturating_sub(labels.len());
+    let mut dirs = dirs.peekable();
+    let folder_input = dirs.peek().map(|_| FOLDER_INPUT_LABEL.to_owned());
     let provides = std::iter::once(PROVIDES.to_owned()).chain(has_files.then(|| HAS_FILES.to_owned()));
     let provides = provides.chain(dirs.map(|name| format!("{HAS_FOLDER}{name}")));
-    let provides = provides.chain([SHARED_STORES_LABEL.to_owned()]).take(free_slots);
+    let provides = provides.chain([SHARED_STORES_LABEL.to_owned()]).chain(folder_input).take(free_slots);
     labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
 }
 

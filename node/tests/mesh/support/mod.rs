@@ -8,6 +8,7 @@ mod haproxy;
 mod keys;
 mod load;
 mod node;
+pub mod passes;
 mod ports;
 mod routes;
 mod servers;
