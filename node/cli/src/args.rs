@@ -1,6 +1,7 @@
 //! The commands and flags of the command line.
 
 mod compile;
+pub(crate) mod contacts;
 mod environment;
 pub(crate) mod front;
 mod help;
@@ -143,7 +144,7 @@ pub enum Command {
     Messages(ListArgs),
     /// Show the details of a workload or a node
     Describe(DescribeArgs),
-    /// Explain where a replica was placed, or why it was not
+    /// Explain a replica's placement, or what a job is waiting for
     Why(WhyArgs),
     /// Preview a deploy; exits with 0 for no changes, 1 for changes, 255 on error
     Plan(PlanArgs),

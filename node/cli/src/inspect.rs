@@ -1,5 +1,6 @@
 //! Commands that report the state of the mesh, its nodes and its workloads.
 
+pub(crate) mod contacts;
 pub(crate) mod describe;
 pub(crate) mod doctor;
 pub(crate) mod list;
@@ -11,4 +12,5 @@ pub(crate) mod status;
 pub(crate) mod support;
 pub(crate) mod ui;
 pub(crate) mod why;
+mod why_job;
 pub(crate) mod zones;

@@ -5,6 +5,7 @@ pub(crate) mod json;
 pub(crate) mod submit;
 pub(crate) mod task_output;
 
+use crate::args::line::ExtensionFlags;
 use crate::args::{JobCancelArgs, JobCommand, JobGetArgs, JobLogsArgs, ListArgs};
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::job_not_found_error;
@@ -34,9 +35,14 @@ const COORDINATORS_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_JOB_FAILED: u8 = 1;
 
 /// Runs a `job` subcommand.
-pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result<(), Failure> {
+pub async fn run(
+    client: &Client,
+    dir: &StateDir,
+    command: JobCommand,
+    flags: &ExtensionFlags,
+) -> Result<(), Failure> {
     match command {
-        JobCommand::Run(args) => submit::run(client, dir, *args).await,
+        JobCommand::Run(args) => submit::run(client, dir, *args, flags.parse()?).await,
         JobCommand::Ls(args) => list_jobs(client, args).await,
         JobCommand::Get(args) => show_job(client, args).await,
         JobCommand::Logs(args) => print_job_output(client, args).await,
@@ -149,10 +155,16 @@ async fn poll_until_finished(client: &Client, name: &WorkloadName) -> Result<Job
         }
         if job.note.is_some() && job.note != note {
             note = job.note.clone();
-            bar.suspend(|| output::note(&format!("waiting: {}", note.as_deref().unwrap_or_default())));
+            bar.suspend(|| print_waiting_note(&job));
         }
         tokio::time::sleep(interval).await;
         interval = JOB_POLL_BACKOFF.next_delay(interval);
+    }
+}
+
+fn print_waiting_note(job: &JobView) {
+    if let Some(note) = &job.note {
+        output::note(&format!("waiting: {}", output::sanitise_for_terminal(note)));
     }
 }
 
@@ -231,9 +243,7 @@ async fn show_job(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
         return output::print_json(&job);
     }
     output::print(&format_job_table(std::slice::from_ref(&job), output::now_ms()))?;
-    if let Some(note) = &job.note {
-        output::note(&format!("waiting: {note}"));
-    }
+    print_waiting_note(&job);
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
     let unreachable = unreachable_coordinators(&job.stewards, &nodes);
     if !unreachable.is_empty() && job.state == JobState::Indeterminate {

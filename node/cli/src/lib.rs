@@ -28,10 +28,11 @@ pub use orbweave_failure::Failure;
 pub use orbweave_input::component::interfaces;
 pub use workload::changes;
 
-use admin::{cordon, quota, ticket, trust};
+use admin::{contact_plan, cordon, quota, ticket, trust};
+use args::contacts::ContactsCommand;
 use args::line::{self, CommandLine, ExtensionCommand, ParsedSubcommand};
 use args::parse;
-use inspect::{describe, doctor, list, messages, status, support, ui, why, zones};
+use inspect::{contacts, describe, doctor, list, messages, status, support, ui, why, zones};
 use logs::follow;
 use node::{daemon, init, join, start};
 use orbweave_api::Client;
@@ -93,6 +94,16 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
             let dir = resolve_state_dir(&global)?;
             return store::run(&global.client(&dir)?, &dir, command).await;
         }
+        ParsedSubcommand::Extension(ExtensionCommand::Contacts(mut args)) => {
+            let dir = resolve_state_dir(&global)?;
+            return match args.command.take() {
+                Some(ContactsCommand::Set(args)) => contact_plan::set(&global.client(&dir)?, &dir, args).await,
+                None => contacts::run(&global.client(&dir)?, args).await,
+            };
+        }
+        ParsedSubcommand::Extension(ExtensionCommand::Route(args)) => {
+            return contacts::route(&global.client(&resolve_state_dir(&global)?)?, args).await;
+        }
         ParsedSubcommand::Extension(ExtensionCommand::Man { destination }) => return man::run(&destination),
         ParsedSubcommand::Join(args, flags) => {
             return join::run(resolve_state_dir(&global)?, *args, &flags).await;
@@ -140,7 +151,7 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         Command::Quota(command) => quota::run(&client()?, &dir, command).await,
         Command::Secret(command) => secret::run(&client()?, &dir, command).await,
         Command::Provider(command) => provider::run(&client()?, &dir, command).await,
-        Command::Job(command) => job::run(&client()?, &dir, command).await,
+        Command::Job(command) => job::run(&client()?, &dir, command, &flags).await,
         Command::Cordon(args) => cordon::cordon(&client()?, &dir, args).await,
         Command::Drain(args) => cordon::drain(&client()?, &dir, args, flags.parse()?).await,
         Command::Uncordon(args) => cordon::uncordon(&client()?, &dir, args).await,

@@ -24,6 +24,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
     let mut validated = 0;
     for (template, methods) in description.0["paths"].as_object().unwrap() {
         let path = template
+            .replace("/v1/route", "/v1/route?from={id}&to={id}")
             .replace("{name}", if template.starts_with("/v1/jobs/") { JOB } else { SERVICE })
             .replace("{workload}", SERVICE)
             .replace("{id}", &status.node.to_string())

@@ -8,7 +8,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Run workloads", &["deploy", "plan", "scale", "rollout", "delete", "job", "call", "sign", "push"]),
     ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),
     ("Manage data", &["store", "voters", "provider", "secret"]),
-    ("Manage nodes", &["nodes", "zones", "cordon", "drain", "uncordon"]),
+    ("Manage nodes", &["nodes", "zones", "contacts", "route", "cordon", "drain", "uncordon"]),
     ("Control access", &["grant", "revoke", "quota"]),
     ("Troubleshoot", &["status", "doctor", "support-bundle"]),
     ("Set up editors and shells", &["schema", "completion", "man"]),

@@ -1,13 +1,21 @@
 //! Arguments of the `job` subcommands.
 
+use super::contacts::parse_size;
 use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
-use orbweave_input::manifest::Uses;
+use orbweave_core::job::ticket::OUTPUTS_BYTES_MAX;
 use orbweave_input::manifest::field::EnvValue;
 use orbweave_input::manifest::jobs::{Job, MaxOutput, RETRIES_MAX, TaskNeed};
 use orbweave_input::manifest::quantity::{Cpu, Memory, Span};
+use orbweave_input::manifest::{Uses, is_folder_name};
 use orbweave_model::{Selector, WorkloadName};
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// Maximum length of the value of `--input-folder`.
+const INPUT_FOLDER_BYTES_MAX: usize = 1_024;
+/// The largest value of `--expect-time`.
+const EXPECTED_TIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 
 /// Subcommands of `orbweave job`.
 #[derive(Debug, Subcommand)]
@@ -78,7 +86,8 @@ pub struct JobRunArgs {
     /// Time limit per task
     #[arg(long, value_name = "TIME", default_value = "10m")]
     pub time: Span,
-    /// Time from now after which no more tasks start
+    /// Time from now after which no more tasks start; on a node on scheduled links, the result must also be able to
+    /// arrive by then
     #[arg(long, value_name = "TIME", default_value = "1d")]
     pub deadline: Span,
     /// Number of times to retry a failed task
@@ -99,6 +108,21 @@ pub struct JobRunArgs {
     /// Output format: the tasks' output as text, or the job's result as JSON
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// The flags of `orbweave job run` that were added after [`JobRunArgs`] was released.
+#[derive(Debug, Args)]
+pub(crate) struct JobRunFlags {
+    /// Run one task on a node that has this folder (`up --allow-folder`), once for each object whose name starts
+    /// with PREFIX, with the object as standard input; only the output is transferred
+    #[arg(long, value_name = "NAME[/PREFIX]", value_parser = parse_input_folder, conflicts_with_all = ["file", "input", "lines", "tasks", "from"])]
+    pub input_folder: Option<String>,
+    /// Expected running time per task, for planning across contacts [default: the last measurement, or 1s]
+    #[arg(long, value_name = "TIME", value_parser = parse_expected_time, conflicts_with = "file")]
+    pub expect_time: Option<Span>,
+    /// Expected output per task, for planning across contacts [default: the last measurement, or 4Ki]
+    #[arg(long, value_name = "SIZE", value_parser = parse_expected_output, conflicts_with = "file")]
+    pub expect_output: Option<u64>,
 }
 
 impl JobRunArgs {
@@ -157,6 +181,28 @@ pub struct JobCancelArgs {
     /// File with the operator key that signed the job [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
+}
+
+fn parse_input_folder(text: &str) -> Result<String, String> {
+    if !is_folder_name(text.split_once('/').map_or(text, |(name, _)| name)) {
+        return Err("write the NAME from a node's `--allow-folder NAME=PATH`, not a path".to_owned());
+    }
+    if text.len() > INPUT_FOLDER_BYTES_MAX {
+        return Err(format!("the name and the prefix may have at most {INPUT_FOLDER_BYTES_MAX} bytes"));
+    }
+    Ok(text.to_owned())
+}
+
+fn parse_expected_time(text: &str) -> Result<Span, String> {
+    let time = text.parse::<Span>().and_then(|time| time.bounded(Duration::from_millis(1), EXPECTED_TIME_MAX));
+    time.map_err(|error| error.to_string())
+}
+
+fn parse_expected_output(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        bytes @ 0..=OUTPUTS_BYTES_MAX => Ok(bytes),
+        _ => Err(format!("a task can write at most {}", Memory(OUTPUTS_BYTES_MAX))),
+    }
 }
 
 fn parse_env_var(text: &str) -> Result<(String, String), String> {

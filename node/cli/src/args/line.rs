@@ -5,6 +5,7 @@
 //! the API. Add a new subcommand to [`ExtensionCommand`] instead. To add flags to a released subcommand, register
 //! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
 
+use super::contacts::{ContactsArgs, RouteArgs};
 use super::node_flags::{self, NodeFlags};
 use super::start::{self, StartArgs};
 use super::store::StoreCommand;
@@ -20,6 +21,10 @@ pub(crate) enum ExtensionCommand {
     /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
+    /// List the next passes of satellites and the queued work, or change a contact plan
+    Contacts(ContactsArgs),
+    /// Find the earliest time at which data from one node can reach another
+    Route(RouteArgs),
     /// Write the man pages to a directory
     Man {
         /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist
@@ -37,6 +42,7 @@ pub(crate) fn build_command() -> clap::Command {
         .mut_subcommand("ticket", |ticket| {
             augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)
         })
+        .mut_subcommand("job", |job| job.mut_subcommand("run", with_extension_flags::<super::JobRunFlags>))
         .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
         .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);
@@ -88,9 +94,11 @@ pub(crate) struct ExtensionFlags {
 }
 
 impl ExtensionFlags {
-    /// Parses the added flags. `F` must be the struct that [`build_command`] adds to this subcommand.
+    /// Parses the added flags. `F` must be the struct that [`build_command`] adds to this subcommand, or to its
+    /// nested subcommand if it has one.
     pub fn parse<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
-        F::from_arg_matches(&self.matches).map_err(orbweave_failure::Failure::new)
+        let matches = self.matches.subcommand().map_or(&self.matches, |(_, nested)| nested);
+        F::from_arg_matches(matches).map_err(orbweave_failure::Failure::new)
     }
 }
 

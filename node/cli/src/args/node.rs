@@ -59,7 +59,7 @@ pub struct NodeArgs {
     #[arg(long = "deny", value_name = "INTERFACE")]
     pub denies: Vec<InterfaceArg>,
     /// Contact file with this node's orbit, passes or ground station location, which determines when the node is
-    /// reachable; read at each start [default: always reachable]
+    /// reachable; reloaded when it changes [default: always reachable]
     #[arg(long, value_name = "FILE")]
     pub contacts: Option<PathBuf>,
     /// Emulate the link delay, loss, bandwidth and contacts described in a file; disables mDNS, gossip and the TCP

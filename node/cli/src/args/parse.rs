@@ -43,6 +43,7 @@ const LIST_COMMAND_BY_RESOURCE_KIND: &[(&[&str], &str)] = &[
     (&["pod", "pods", "po", "replica", "replicas", "instance", "instances", "allocs"], "ps"),
     (&["node", "nodes", "no", "member", "members"], "nodes"),
     (&["zone", "zones"], "zones"),
+    (&["pass", "passes"], "contacts"),
     (&["job", "jobs"], "job ls"),
     (&["quota", "quotas", "namespace", "namespaces", "ns"], "quota ls"),
     (&["secret", "secrets"], "secret ls"),

@@ -62,7 +62,8 @@ pub struct PlanArgs {
 /// Arguments of `orbweave why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// Workload name and optional slot number; the default slot is the first one without a running replica
+    /// Workload name and optional slot number; the default slot is the first one without a running replica.
+    /// Or a job name and optional batch number
     #[arg(value_name = "WORKLOAD[/SLOT]")]
     pub what: SlotArg,
     /// Output format

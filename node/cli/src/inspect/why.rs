@@ -2,17 +2,22 @@
 
 use crate::args::WhyArgs;
 use crate::client::naming::{find_workload, workload_not_found_error};
+use crate::job::find_job;
 use crate::logs::follow::{NodeNames, fetch_failure_events, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback};
 use orbweave_api::Client;
 use orbweave_api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 use orbweave_failure::Failure;
 
-/// Explains the placement of the given slot, or of the first slot that is not running.
+/// Explains the placement of the given slot, or of the first slot that is not running. If only a job has the
+/// name, explains the job.
 pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
     let name = &args.what.workload;
     let Some(known) = find_workload(client, name).await?.map(|known| known.workload) else {
-        return Err(workload_not_found_error(client, name).await);
+        return match find_job(client, name).await? {
+            Some(job) => super::why_job::run(client, job, args.what.slot, args.output.format).await,
+            None => Err(workload_not_found_error(client, name).await),
+        };
     };
     let slot = match args.what.slot {
         Some(slot) => slot,

@@ -6,7 +6,7 @@ use super::{
     ensure_job_succeeded, fetch_job, fetch_job_ticket, find_job, json, require_coordinator_quorum,
     submit_job_ticket, unreachable_coordinators, wait_and_print_job_result, wait_until_finished,
 };
-use crate::args::JobRunArgs;
+use crate::args::{JobRunArgs, JobRunFlags};
 use crate::client::upload_blob;
 use crate::output::{self, Format};
 use crate::signing;
@@ -22,6 +22,7 @@ use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::component::unmet::{self, Role};
 use orbweave_input::component::{Component, fit};
 use orbweave_input::manifest::jobs::Job;
+use orbweave_model::uses::input_folder_labels;
 use orbweave_model::{NodeId, Resources, Wall, WorkloadName, limit};
 use orbweave_scheduler::rank;
 use orbweave_trust::SecretKey;
@@ -47,10 +48,11 @@ struct JobSubmitter<'a> {
     /// same name.
     force_submission: bool,
     plain_http_registries: PlainHttp,
+    flags: JobRunFlags,
 }
 
 /// Submits the jobs that the flags or a manifest describe, and waits for them unless `--detach` is set.
-pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs, flags: JobRunFlags) -> Result<(), Failure> {
     if args.component.is_none() && args.input.len() == 1 {
         return Err(Failure::new("the job has an input, but no component is specified")
             .fix("specify the component: `orbweave job run COMPONENT --input FILE`")
@@ -64,6 +66,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
         nodes: client.get("/v1/nodes").await?,
         force_submission: args.force,
         plain_http_registries: args.registries.plain(),
+        flags,
     };
     unmet::other_version(&submitter.node_status.version).iter().for_each(|text| output::note(text));
     let format = args.output.format;
@@ -207,6 +210,13 @@ impl JobSubmitter<'_> {
             mesh,
             &job.component,
         )?;
+        let mut requires = fit::conditions(&job.uses, &job.requires)?;
+        for label in self.flags.input_folder.as_deref().into_iter().flat_map(input_folder_labels) {
+            requires.and(&label).map_err(|error| {
+                Failure::new(format!("cannot select the nodes that have the input folder: {error}"))
+                    .fix("remove a condition from --requires")
+            })?;
+        }
         let spec = JobSpec {
             release: signed.into(),
             args: job.args.clone(),
@@ -214,7 +224,7 @@ impl JobSubmitter<'_> {
             tasks,
             lot: batch_size,
             inputs,
-            requires: fit::conditions(&job.uses, &job.requires)?,
+            requires,
             need: Resources {
                 cpu_milli: job.resources.cpu.0,
                 memory_bytes: job.resources.memory.0,
@@ -235,6 +245,9 @@ impl JobSubmitter<'_> {
         let mut options = JobOptions::default();
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
+        options.expected_task_ms = self.flags.expect_time.map(|time| time.millis());
+        options.expected_output_bytes = self.flags.expect_output;
+        options.input_folder.clone_from(&self.flags.input_folder);
         submit_job_ticket(client, &self.operator_key, status, &name, (&spec, &options)).await?;
         // Another client may have submitted the same name concurrently. Its deadline would differ from ours.
         let accepted = if has_explicit_name { find_job(client, &name).await.ok().flatten() } else { None };

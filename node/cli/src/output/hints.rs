@@ -8,7 +8,7 @@ static DIR_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
 /// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
 /// `--dir` flag is added to it.
-const COMMANDS_NEEDING_DIR_FLAG: [&str; 22] = [
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 24] = [
     "init",
     "up",
     "down",
@@ -31,6 +31,8 @@ const COMMANDS_NEEDING_DIR_FLAG: [&str; 22] = [
     "call",
     "store",
     "voters",
+    "contacts",
+    "route",
 ];
 
 /// Records the directory that was passed with `--dir`.

@@ -176,8 +176,11 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
     let (net, hash, bytes) = (&handle.net, receipt.output, receipt.bytes);
     if !net.has_blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))? {
         check_free_space(&handle.authorizer.large_files(), bytes)?;
-        let mut providers = vec![receipt.worker];
-        providers.extend(known.stewards);
+        // The worker comes last, because it may be on a scheduled link.
+        let mut providers = known.stewards;
+        if !providers.contains(&receipt.worker) {
+            providers.push(receipt.worker);
+        }
         let fetched = net.fetch_blob(hash, bytes, &providers).await;
         fetched.map_err(|e| ApiError::unavailable(e.to_string()))?;
     }

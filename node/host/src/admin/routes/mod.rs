@@ -1,5 +1,6 @@
 //! Admin routes that are not part of the `Backend` trait. Each group has its own state.
 
+mod contacts;
 pub mod drain;
 mod store_data;
 mod tickets;
@@ -37,6 +38,7 @@ pub fn of(
         .route("/v1/versions", get(list_node_versions))
         .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())
+        .merge(contacts::read_routes(actor.clone()))
         .merge(drain::read_routes().with_state(drain.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));

@@ -5,6 +5,7 @@ use super::Token::{self, Admin, Read};
 use super::{Operation, Parameter, schema};
 use crate::admin::dashboard::{ASSETS, CodeRequest, TokenResponse};
 use orbweave_api::backend::RevocationStopReasons;
+use orbweave_api::contacts::{ContactsView, RouteView};
 use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 use orbweave_api::drain::{CordonView, DrainView};
 use orbweave_api::event::Event;
@@ -32,7 +33,7 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 const WORKLOAD: Parameter = Parameter::new::<WorkloadName>("name", "The workload's name.");
 
 pub(super) fn all() -> impl Iterator<Item = Operation> {
-    [nodes(), workloads(), jobs(), stores(), store_data(), secrets(), monitoring(), dashboard()]
+    [nodes(), contacts(), workloads(), jobs(), stores(), store_data(), secrets(), monitoring(), dashboard()]
         .into_iter()
         .flatten()
 }
@@ -70,6 +71,28 @@ fn nodes() -> Vec<Operation> {
             .takes_json::<TicketRemovalRequest>()
             .json::<TicketRemoval>(),
         post("/v1/shutdown", Admin, "Stop this node").status(202).json::<ShutdownResponse>(),
+    ]
+}
+
+fn contacts() -> Vec<Operation> {
+    let selection = [
+        Parameter::new::<NodeId>("node", "Include only this node on scheduled links, or this station."),
+        Parameter::new::<String>("without", "Up to 128 comma-separated ids of stations to assume lost."),
+        Parameter::new::<u32>("hours", "How far to look ahead, from 1 to 168. The default is 24."),
+        Parameter::new::<u32>("limit", "The limit of passes, from 0 to 2000. The default is 20."),
+    ];
+    let shipment = [
+        Parameter::new::<NodeId>("from", "The sender's full id.").required(),
+        Parameter::new::<NodeId>("to", "The receiver's full id.").required(),
+        Parameter::new::<u64>("bytes", "The size of the data, from 1 byte to 1 TiB. The default is 1."),
+    ];
+    vec![
+        get("/v1/contacts", Read, "List the next passes and the batches that are planned for them")
+            .with(&selection)
+            .json::<ContactsView>(),
+        get("/v1/route", Read, "Find the earliest arrival of data; the status is 422 if there is no route")
+            .with(&shipment)
+            .json::<RouteView>(),
     ]
 }
 
