@@ -142,7 +142,7 @@ async fn operators_plan_reaches_a_dark_satellite_and_survives_its_restart() {
     let (key, later) = (file.with_file_name("publisher.key"), passes(old_ends - HOUR_MS, 1));
     ground.run(&["grant", "--key-file", key.to_str().unwrap(), "--role", "publish"]).await.ok();
     let refused = set("sat", &later, Some(&key)).await.failed();
-    assert!(refused.contains("operat"), "{refused}");
+    assert!(refused.contains("not authorised to set contact plans"), "{refused}");
     let refused = set("ground", &later, None).await.failed();
     assert!(refused.contains("restart"), "{refused}");
     assert_eq!(first_pass_end(ground).await, Some(old_ends));
