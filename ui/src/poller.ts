@@ -2,7 +2,7 @@
 
 import { get } from "./api";
 
-/** After a slow response, the next poll waits this many times as long, to limit the load on the node. */
+/** A function can make many costly requests, so the next poll waits this many times as long as it took. */
 const PAUSE_FACTOR = 4;
 const PAUSE_MAX_MS = 30_000;
 
@@ -31,7 +31,8 @@ export class Poller<T> {
       }
     }
     clearTimeout(this.timer);
-    const pauseMs = Math.min(PAUSE_FACTOR * (performance.now() - started), PAUSE_MAX_MS);
+    const tookMs = typeof this.source === "string" ? 0 : performance.now() - started;
+    const pauseMs = Math.min(PAUSE_FACTOR * tookMs, PAUSE_MAX_MS);
     this.timer = setTimeout(() => void this.poll(), Math.max(this.intervalMs, pauseMs));
   }
 }

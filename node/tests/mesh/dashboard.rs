@@ -99,6 +99,7 @@ async fn timeline_shows_passes_and_planned_work_once_a_node_is_scheduled() {
     let passes: Vec<Value> = (0..64).map(|hour| pass(first + hour * 3_600_000)).collect();
     let file = mesh.root.path().join("contacts.yaml");
     std::fs::write(&file, json!({ "passes": passes }).to_string()).unwrap();
+    mesh.nodes[1].run(&["down"]).await.ok();
     mesh.nodes[1].kill();
     mesh.nodes[1].flags.push(format!("--contacts={}", file.display()));
     mesh.nodes[1].up().await;
@@ -106,6 +107,8 @@ async fn timeline_shows_passes_and_planned_work_once_a_node_is_scheduled() {
     page.wait_for(&format!("{row}?.innerText.includes('svalbard in')")).await;
     assert_eq!(page.evaluate(&format!("{row}.querySelectorAll('.pass').length")).await, 2);
 
+    // Without link emulation, the link would stay open between passes and carry the job immediately.
+    mesh.nodes[1].kill();
     let (ground, component) = (&mesh.nodes[0], component_path("hash-input").display().to_string());
     let flags = ["--name=urgent", "--requires=tier=orbit", "--deadline=1h", "--detach"];
     ground.run(&[&["job", "run", &component], &flags[..]].concat()).await.ok();

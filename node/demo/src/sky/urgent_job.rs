@@ -142,12 +142,8 @@ impl Story<'_> {
         let verdict = if is_correct { "correct" } else { "wrong" };
         board.announce_phase(
             PHASE,
-            format!("{satellite} has returned the {verdict} checksum"),
-            format!(
-                "The signed result arrived at {}, and {} is back.",
-                job.format_simulated_time(took_ms),
-                first.station
-            ),
+            format!("{satellite} returned the {verdict} checksum at {}", job.format_simulated_time(took_ms)),
+            format!("The satellite signed its result, and {} is back.", first.station),
         );
         Ok(report)
     }
@@ -168,6 +164,7 @@ impl Story<'_> {
             &requires,
             &deadline,
             "--cpu=100m",
+            "--expect-time=2s",
             "--detach",
         ];
         self.fleet.run_command(0, &args).await.map(drop)
@@ -209,15 +206,11 @@ impl JobWatcher<'_> {
                 |plan: &Plan| plan.station != first.station && Some((plan.satellite, plan.station)) != known;
             let plan = self.wait_for_plan(is_new).await;
             *new_plan = Some(plan);
+            let change = if plan.satellite == first.satellite { "needs another pass" } else { "takes over" };
             self.board.announce_phase(
                 PHASE,
-                format!("New plan: {} through {}", plan.satellite, plan.station),
-                format!(
-                    "Before {} failed: {}. Now: {}.",
-                    first.station,
-                    self.describe(first),
-                    self.describe(plan)
-                ),
+                format!("{} {change}: {}", plan.satellite, self.describe(plan)),
+                format!("The first plan was for {}: {}.", first.satellite, self.describe(first)),
             );
         }
     }
