@@ -98,7 +98,11 @@ pub(super) struct Forecast {
     stations: Option<(Vec<NodeId>, Vec<GroundStation>)>,
     tracks: BTreeMap<NodeId, Track>,
     current_passes: BTreeMap<(NodeId, NodeId), CurrentPass>,
+    /// The remaining budget for propagating orbits.
     work_left: u64,
+    /// The other computation since the last [`Forecast::observe`]. It interrupts no query, because a query that
+    /// is repeated would have to repeat this computation too.
+    other_work: u64,
 }
 
 impl Forecast {
@@ -141,7 +145,7 @@ impl Forecast {
     }
 
     pub fn observe(&mut self, now: Wall, hosts: impl Iterator<Item = NodeId>) {
-        (self.now, self.work_left) = (now, WORK_BUDGET);
+        (self.now, self.work_left, self.other_work) = (now, WORK_BUDGET, 0);
         self.set_hosts(hosts.collect());
     }
 
@@ -156,11 +160,11 @@ impl Forecast {
 
     /// Charges other computation to the budget.
     pub fn charge(&mut self, work: u64) {
-        self.work_left = self.work_left.saturating_sub(work);
+        self.other_work = self.other_work.saturating_add(work);
     }
 
     pub fn has_budget(&self) -> bool {
-        self.work_left > 0
+        self.work_left > self.other_work
     }
 
     fn capacity_of(&self, node: NodeId) -> LinkCapacity {

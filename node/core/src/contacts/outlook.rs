@@ -90,6 +90,10 @@ impl Outlook {
         contacts.timelines.clear();
         let mut assignments: Vec<Assignment> = contacts.schedule.all().cloned().collect();
         assignments.sort_by_key(|assignment| assignment.deadline);
+        for assignment in &mut assignments {
+            assignment.forget_lost_output(contacts.hosts());
+            contacts.put_assignment(contacts.now, assignment.clone());
+        }
         for mut assignment in assignments {
             let Some((info, _)) = self.workers.get(&assignment.worker) else { continue };
             let mut itinerary =

@@ -51,6 +51,11 @@ impl Contacts {
         self.forecast.has_budget()
     }
 
+    /// Returns whether a node may be passed over because of the number of its batches.
+    pub fn has_full_queue(&self, worker: NodeId) -> bool {
+        self.schedule.on_worker(worker).count() >= BATCHES_PER_NODE_MAX
+    }
+
     /// Returns the candidate that can return the result of a new batch first, without making another batch
     /// miss its deadline. Returns `None` if the known passes allow no result.
     pub fn choose(
@@ -82,7 +87,8 @@ impl Contacts {
                 }
                 let others: Vec<&Assignment> =
                     self.schedule.on_worker(*worker).filter(|other| other.batch != *batch).collect();
-                if others.len() >= BATCHES_PER_NODE_MAX {
+                let ahead = others.iter().filter(|other| other.deadline <= deadline).count();
+                if ahead >= BATCHES_PER_NODE_MAX || others.len() >= 2 * BATCHES_PER_NODE_MAX {
                     continue;
                 }
                 let queue: Vec<Work<'_>> = others.iter().map(|other| other.as_work()).chain([work]).collect();

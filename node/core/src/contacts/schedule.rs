@@ -9,7 +9,8 @@ use std::time::Duration;
 
 /// Maximum number of known assignments.
 const ASSIGNMENTS_MAX: usize = 16_384;
-/// Maximum number of batches that are assigned to one node.
+/// Maximum number of batches that a new batch may queue behind on one node. Urgent batches can double the
+/// length of the queue.
 pub(super) const BATCHES_PER_NODE_MAX: usize = 64;
 /// Time after its expected result for which an assignment is kept without news from its leader.
 const ASSIGNMENT_GRACE: Duration = Duration::from_secs(600);
@@ -91,6 +92,8 @@ impl Contacts {
                 || (self.schedule.assignments.len() < ASSIGNMENTS_MAX
                     && self.schedule.on_worker(assignment.worker).count() < 4 * BATCHES_PER_NODE_MAX);
         let is_valid = self.profile(assignment.worker).is_some() && assignment.legs().count() <= 2 * LEGS_MAX;
+        let is_valid =
+            is_valid && assignment.partial_output.is_none_or(|part| part.bytes <= part.output.size);
         if !is_stale && has_room && is_valid {
             self.put_assignment(now, assignment);
         }

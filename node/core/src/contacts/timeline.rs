@@ -100,7 +100,13 @@ impl<'a> Radio<'a> {
         let leg = |part: orbweave_contact::Part<Vertex>| {
             let Vertex::Station(index) = part.route.hops.first()?.to else { return None };
             let Pass { station, begins, ends, .. } = *self.passes.get(index)?;
-            Some(Leg { station, begins, ends, bytes: part.bytes, arrives: part.route.arrives.wall() })
+            Some(Leg {
+                station,
+                begins,
+                ends,
+                bytes: part.bytes.min(bytes),
+                arrives: part.route.arrives.wall(),
+            })
         };
         let legs: Vec<Leg> =
             self.plan.reserve_in_parts(&shipment)?.into_iter().map(leg).collect::<Option<_>>()?;

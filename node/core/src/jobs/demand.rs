@@ -7,10 +7,13 @@ use crate::io::CommandId;
 use crate::job::ticket::{JobOptions, JobSpec, Pack};
 use crate::jobs::Jobs;
 use crate::jobs::view::JobsView;
+use crate::node_info::NodeInfo;
 use crate::standing::Standing;
 use orbweave_model::NodeId;
+use orbweave_scheduler::zones::room;
 use orbweave_state::record::Record;
 use orbweave_trust::Release;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The assumed running time of a task whose job states none, and whose component has not been measured. It is
@@ -58,6 +61,21 @@ impl JobsView<'_> {
             .map(|(node, _)| *node)
     }
 
+    /// Returns whether only nodes on scheduled links can run a job. A ground node that is merely busy or
+    /// suspect is worth waiting for, and so is another zone.
+    pub(super) fn needs_scheduled_nodes(&self, spec: &JobSpec) -> bool {
+        let can_run = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
+            !info.is_scheduled()
+                && spec.requires.matches(&info.labels)
+                && room(&info.capacity, &spec.need) > 0
+                && self.is_alive(*node)
+                && self.mesh_queries.cordon_state(*node) == Service::Open
+        };
+        self.scheduled_nodes_with_labels(spec).next().is_some()
+            && !self.nodes.iter().any(can_run)
+            && !self.mesh_queries.has_remote_capacity(&spec.requires, &spec.need)
+    }
+
     /// Returns the nodes on scheduled links that can be assigned a job's batches.
     pub(super) fn scheduled_candidates(
         &self,
@@ -86,10 +104,8 @@ impl JobsView<'_> {
         let now = ctx.wall_time();
         // Other defects are reported by the submission itself.
         let Ok((job, ticket, spec)) = self.verify_ticket(ctx, bytes) else { return Ok(None) };
-        let can_run_on_ground =
-            || self.nodes.values().any(|info| !info.is_scheduled() && spec.requires.matches(&info.labels));
         let is_new = !spec.cancelled && now < ticket.hlc().wall + NEW_TICKET_AGE_MAX;
-        if !is_new || self.scheduled_nodes_with_labels(&spec).next().is_none() || can_run_on_ground() {
+        if !is_new || !self.needs_scheduled_nodes(&spec) {
             return Ok(None);
         }
         let Ok(release) = self.verify_release(ctx, &spec) else { return Ok(None) };
@@ -97,6 +113,13 @@ impl JobsView<'_> {
             return Ok(Some(format!(
                 "the job {job} can run only on nodes on scheduled links, and those run an older release that takes \
                  no jobs from the ground: upgrade them"
+            )));
+        }
+        if let Some(leader) = spec.stewards.first().filter(|leader| contacts.is_outdated(**leader)) {
+            return Ok(Some(format!(
+                "the job {job} can run only on nodes on scheduled links, but its coordinator {} runs an older release \
+                 that cannot plan for them: upgrade that node, or omit --name",
+                self.mesh_queries.display_name(*leader)
             )));
         }
         let candidates = self.scheduled_candidates(contacts, &spec, &release);
@@ -107,6 +130,8 @@ impl JobsView<'_> {
         let demand = estimate_demand(contacts, (&ticket, &spec, &release), 0, &[]);
         let why = match contacts.choose((&batch, spec.deadline, &demand), &candidates)? {
             Some(choice) if choice.itinerary.result_at <= spec.deadline => return Ok(None),
+            // The job waits for a place in a queue, so its earliest result is not known.
+            _ if candidates.iter().any(|(node, _)| contacts.has_full_queue(*node)) => return Ok(None),
             Some(choice) => format!(
                 "the earliest possible is a {} from {}, which needs --deadline {}s or more",
                 self.describe_result(&choice.itinerary),

@@ -7,6 +7,7 @@
 
 mod concluding;
 mod dispatch;
+mod giving_up;
 mod reports;
 mod scheduled;
 

@@ -187,7 +187,8 @@ impl Node {
         if self.contacts.is_outdated(*node) {
             return Err(ContactProfileError::OutdatedNode);
         }
-        let published = self.node_record_of(*node).and_then(|record| NodeRecordBody::from_record(record).ok());
+        let published =
+            self.node_record_of(*node).and_then(|record| NodeRecordBody::from_record(record).ok());
         let published_at = published.and_then(|body| body.contact_settings?.plan_written_at);
         let sent_at = self.operator_profile(*node, info.is_scheduled()).map(|(_, written_at)| written_at);
         if let Some(later) = published_at.max(sent_at).filter(|at| *at > record.hlc().wall) {

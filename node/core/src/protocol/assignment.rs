@@ -197,6 +197,13 @@ impl Assignment {
         self.itinerary.as_ref().map(|itinerary| itinerary.result_at)
     }
 
+    /// Counts the downloaded part of the output as missing again, unless its station is one of `hosts`.
+    pub(crate) fn forget_lost_output(&mut self, hosts: &[NodeId]) {
+        if let Some(lost) = self.partial_output.take_if(|partial| !hosts.contains(&partial.holder)) {
+            self.stage = Stage::Download(lost.output.size);
+        }
+    }
+
     pub(crate) fn legs(&self) -> impl Iterator<Item = &Leg> {
         self.itinerary.iter().flat_map(Itinerary::legs)
     }
@@ -321,3 +328,6 @@ pub(crate) enum OnboardEntry {
     #[n(16)]
     Batch(#[n(0)] BatchOrder, #[n(1)] Option<ByteVec>),
 }
+
+#[cfg(test)]
+mod tests;

@@ -52,7 +52,9 @@ impl Download {
             let mut open = legs.filter(|leg| leg.is_open(ctx.wall_time()));
             let planned =
                 open.find(|leg| !view.contacts.is_pass_failing(self.worker, leg.station, leg.begins));
-            planned.is_none_or(|leg| leg.station == ctx.me)
+            // An unplanned download could use a second budget in a pass that several stations share.
+            let has_budget = view.contacts.capacity_between(ctx.me, self.worker).pass_bytes_max.is_some();
+            planned.map_or(!has_budget || assignment.itinerary.is_none(), |leg| leg.station == ctx.me)
         };
         self.output.size <= SMALL_OUTPUT_BYTES_MAX || assignment.is_some_and(is_free)
     }

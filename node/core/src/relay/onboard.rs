@@ -14,7 +14,7 @@ use crate::protocol::assignment::{
     AssignmentMessage, BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX, OnboardEntry,
 };
 use minicbor::bytes::ByteVec;
-use orbweave_model::{Hash, Mono, NodeId, Resources, WorkloadName, wire};
+use orbweave_model::{Hash, Mono, NodeId, Resources, Wall, WorkloadName, wire};
 use orbweave_scheduler::zones::room;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +76,8 @@ pub(super) struct Onboard {
     transfer_retry_at: Mono,
     last_transfer_error: Option<String>,
     start_retry_at: Mono,
+    /// The start of the last pass in the node's table in which all batches were reported.
+    reported_pass: Wall,
     ended_batches: BTreeMap<BatchRef, Mono>,
 }
 
@@ -277,6 +279,7 @@ impl Onboard {
         wakeup: &mut Wakeup,
     ) {
         self.expire(ctx);
+        self.report_in_each_pass(ctx, view);
         let uninspected = self.batches.values().flat_map(Batch::referenced_blobs);
         for blob in
             uninspected.filter(|blob| !self.missing_bytes.contains_key(&blob.hash)).take(INSPECTIONS_MAX)
@@ -295,6 +298,19 @@ impl Onboard {
         self.send_reports(ctx, transfers, &by_urgency);
         if !self.batches.is_empty() {
             wakeup.is_due(ctx.now.mono + IDLE_INTERVAL);
+        }
+    }
+
+    /// Reports all batches once in each pass of the node's table. A link may outlast a short gap between two
+    /// passes, so there may be no new link to report on.
+    fn report_in_each_pass(&mut self, ctx: &Context, view: &RelayView<'_>) {
+        let (now, table) =
+            (ctx.wall_time(), view.contacts.profile(ctx.me).and_then(|own| own.plan.passes.as_ref()));
+        let current =
+            table.into_iter().flatten().find(|pass| pass.begins + RETRY_DELAY <= now && now < pass.ends);
+        if current.is_some_and(|pass| std::mem::replace(&mut self.reported_pass, pass.begins) != pass.begins)
+        {
+            self.batches.values_mut().for_each(|batch| batch.report_to.extend(self.stations.keys()));
         }
     }
 

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::io::Output;
 use crate::job::ticket::Pack;
 use crate::protocol::assignment::{AssignmentMessage, BatchOffer, BatchOrder, BatchReport};
-use orbweave_model::{Hash, Mono, NodeId};
+use orbweave_model::{Hash, Mono, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(10);
 const FETCH_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Interval at which staged batches are checked if nothing else is due, because assignments expire.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of offers to one worker that await a report. Each carries a ticket, and the link may be slow.
+const UNANSWERED_OFFERS_MAX: usize = 4;
 
 #[derive(Debug)]
 struct StagedBatch {
@@ -32,12 +34,26 @@ struct StagedBatch {
     order: BatchOrder,
     blobs: Vec<Pack>,
     providers: Vec<NodeId>,
-    /// Whether a pass that is planned for the batch is in progress here.
+    /// The last offer over the current link.
+    last_offer: Option<SentOffer>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct SentOffer {
+    at: Mono,
+    had_blobs: bool,
+    is_answered: bool,
+}
+
+/// The contact with a worker for which batches are staged.
+#[derive(Debug, Default)]
+struct WorkerContact {
+    /// Whether a pass that is planned for one of the batches is in progress.
     is_in_pass: bool,
-    /// The time of the last offer over the current link, and whether the blobs were staged then.
-    last_offer: Option<(Mono, bool)>,
-    /// Since when a report is awaited in a planned pass.
+    /// Since when a report is awaited in that pass.
     silent_since: Option<Mono>,
+    /// The time of the last dial, offer or report.
+    last_activity: Option<Mono>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +67,7 @@ enum Fetch {
 pub(super) struct Station {
     batches: BTreeMap<BatchRef, StagedBatch>,
     fetches: BTreeMap<Hash, Fetch>,
-    last_dial_by_worker: BTreeMap<NodeId, Mono>,
+    workers: BTreeMap<NodeId, WorkerContact>,
     /// The workers whose pass this node has reported as failing, and not yet as working again.
     failing_workers: BTreeSet<NodeId>,
 }
@@ -95,9 +111,7 @@ impl Station {
             order,
             providers: std::iter::once(from).chain(others).collect(),
             blobs: verified.blobs,
-            is_in_pass: false,
             last_offer: None,
-            silent_since: None,
         };
         self.batches.insert(batch.clone(), staged);
     }
@@ -112,8 +126,12 @@ impl Station {
     }
 
     pub fn on_link_changed(&mut self, ctx: &mut Context, view: &RelayView<'_>, worker: NodeId, is_up: bool) {
-        for staged in self.batches.values_mut().filter(|staged| staged.worker == worker) {
-            (staged.last_offer, staged.silent_since) = (None, staged.is_in_pass.then_some(ctx.now.mono));
+        self.batches
+            .values_mut()
+            .filter(|staged| staged.worker == worker)
+            .for_each(|staged| staged.last_offer = None);
+        if let Some(contact) = self.workers.get_mut(&worker) {
+            contact.silent_since = contact.is_in_pass.then_some(ctx.now.mono);
         }
         if is_up {
             self.set_failing(ctx, view, worker, false);
@@ -121,10 +139,12 @@ impl Station {
     }
 
     pub fn on_report(&mut self, ctx: &mut Context, view: &RelayView<'_>, report: &BatchReport) {
-        if let Some(staged) =
-            self.batches.get_mut(&report.batch).filter(|staged| staged.worker == report.worker)
-        {
-            staged.silent_since = None;
+        let staged = self.batches.get_mut(&report.batch).filter(|staged| staged.worker == report.worker);
+        if let Some(offer) = staged.and_then(|staged| staged.last_offer.as_mut()) {
+            offer.is_answered = true;
+        }
+        if let Some(contact) = self.workers.get_mut(&report.worker) {
+            (contact.silent_since, contact.last_activity) = (None, Some(ctx.now.mono));
         }
         self.set_failing(ctx, view, report.worker, false);
     }
@@ -139,7 +159,6 @@ impl Station {
     }
 
     pub fn advance(&mut self, ctx: &mut Context, view: &RelayView<'_>, wakeup: &mut Wakeup) {
-        let (now, wall, me) = (ctx.now.mono, ctx.wall_time(), ctx.me);
         let assignment_of = |batch: &BatchRef, staged: &StagedBatch| {
             view.contacts.assignment(batch).filter(|assignment| assignment.worker == staged.worker)
         };
@@ -147,41 +166,130 @@ impl Station {
         let needed: BTreeSet<Hash> =
             self.batches.values().flat_map(|staged| &staged.blobs).map(|blob| blob.hash).collect();
         self.fetches.retain(|hash, _| needed.contains(hash));
-        self.last_dial_by_worker.retain(|_, at| now < *at + RETRY_INTERVAL);
         self.failing_workers.retain(|worker| view.contacts.profile(*worker).is_some());
-        let mut failing = BTreeSet::new();
+        let mut queues: BTreeMap<NodeId, Vec<(&Assignment, &mut StagedBatch)>> = BTreeMap::new();
         for (batch, staged) in &mut self.batches {
             let Some(assignment) = assignment_of(batch, staged) else { continue };
-            wakeup.is_due(now + IDLE_INTERVAL);
             if matches!(assignment.stage, Stage::Upload(..)) {
                 staged.fetch_blobs(ctx, &mut self.fetches, wakeup);
             }
-            let mut is_in_pass = false;
-            for leg in assignment.legs().filter(|leg| leg.station == me && wall < leg.ends) {
-                let wait = Duration::from_millis((leg.begins + DIAL_DELAY).0.saturating_sub(wall.0));
-                is_in_pass |= wakeup.is_due(now + wait)
-                    && !view.contacts.is_pass_failing(staged.worker, me, leg.begins);
+            queues.entry(staged.worker).or_default().push((assignment, staged));
+        }
+        self.workers.retain(|worker, _| queues.contains_key(worker));
+        let mut failing = Vec::new();
+        for (worker, mut queue) in queues {
+            wakeup.is_due(ctx.now.mono + IDLE_INTERVAL);
+            queue.sort_by_key(|(assignment, _)| assignment.deadline);
+            let contact = self.workers.entry(worker).or_default();
+            contact.follow_passes(ctx, view, &mut queue, wakeup);
+            if view.jobs.mesh_queries.is_linked(worker) {
+                contact.send_offers(
+                    ctx,
+                    &mut queue,
+                    &self.fetches,
+                    self.failing_workers.contains(&worker),
+                    wakeup,
+                );
+            } else if contact.is_in_pass
+                && contact.last_activity.is_none_or(|at| wakeup.is_due(at + RETRY_INTERVAL))
+            {
+                contact.last_activity = Some(ctx.now.mono);
+                wakeup.is_due(ctx.now.mono + RETRY_INTERVAL);
+                let addresses = view.jobs.nodes.get(&worker).map(|info| info.socket_addresses());
+                ctx.emit(Output::Dial { peer: worker, addresses: addresses.unwrap_or_default() });
             }
-            if is_in_pass != std::mem::replace(&mut staged.is_in_pass, is_in_pass) {
-                staged.silent_since = is_in_pass.then_some(now);
-                // A link may outlive its pass, so an earlier offer may never have arrived.
-                staged.last_offer.take_if(|_| is_in_pass);
-            }
-            if view.jobs.mesh_queries.is_linked(staged.worker) {
-                staged.offer_if_due(ctx, batch, &self.fetches, wakeup);
-            } else if is_in_pass {
-                if self.last_dial_by_worker.get(&staged.worker).is_none() {
-                    self.last_dial_by_worker.insert(staged.worker, now);
-                    let addresses = view.jobs.nodes.get(&staged.worker).map(|info| info.socket_addresses());
-                    ctx.emit(Output::Dial { peer: staged.worker, addresses: addresses.unwrap_or_default() });
-                }
-                self.last_dial_by_worker.get(&staged.worker).map(|at| wakeup.is_due(*at + RETRY_INTERVAL));
-            }
-            if staged.silent_since.take_if(|since| wakeup.is_due(*since + PASS_TIMEOUT)).is_some() {
-                failing.insert(staged.worker);
+            if contact.silent_since.take_if(|since| wakeup.is_due(*since + PASS_TIMEOUT)).is_some() {
+                failing.push(worker);
             }
         }
         failing.into_iter().for_each(|worker| self.set_failing(ctx, view, worker, true));
+    }
+}
+
+/// The batches that are staged for one worker, most urgent first.
+type Queue<'a> = [(&'a Assignment, &'a mut StagedBatch)];
+
+impl WorkerContact {
+    /// Notices when a planned pass over this node begins or ends.
+    fn follow_passes(
+        &mut self,
+        ctx: &Context,
+        view: &RelayView<'_>,
+        queue: &mut Queue<'_>,
+        wakeup: &mut Wakeup,
+    ) {
+        let (now, wall) = (ctx.now.mono, ctx.wall_time());
+        let mut has_come =
+            |time: Wall| wakeup.is_due(now + Duration::from_millis(time.0.saturating_sub(wall.0)));
+        let mut is_in_pass = false;
+        for (assignment, _) in queue.iter() {
+            for leg in assignment.legs().filter(|leg| leg.station == ctx.me) {
+                let is_open = has_come(leg.begins + DIAL_DELAY) && !has_come(leg.ends);
+                is_in_pass |=
+                    is_open && !view.contacts.is_pass_failing(assignment.worker, ctx.me, leg.begins);
+            }
+        }
+        if is_in_pass == std::mem::replace(&mut self.is_in_pass, is_in_pass) {
+            return;
+        }
+        self.silent_since = None;
+        let is_linked =
+            queue.first().is_some_and(|(_, staged)| view.jobs.mesh_queries.is_linked(staged.worker));
+        if is_in_pass && !(is_linked && self.last_activity.is_some_and(|at| now < at + RETRY_INTERVAL)) {
+            self.silent_since = Some(now);
+            // A link may outlast its pass, so earlier offers and reports may never have arrived.
+            queue.iter_mut().for_each(|(_, staged)| staged.last_offer = None);
+        }
+    }
+
+    /// Offers each batch once per link, and again when its blobs have been staged. During a planned or failing
+    /// pass, repeats one offer periodically to check the link.
+    fn send_offers(
+        &mut self,
+        ctx: &mut Context,
+        queue: &mut Queue<'_>,
+        fetches: &BTreeMap<Hash, Fetch>,
+        is_failing: bool,
+        wakeup: &mut Wakeup,
+    ) {
+        let is_unanswered = |staged: &StagedBatch| staged.last_offer.is_some_and(|offer| !offer.is_answered);
+        let mut unanswered = queue.iter().filter(|(_, staged)| is_unanswered(staged)).count();
+        for (assignment, staged) in queue.iter_mut() {
+            let is_new = staged.last_offer.is_none_or(|offer| offer.had_blobs != staged.has_blobs(fetches));
+            if is_new && (unanswered < UNANSWERED_OFFERS_MAX || is_unanswered(staged)) {
+                unanswered += usize::from(!is_unanswered(staged));
+                self.offer(ctx, assignment, staged, fetches);
+            }
+        }
+        let interval = if unanswered > 0 && self.is_in_pass { RETRY_INTERVAL } else { POLL_INTERVAL };
+        if (self.is_in_pass || is_failing) && self.last_activity.is_none_or(|at| wakeup.is_due(at + interval))
+        {
+            let oldest = queue
+                .iter_mut()
+                .min_by_key(|(_, staged)| (!is_unanswered(staged), staged.last_offer.map(|offer| offer.at)));
+            if let Some((assignment, staged)) = oldest {
+                self.offer(ctx, assignment, staged, fetches);
+                wakeup.is_due(ctx.now.mono + RETRY_INTERVAL);
+            }
+        }
+    }
+
+    fn offer(
+        &mut self,
+        ctx: &mut Context,
+        assignment: &Assignment,
+        staged: &mut StagedBatch,
+        fetches: &BTreeMap<Hash, Fetch>,
+    ) {
+        let (now, has_blobs) = (ctx.now.mono, staged.has_blobs(fetches));
+        if has_blobs {
+            staged.blobs.iter().for_each(|blob| ctx.set_blob_shared(blob.hash, true));
+        }
+        staged.last_offer = Some(SentOffer { at: now, had_blobs: has_blobs, is_answered: false });
+        self.last_activity = Some(now);
+        self.silent_since = self.silent_since.or(self.is_in_pass.then_some(now));
+        let offer = BatchOffer { batch: assignment.batch.clone(), order: staged.order.clone(), has_blobs };
+        ctx.send_assignment_message(staged.worker, AssignmentMessage::Offer(offer));
     }
 }
 
@@ -196,33 +304,7 @@ impl StagedBatch {
         }
     }
 
-    /// Offers the batch once per link, again when its blobs have been staged, and periodically during a
-    /// planned pass.
-    fn offer_if_due(
-        &mut self,
-        ctx: &mut Context,
-        batch: &BatchRef,
-        fetches: &BTreeMap<Hash, Fetch>,
-        wakeup: &mut Wakeup,
-    ) {
-        let now = ctx.now.mono;
-        let has_blobs = self.blobs.iter().all(|blob| fetches.get(&blob.hash) == Some(&Fetch::Done));
-        let interval = if self.silent_since.is_some() { RETRY_INTERVAL } else { POLL_INTERVAL };
-        let is_due = self.last_offer.is_none_or(|(at, had_blobs)| {
-            had_blobs != has_blobs || (self.is_in_pass && wakeup.is_due(at + interval))
-        });
-        if !is_due {
-            return;
-        }
-        if has_blobs {
-            self.blobs.iter().for_each(|blob| ctx.set_blob_shared(blob.hash, true));
-        }
-        self.last_offer = Some((now, has_blobs));
-        if self.is_in_pass {
-            self.silent_since.get_or_insert(now);
-            wakeup.is_due(now + RETRY_INTERVAL);
-        }
-        let offer = BatchOffer { batch: batch.clone(), order: self.order.clone(), has_blobs };
-        ctx.send_assignment_message(self.worker, AssignmentMessage::Offer(offer));
+    fn has_blobs(&self, fetches: &BTreeMap<Hash, Fetch>) -> bool {
+        self.blobs.iter().all(|blob| fetches.get(&blob.hash) == Some(&Fetch::Done))
     }
 }

@@ -30,7 +30,8 @@ pub(super) struct Transfers {
     requests: VecDeque<Transfer>,
     /// The transfers that have not ended, each with whether it crosses a radio link.
     in_flight: BTreeMap<Hash, (Transfer, bool)>,
-    usage_by_peer: BTreeMap<NodeId, PassUsage>,
+    /// The usage of each peer's pass. On a node with a table of passes, all peers share the key `None`.
+    usage_by_peer: BTreeMap<Option<NodeId>, PassUsage>,
 }
 
 impl Transfers {
@@ -59,9 +60,16 @@ impl Transfers {
         }
     }
 
+    fn usage_key(&self, peer: NodeId) -> Option<NodeId> {
+        (!self.usage_by_peer.contains_key(&None)).then_some(peer)
+    }
+
     /// Returns the bytes of job data that the current pass with `peer` has brought to this node.
     pub fn bytes_used(&self, now: Wall, peer: NodeId) -> u64 {
-        self.usage_by_peer.get(&peer).filter(|usage| now < usage.ends).map_or(0, |usage| usage.bytes)
+        self.usage_by_peer
+            .get(&self.usage_key(peer))
+            .filter(|usage| now < usage.ends)
+            .map_or(0, |usage| usage.bytes)
     }
 
     /// Starts the next slice of a blob by radio. Returns `false` if the budget of the pass does not allow it.
@@ -90,7 +98,7 @@ impl Transfers {
             table.into_iter().flatten().flat_map(|pass| [pass.begins, pass.ends]).find(|edge| *edge > now);
         self.usage_by_peer.retain(|_, usage| now < usage.ends);
         self.usage_by_peer
-            .entry(peer)
+            .entry((scheduled == peer || table.is_none()).then_some(peer))
             .or_insert(PassUsage { ends: edge.unwrap_or(now + UNLISTED_PASS_LENGTH), bytes: 0 });
         let bytes_max = rate.saturating_mul(SLICE_SECONDS).max(4 * BLOCK_BYTES).min(allowance);
         self.request(Transfer { hash: blob.hash, size: blob.size, from: peer, bytes_max }, true);
@@ -100,7 +108,8 @@ impl Transfers {
     /// Ends a transfer, and returns it.
     pub fn finish(&mut self, hash: Hash, outcome: &TransferOutcome) -> Option<Transfer> {
         let (transfer, is_radio) = self.in_flight.remove(&hash)?;
-        if let Some(usage) = self.usage_by_peer.get_mut(&transfer.from).filter(|_| is_radio) {
+        let key = self.usage_key(transfer.from);
+        if let Some(usage) = self.usage_by_peer.get_mut(&key).filter(|_| is_radio) {
             usage.bytes = usage.bytes.saturating_add(outcome.received_bytes);
         }
         Some(transfer)

@@ -52,6 +52,17 @@ impl Jobs {
         if coordinator.spec.cancelled {
             return self.cancel_batches(ctx, name);
         }
+        let needs_scheduled =
+            !leadership.batches_ready_to_dispatch.is_empty() && view.needs_scheduled_nodes(&coordinator.spec);
+        let review_at = leadership.scheduled.review_at;
+        self.leadership_mut(name)
+            .into_iter()
+            .for_each(|(lead, _)| lead.scheduled.needs_workers = needs_scheduled);
+        if needs_scheduled {
+            return self.plan_no_later_than(review_at.max(now));
+        }
+        let Some(coordinator) = self.coordinated_jobs.get(name) else { return };
+        let Some(leadership) = &coordinator.leadership else { return };
         if coordinator.spec.deadline <= wall {
             // Batches that are already running may finish.
             for batch in leadership
@@ -68,21 +79,12 @@ impl Jobs {
             return;
         }
         let mut workers = self.eligible_workers(ctx, view, coordinator);
-        let needs_scheduled =
-            workers.is_empty() && view.scheduled_nodes_with_labels(&coordinator.spec).next().is_some();
-        if workers.is_empty() && !needs_scheduled {
+        if workers.is_empty() {
             let is_backing_off = |node: &NodeId| {
                 leadership.refusing_workers_skipped_until.get(node).is_some_and(|until| *until > now)
             };
             workers = view.gateways_for_forwarding(&coordinator.spec);
             workers.retain(|node| !is_backing_off(node));
-        }
-        if let Some((leadership, _)) = self.leadership_mut(name) {
-            leadership.scheduled.needs_workers = needs_scheduled;
-            if needs_scheduled {
-                let review_at = leadership.scheduled.review_at;
-                return self.plan_no_later_than(review_at.max(now));
-            }
         }
         if workers.is_empty() {
             return self.handle_no_available_workers(ctx, name);

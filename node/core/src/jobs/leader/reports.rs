@@ -13,6 +13,8 @@ use std::time::Duration;
 /// Maximum time by which a report is assumed to have been overtaken. A report that seems older comes from a
 /// worker whose clock was corrected.
 const REORDERING_MAX: Duration = Duration::from_secs(60);
+/// Delay between a report and the review of the predictions, so that reports that arrive together share one.
+const REVIEW_DELAY: Duration = Duration::from_millis(50);
 
 impl Jobs {
     /// Handles a report that `station` forwarded.
@@ -127,8 +129,9 @@ impl Jobs {
             reported.into_iter().chain(known).max_by_key(|partial| partial.bytes)
         });
         if let Some(Receipt { output, took_ms, .. }) = receipt {
-            stage =
-                Stage::Download(output.size - assignment.partial_output.map_or(0, |partial| partial.bytes));
+            stage = Stage::Download(
+                output.size.saturating_sub(assignment.partial_output.map_or(0, |partial| partial.bytes)),
+            );
             let demand = &assignment.demand;
             let width = view.nodes.get(&report.worker).map_or(1, |info| demand.width(&info.capacity));
             scheduled.cost = Some(TaskCost {
@@ -142,9 +145,11 @@ impl Jobs {
             has_progressed || stage.rank() != assignment.stage.rank() || before != assignment.partial_output;
         assignment.stage = stage;
         scheduled.reported_at = report.at.max(if is_overtaken { scheduled.reported_at } else { report.at });
+        scheduled.last_report = Some((ctx.now.mono, false));
         scheduled.transfer_error = report.transfer_error.as_deref().map(truncate_reason);
-        leadership.scheduled.review_at = ctx.now.mono;
-        self.plan_no_later_than(ctx.now.mono);
+        let review_at = leadership.scheduled.review_at.min(ctx.now.mono + REVIEW_DELAY);
+        leadership.scheduled.review_at = review_at;
+        self.plan_no_later_than(review_at);
     }
 
     fn on_batch_refused(

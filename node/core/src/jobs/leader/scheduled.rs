@@ -5,12 +5,11 @@ use crate::contacts::{Assignment, BatchRef, Candidate, Choice, Contacts, SLIP_TO
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::job::ticket::Pack;
+use crate::jobs::Jobs;
 use crate::jobs::coordinator::JobCoordinator;
 use crate::jobs::demand::estimate_demand;
 use crate::jobs::view::JobsView;
-use crate::jobs::{JOB_RETENTION, Jobs};
 use crate::protocol::assignment::{AssignmentMessage, BatchOrder, ITEMS_PER_MESSAGE_MAX, TaskCost};
-use crate::standing::Standing;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,6 +20,11 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 const CONTINUATION_DELAY: Duration = Duration::from_millis(5);
 /// Interval between searches for a worker while none is found.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
+/// Time without a report after which a worker is assumed to be out of contact.
+const CONTACT_SILENCE_MAX: Duration = Duration::from_secs(40);
+/// Time after a report for which a prediction stands. A transfer reports its progress only after each slice,
+/// so a revision in between would count that slice twice.
+const SLICE_TIME_MAX: Duration = Duration::from_secs(6);
 /// Number of upcoming planned passes whose stations stage a batch.
 const STAGED_LEGS_MAX: usize = 4;
 /// Number of upcoming passes whose stations also stage a batch, in case a planned pass fails.
@@ -39,6 +43,8 @@ pub(super) struct ScheduledBatch {
     pub staged_at: BTreeMap<NodeId, Mono>,
     /// The worker's time in its latest report.
     pub reported_at: Wall,
+    /// When that report arrived, and whether the prediction has used it.
+    pub last_report: Option<(Mono, bool)>,
     pub transfer_error: Option<String>,
     /// The measured cost, once the batch has run.
     pub cost: Option<TaskCost>,
@@ -47,12 +53,13 @@ pub(super) struct ScheduledBatch {
 
 impl ScheduledBatch {
     pub fn new(assignment: Assignment) -> Self {
-        let (staged_at, reported_at, transfer_error, cost, next_search_at) = Default::default();
+        let (staged_at, reported_at, last_report, transfer_error, cost, next_search_at) = Default::default();
         Self {
             assignment,
             is_unannounced: true,
             staged_at,
             reported_at,
+            last_report,
             transfer_error,
             cost,
             next_search_at,
@@ -251,48 +258,6 @@ impl Jobs {
             self.plan_no_later_than(review_at);
         }
     }
-
-    /// Takes back the batches of lost workers, and abandons those whose time is up.
-    fn drop_hopeless_assignments(
-        &mut self,
-        ctx: &mut Context,
-        view: &JobsView<'_>,
-        contacts: &mut Contacts,
-        name: &WorkloadName,
-    ) {
-        let now = ctx.wall_time();
-        let Some((leadership, _)) = self.leadership_mut(name) else { return };
-        let mut abandoned = Vec::new();
-        for index in leadership.scheduled.by_index.keys().copied().collect::<Vec<_>>() {
-            let Some(ScheduledBatch { assignment, .. }) = leadership.scheduled.by_index.get(&index) else {
-                continue;
-            };
-            if leadership.proposals_by_batch.contains_key(&index) {
-                continue;
-            }
-            // A queued batch may have started in the dark.
-            let may_have_started = assignment.stage.rank() > 0;
-            if now >= assignment.deadline + if may_have_started { JOB_RETENTION / 2 } else { Duration::ZERO }
-            {
-                let why = if may_have_started {
-                    "no result arrived within 12 hours after the job's deadline"
-                } else {
-                    "the job's deadline has passed"
-                };
-                abandoned.push((index, why));
-            } else if view
-                .mesh_queries
-                .scheduled_node_health(assignment.worker)
-                .is_none_or(|health| health == Standing::Lost)
-            {
-                leadership.end_assignment(ctx, view, contacts, index);
-                if leadership.requeue_batch(index, true) {
-                    abandoned.push((index, "several workers were lost while they had the batch"));
-                }
-            }
-        }
-        abandoned.into_iter().for_each(|(index, why)| self.abandon_batch(ctx, name, index, why));
-    }
 }
 
 impl JobCoordinator {
@@ -314,8 +279,23 @@ impl JobCoordinator {
                 continue;
             };
             let Some(scheduled) = leadership.scheduled.by_index.get(&index) else { continue };
-            let assignment = scheduled.assignment.clone();
+            let has_stations = scheduled.assignment.legs().all(|leg| contacts.hosts().contains(&leg.station));
+            if has_stations
+                && scheduled.last_report.is_some_and(|(at, is_used)| is_used && now < at + SLICE_TIME_MAX)
+            {
+                continue;
+            }
+            let mut assignment = scheduled.assignment.clone();
+            assignment.forget_lost_output(contacts.hosts());
             let Some(info) = view.nodes.get(&assignment.worker) else { continue };
+            // A queued batch starts in the dark without a report.
+            let starts_at =
+                assignment.itinerary.as_ref().map(|itinerary| itinerary.starts_at).filter(|at| *at <= wall);
+            if let (Stage::Queued, Some(starts_at)) = (assignment.stage, starts_at)
+                && scheduled.last_report.is_none_or(|(at, _)| at + CONTACT_SILENCE_MAX < now)
+            {
+                assignment.stage = Stage::Running(starts_at + assignment.demand.running_time(&info.capacity));
+            }
             contacts.put_assignment(wall, assignment.clone());
             let revised = contacts.revise(&assignment.batch, (assignment.worker, info.capacity))?;
             let is_searching = assignment.needs_alternative(revised.as_ref())
@@ -334,6 +314,7 @@ impl JobCoordinator {
             if is_searching && revised.is_none() {
                 scheduled.next_search_at = now + SEARCH_INTERVAL;
             }
+            scheduled.last_report = scheduled.last_report.map(|(at, _)| (at, true));
             let revised = Assignment { itinerary: revised, ..assignment };
             scheduled.is_unannounced |= has_changed(&scheduled.assignment, &revised);
             if scheduled.is_unannounced {
@@ -365,7 +346,10 @@ impl JobCoordinator {
             let Some(fresh) = self.assignment(contacts, batch.clone(), ctx.me, Stage::Queued) else { break };
             let Some(leadership) = &mut self.leadership else { break };
             // An earlier leader assigned the batch.
-            let is_possible = |known: &&Assignment| candidates.iter().any(|(node, _)| *node == known.worker);
+            let is_possible = |known: &&Assignment| {
+                view.scheduled_nodes_with_labels(&self.spec).any(|node| node == known.worker)
+                    && !view.is_lost(known.worker)
+            };
             if let Some(known) = contacts.assignment(&batch).filter(is_possible).cloned() {
                 leadership.assign(
                     ctx,
@@ -375,7 +359,7 @@ impl JobCoordinator {
                 );
                 continue;
             }
-            if failure.is_some() {
+            if failure.is_some() || deadline <= ctx.wall_time() {
                 continue;
             }
             if !contacts.has_budget() {
@@ -458,7 +442,9 @@ fn has_changed(announced: &Assignment, revised: &Assignment) -> bool {
         |assignment: &Assignment| assignment.legs().map(|leg| (leg.station, leg.ends)).collect::<Vec<_>>();
     let [before, after] =
         [announced, revised].map(|assignment| assignment.result_at().map_or(u64::MAX, |at| at.0));
-    passes(announced) != passes(revised) || Duration::from_millis(before.abs_diff(after)) > SLIP_TOLERANCE
+    announced.stage != revised.stage
+        || passes(announced) != passes(revised)
+        || Duration::from_millis(before.abs_diff(after)) > SLIP_TOLERANCE
 }
 
 impl Leadership {

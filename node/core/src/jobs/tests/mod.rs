@@ -268,3 +268,16 @@ fn messages_from_unauthorized_senders_do_not_affect_a_job() {
     let lead = bench.members[0].jobs.coordinated_jobs[&name()].leadership.as_ref().unwrap();
     assert_eq!(lead.wait_reason, None);
 }
+
+#[test]
+fn batches_with_a_large_input_go_first_to_the_nodes_that_hold_it() {
+    let workers = |size| {
+        let mut bench = Bench::new(12);
+        let input = crate::job::ticket::Pack { hash: orbweave_model::Hash([7; 32]), size };
+        let spec = JobSpec { inputs: vec![input; 6], ..bench.spec(6) };
+        bench.submit(0, "job", &spec);
+        bench.running().into_iter().map(|(node, _)| node).collect::<Vec<_>>()
+    };
+    assert_eq!(workers(1 << 20), [0, 0, 1, 1, 2, 2], "the coordinators store the input");
+    assert!(workers(100).iter().any(|node| *node > 2), "a small input does not matter");
+}
