@@ -85,6 +85,12 @@ impl Transfers {
         self.recompute_rates(now, from, to)
     }
 
+    /// Returns whether a transfer of a blob to a host is in progress.
+    pub fn is_receiving(&self, host: u32, hash: Hash) -> bool {
+        let ids = self.ids_by_receiver.get(&host).into_iter().flatten();
+        ids.filter_map(|id| self.active_transfers.get(id)).any(|transfer| transfer.blob_hash == hash)
+    }
+
     /// Handles a transfer's completion timer. Returns the finished transfer and the timers to schedule next.
     /// No transfer is returned if the timer is stale or the transfer has slowed down.
     pub fn handle_completion_timer(

@@ -70,6 +70,10 @@ impl Cluster {
     }
 
     fn fetch_blob(&mut self, i: usize, hash: Hash, size: u64, providers: &[NodeId]) {
+        // As in production, a repeated request waits for the fetch that is in progress.
+        if self.blob_transfers.is_receiving(i as u32, hash) {
+            return;
+        }
         let has = |host: usize| self.hosts[host].stored_blobs.contains(&hash);
         let reachable_provider = |id: &NodeId| {
             self.resolve_peer(i, id).filter(|&p| self.is_reachable(i, p) && self.serves_blob(p, &hash))

@@ -1,6 +1,6 @@
 //! Compares the nodes' scheduler with first-fit and with an oracle, on the same jobs and passes.
 
-use super::trial::{self, Ending, Policy};
+use super::trial::{self, Ending, Outcome, Policy};
 use super::workload::{ALLOWED_TIME_MAX, Job, draw_jobs};
 use super::{Fleet, WARM_UP, oracle, percentile};
 use crate::dice::{Dice, PPM};
@@ -107,7 +107,7 @@ impl Score {
     }
 }
 
-/// Runs the comparison. After each run, passes one line per job to `log`.
+/// Runs the comparison. After each run, passes its assignments and each job's times to `log`.
 pub fn compare(
     fleet: &Fleet,
     options: &ComparisonOptions,
@@ -151,10 +151,12 @@ pub fn compare(
         let mut score = |policy: Policy| -> Result<Score, String> {
             let run = format!("{policy:?}, {failing_percent} % failing");
             let mut cluster = fleet.cluster(links()?.0, payloads, seed);
-            let endings = trial::run(&mut cluster, (fleet, payloads), &jobs, policy, Mono(0) + length)?;
+            let Outcome { endings, assignments } =
+                trial::run(&mut cluster, (fleet, payloads), &jobs, policy, Mono(0) + length)?;
             comparison
                 .violations
                 .extend(cluster.violations().iter().map(|violation| format!("{run}: {violation}")));
+            assignments.iter().for_each(|line| log(format!("{run}: {line}")));
             let mut times = Vec::new();
             for (job, bound) in jobs.iter().zip(&bounds) {
                 let ending = endings.get(&job.name);
@@ -172,7 +174,7 @@ pub fn compare(
                 log(format!("{run}: {outcome}, oracle {bound:.1?}: {job:?}"));
                 times.push(time);
             }
-            let refused = endings.values().filter(|ending| **ending == Ending::Refused).count();
+            let refused = endings.values().filter(|ending| matches!(ending, Ending::Refused(_))).count();
             Ok(Score::of(&jobs, &times, &is_feasible, refused))
         };
         let (scheduler, first_fit) = (score(Policy::Planned)?, score(Policy::FirstFit)?);

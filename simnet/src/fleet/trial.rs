@@ -4,10 +4,10 @@ use super::Fleet;
 use super::workload::Job;
 use crate::check::{Checker, Jobs, Observed, jobs_told};
 use crate::cluster::Cluster;
-use orbweave_core::Output;
 use orbweave_core::io::Write;
 use orbweave_core::job::outcome::Conclusion;
 use orbweave_core::job::ticket::STEWARDS_MAX;
+use orbweave_core::{EventKind, Output};
 use orbweave_model::Mono;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,26 +29,36 @@ pub(super) enum Policy {
 }
 
 /// The end of a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Ending {
     /// A majority of the coordinators had the result at the given time.
     Result(Mono),
-    Refused,
+    /// The submission failed for the given reason.
+    Refused(String),
     /// The job was accepted, and ended without a result.
     Failed,
 }
 
-/// Runs `jobs` until all have ended, or until `end`. Returns the ending of each job that has one, by name.
+/// The course of a run.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The ending of each job that has one, by name.
+    pub endings: BTreeMap<String, Ending>,
+    /// The assignments that the jobs' leaders reported, in order.
+    pub assignments: Vec<String>,
+}
+
+/// Runs `jobs` until all have ended, or until `end`.
 pub(super) fn run(
     cluster: &mut Cluster,
     (fleet, payloads): (&Fleet, usize),
     jobs: &[Job],
     policy: Policy,
     end: Mono,
-) -> Result<BTreeMap<String, Ending>, String> {
-    let endings = Rc::new(RefCell::new(BTreeMap::new()));
+) -> Result<Outcome, String> {
+    let outcome = Rc::new(RefCell::new(Outcome::default()));
     cluster.watched_also_by(Box::<Jobs>::default());
-    cluster.watched_also_by(Box::new(EndingRecorder { endings: endings.clone(), written: BTreeMap::new() }));
+    cluster.watched_also_by(Box::new(EndingRecorder { outcome: outcome.clone(), written: BTreeMap::new() }));
     fleet.satellites().for_each(|i| cluster.join(i));
     let mut pinned: Vec<(&str, usize)> = Vec::new();
     for job in jobs {
@@ -59,7 +69,7 @@ pub(super) fn run(
         let (requires, allowed_time) = match policy {
             Policy::Planned => (format!("payload={}", job.payload), job.allowed_time),
             Policy::FirstFit => {
-                pinned.retain(|(name, _)| !endings.borrow().contains_key(*name));
+                pinned.retain(|(name, _)| !outcome.borrow().endings.contains_key(*name));
                 let load = |satellite: &usize| pinned.iter().filter(|(_, on)| on == satellite).count();
                 let chosen = fleet.satellites_with(job.payload, payloads).min_by_key(load);
                 let satellite = chosen.ok_or("there are more kinds of payload than satellites")?;
@@ -72,15 +82,15 @@ pub(super) fn run(
         spec.deadline = cluster.wall() + allowed_time;
         cluster.submit_shaped_job(job.origin, &job.name, &spec);
     }
-    while endings.borrow().len() < jobs.len() && cluster.time < end {
+    while outcome.borrow().endings.len() < jobs.len() && cluster.time < end {
         cluster.run_until(end.min(cluster.time + DRAIN_POLL_INTERVAL));
     }
-    Ok(endings.take())
+    Ok(outcome.take())
 }
 
 /// Records the first moment at which a client could see that a job has ended.
 struct EndingRecorder {
-    endings: Rc<RefCell<BTreeMap<String, Ending>>>,
+    outcome: Rc<RefCell<Outcome>>,
     /// For each host, the jobs about which it is writing to its disk.
     written: BTreeMap<usize, BTreeSet<String>>,
 }
@@ -96,12 +106,24 @@ impl Checker for EndingRecorder {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         match event {
-            Observed::Output(Output::Reply { id, result: Err(_) }) => {
+            Observed::Output(Output::Reply { id, result: Err(why) }) => {
                 if let Some(ticket) =
                     cluster.hosts[host].submission(id.0).and_then(|bytes| cluster.read(bytes))
                 {
-                    self.endings.borrow_mut().insert(ticket.id().key.clone(), Ending::Refused);
+                    self.outcome
+                        .borrow_mut()
+                        .endings
+                        .insert(ticket.id().key.clone(), Ending::Refused(why.clone()));
                 }
+            }
+            Observed::Output(Output::Notify(event)) if event.kind == EventKind::OfferSent => {
+                let line = format!(
+                    "{}: {} {}",
+                    cluster.wall(),
+                    event.text,
+                    event.cause.as_deref().unwrap_or_default()
+                );
+                self.outcome.borrow_mut().assignments.push(line);
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 let jobs = writes.iter().filter_map(|write| match write {
@@ -118,7 +140,7 @@ impl Checker for EndingRecorder {
                             Some(_) => Ending::Failed,
                             None => continue,
                         };
-                    self.endings.borrow_mut().entry(job).or_insert(ending);
+                    self.outcome.borrow_mut().endings.entry(job).or_insert(ending);
                 }
             }
             _ => {}

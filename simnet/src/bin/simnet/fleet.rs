@@ -63,7 +63,7 @@ pub struct JobsArguments {
     /// Write the distribution of the time to result to this SVG file
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
-    /// Print each job's times to standard error after each run
+    /// Print the assignments and each job's times to standard error after each run
     #[arg(long)]
     verbose: bool,
 }
