@@ -205,8 +205,8 @@ impl JobWatcher<'_> {
             let is_new =
                 |plan: &Plan| plan.station != first.station && Some((plan.satellite, plan.station)) != known;
             let plan = self.wait_for_plan(is_new).await;
-            *new_plan = Some(plan);
-            let change = if plan.satellite == first.satellite { "needs another pass" } else { "takes over" };
+            let before = new_plan.replace(plan).unwrap_or(first);
+            let change = if plan.satellite == before.satellite { "needs another pass" } else { "takes over" };
             self.board.announce_phase(
                 PHASE,
                 format!("{} {change}: {}", plan.satellite, self.describe(plan)),
