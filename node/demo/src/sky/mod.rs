@@ -37,7 +37,7 @@ use orbweave_dir::KeyFile;
 use orbweave_host::api::page::PageServer;
 use orbweave_input::browser;
 use orbweave_model::Wall;
-use outcome::Outcome;
+use outcome::{Outcome, Results};
 use script::Story;
 use server::ServerState;
 use std::io::Write;
@@ -106,7 +106,7 @@ async fn run_script(
     fleet: &mut Fleet,
     timeline: &Arc<Timeline>,
     args: &DemoArgs,
-    outcome: &OnceLock<Outcome>,
+    outcome: &OnceLock<Results>,
 ) -> Result<(), DemoError> {
     timeline.print_without_timestamp(
         "Thirteen real nodes on this machine: three clouds, three ground stations, two edge sites and \
@@ -170,14 +170,14 @@ async fn run_script(
         guarantees.alerts_lost = lost;
         *guarantees
     });
-    let results = Outcome {
+    let measured = Outcome {
         nodes: MEMBERS.len(),
         took_ms: board.elapsed_ms(),
         on_board: board.with_photo_delivery_log(|tally| tally.route_stats(Way::OnBoard)),
         bent_pipe: board.with_photo_delivery_log(|tally| tally.route_stats(Way::BentPipe)),
         promises: guarantees,
-        urgent_job,
     };
+    let results = Results { outcome: measured, urgent_job };
     timeline.print_without_timestamp(&results.format_summary());
     let _ = outcome.set(results);
     board.announce_phase(

@@ -5,7 +5,28 @@ use super::tally::DetectionRouteStats;
 use super::urgent_job::UrgentJobReport;
 use serde::Serialize;
 
-/// The measurements of one run, as printed in the last line of `--headless`.
+/// The results of one run, as printed in the last line of `--headless`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Results {
+    #[serde(flatten)]
+    pub outcome: Outcome,
+    pub urgent_job: UrgentJobReport,
+}
+
+impl Results {
+    /// Returns a message for each failed check.
+    pub fn failed_checks(&self) -> Vec<String> {
+        self.outcome.failed_checks().into_iter().chain(self.urgent_job.failure()).collect()
+    }
+
+    /// Formats the results for the terminal.
+    pub fn format_summary(&self) -> String {
+        format!("{}\n{}", self.outcome.format_summary(), self.urgent_job.format_summary())
+    }
+}
+
+/// The measurements of ship detection and of the faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Outcome {
@@ -19,8 +40,6 @@ pub struct Outcome {
     pub bent_pipe: DetectionRouteStats,
     /// The counters that show whether the mesh's guarantees held.
     pub promises: GuaranteeCounters,
-    /// The plans and the result of the urgent job.
-    pub urgent_job: UrgentJobReport,
 }
 
 impl Outcome {
@@ -54,8 +73,7 @@ impl Outcome {
                 ),
             ),
         ];
-        let failed = rules.into_iter().filter(|(holds, _)| !holds).map(|(_, fault)| fault);
-        failed.chain(self.urgent_job.failure()).collect()
+        rules.into_iter().filter(|(holds, _)| !holds).map(|(_, fault)| fault).collect()
     }
 
     /// Formats the measurements as a human-readable table.
@@ -88,8 +106,7 @@ impl Outcome {
         } = self.promises;
         text + &format!(
             "\nAlerts lost: {alerts_lost}. Unverified code run: {unverified_run}. Healthy work restarted: \
-             {healthy_restarted}. Forgeries refused: {forgeries_refused} of {forgeries_offered}.\n{}",
-            self.urgent_job.format_summary()
+             {healthy_restarted}. Forgeries refused: {forgeries_refused} of {forgeries_offered}."
         )
     }
 }
@@ -106,10 +123,12 @@ mod tests {
             forgeries_refused: 26,
             ..GuaranteeCounters::default()
         };
-        let urgent_job = crate::sky::urgent_job::tests::SUCCESS;
-        let outcome =
-            Outcome { nodes: 13, took_ms: 1, on_board: stats, bent_pipe: stats, promises, urgent_job };
+        let outcome = Outcome { nodes: 13, took_ms: 1, on_board: stats, bent_pipe: stats, promises };
         assert_eq!(outcome.failed_checks(), Vec::<String>::new());
+        let results = Results { outcome: outcome.clone(), urgent_job: UrgentJobReport::default() };
+        assert_eq!(results.failed_checks(), ["the urgent job was not assigned to a satellite"]);
+        let json = serde_json::to_value(&results).unwrap();
+        assert!(json["promises"]["alertsLost"] == 0 && json["urgentJob"].is_object(), "{json}");
         let promises = GuaranteeCounters {
             alerts_lost: 1,
             unverified_run: 1,
@@ -118,8 +137,6 @@ mod tests {
             forgeries_offered: 26,
         };
         let none = DetectionRouteStats::default();
-        let urgent_job = UrgentJobReport::default();
-        let failed = Outcome { on_board: none, bent_pipe: none, promises, urgent_job, ..outcome };
-        assert_eq!(failed.failed_checks().len(), 7);
+        assert_eq!(Outcome { on_board: none, bent_pipe: none, promises, ..outcome }.failed_checks().len(), 6);
     }
 }

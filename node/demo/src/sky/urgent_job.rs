@@ -252,10 +252,10 @@ impl JobWatcher<'_> {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use super::*;
 
-    pub const SUCCESS: UrgentJobReport = UrgentJobReport {
+    const SUCCESS: UrgentJobReport = UrgentJobReport {
         first_plan: Some(Plan { satellite: "one", station: "svalbard", result_after_ms: 4_000 }),
         new_plan: Some(Plan { satellite: "two", station: "troll", result_after_ms: 12_000 }),
         result: Some(JobResult { satellite: "two", took_ms: 12_300, is_correct: true }),
