@@ -398,7 +398,13 @@ impl Net {
     /// 16 KiB. The peer may have only a prefix of the blob. Blocks that arrived survive a failure and a crash.
     /// With a `bytes_max` of 0, this only reports what is missing.
     #[doc(hidden)]
-    pub async fn fetch_blob_slice(&self, hash: Hash, size: u64, from: NodeId, bytes_max: u64) -> SliceOutcome {
+    pub async fn fetch_blob_slice(
+        &self,
+        hash: Hash,
+        size: u64,
+        from: NodeId,
+        bytes_max: u64,
+    ) -> SliceOutcome {
         let link = self.shared.links.get(&from);
         self.shared.blobs.fetch_slice(hash, size, link.as_deref(), bytes_max).await
     }

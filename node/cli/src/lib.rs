@@ -97,7 +97,9 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         ParsedSubcommand::Extension(ExtensionCommand::Contacts(mut args)) => {
             let dir = resolve_state_dir(&global)?;
             return match args.command.take() {
-                Some(ContactsCommand::Set(args)) => contact_plan::set(&global.client(&dir)?, &dir, args).await,
+                Some(ContactsCommand::Set(args)) => {
+                    contact_plan::set(&global.client(&dir)?, &dir, args).await
+                }
                 None => contacts::run(&global.client(&dir)?, args).await,
             };
         }

@@ -48,7 +48,11 @@ pub enum Report {
     PeerSeenIndirectly(NodeId),
     /// The contacts file has changed. Contains its content, the time at which it was written, and the channel
     /// for the result.
-    ContactsFileChanged(Box<orbweave_core::contacts::ContactProfile>, orbweave_model::Wall, oneshot::Sender<Result<(), String>>),
+    ContactsFileChanged(
+        Box<orbweave_core::contacts::ContactProfile>,
+        orbweave_model::Wall,
+        oneshot::Sender<Result<(), String>>,
+    ),
     /// The result of a [`Transfer`](orbweave_core::contacts::Transfer) of the given blob.
     TransferEnded(Hash, TransferOutcome),
 }

@@ -32,7 +32,8 @@ fn hourly_passes(first_ms: u64, stations: &[NodeId]) -> String {
     let time = |ms: u64| format!("{}Z", Wall(ms).to_string().replace(' ', "T"));
     let mut text = "link: { uplink: 2Mbit/s, downlink: 8Mbit/s, passBudget: 50MB }\npasses:\n".to_owned();
     for (hour, station) in (0..).zip(stations) {
-        let (begins, ends) = (time(first_ms + hour * HOUR_MS), time(first_ms + hour * HOUR_MS + 10 * MINUTE_MS));
+        let (begins, ends) =
+            (time(first_ms + hour * HOUR_MS), time(first_ms + hour * HOUR_MS + 10 * MINUTE_MS));
         text.push_str(&format!("  - {{ begins: {begins}, ends: {ends}, with: \"{station}\" }}\n"));
     }
     text
@@ -49,7 +50,8 @@ async fn wait_for_work(node: &Node, batches: usize) -> ContactsView {
 async fn operators_see_passes_routes_planned_work_and_the_cost_of_a_lost_station() {
     let _permit = acquire_permit().await;
     let on_board: &[&str] = &["--label=tier=orbit", "--cpu=4"];
-    let mut mesh = Mesh::start(&[("office", &[]), ("svalbard", &[]), ("troll", &[]), ("sat", on_board)]).await;
+    let mut mesh =
+        Mesh::start(&[("office", &[]), ("svalbard", &[]), ("troll", &[]), ("sat", on_board)]).await;
     let ids: [NodeId; 4] = mesh.ids().await.try_into().unwrap();
     let [_, svalbard, troll, _] = ids;
     let first_ms = now_ms() / 1_000 * 1_000 + HOUR_MS;
@@ -66,7 +68,10 @@ async fn operators_see_passes_routes_planned_work_and_the_cost_of_a_lost_station
         .await;
     }
     for line in ["contacts", "route sat office"] {
-        assert_contains(&run(&mesh.nodes[3], line).await.failed(), &["predicts no passes", "on a ground node"]);
+        assert_contains(
+            &run(&mesh.nodes[3], line).await.failed(),
+            &["predicts no passes", "on a ground node"],
+        );
     }
     mesh.nodes[3].kill();
 
@@ -83,9 +88,13 @@ async fn operators_see_passes_routes_planned_work_and_the_cost_of_a_lost_station
 
 async fn check_passes(office: &Node, [_, svalbard, troll, sat]: [NodeId; 4], first_ms: u64) {
     let view: ContactsView = run(office, "contacts -o json").await.json();
-    let passes: Vec<_> = view.passes.iter().map(|pass| (pass.node, pass.station, pass.begins_ms - first_ms)).collect();
+    let passes: Vec<_> =
+        view.passes.iter().map(|pass| (pass.node, pass.station, pass.begins_ms - first_ms)).collect();
     assert_eq!(passes, [(sat, svalbard, 0), (sat, troll, HOUR_MS), (sat, svalbard, 2 * HOUR_MS)]);
-    assert_eq!((view.passes[0].upload_bytes_max, view.passes[0].download_bytes_max), (PASS_BUDGET, PASS_BUDGET));
+    assert_eq!(
+        (view.passes[0].upload_bytes_max, view.passes[0].download_bytes_max),
+        (PASS_BUDGET, PASS_BUDGET)
+    );
     for (line, count, has_more) in [
         ("contacts sat -o json", 3, false),
         ("contacts troll -o json", 1, false),
@@ -119,13 +128,15 @@ async fn check_routes(office: &Node, [office_id, svalbard, troll, sat]: [NodeId;
 }
 
 async fn check_jobs(office: &Node, [_, svalbard, troll, sat]: [NodeId; 4], first_ms: u64) {
-    let refusal = run(office, "job run PROGRAM --name early --requires tier=orbit --deadline 30m").await.failed();
+    let refusal =
+        run(office, "job run PROGRAM --name early --requires tier=orbit --deadline 30m").await.failed();
     assert_contains(&refusal, &["deadline", "earliest"]);
     assert_contains(&run(office, "job get early").await.failed(), &["no job is called early"]);
 
     let mut watch = tokio::process::Command::new(ORBWEAVE);
     watch.arg("--dir").arg(office.dir.path()).args(["contacts", "--watch", "-o", "json"]);
-    let mut watch = watch.env_remove("ORBWEAVE_ADMIN").stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut watch =
+        watch.env_remove("ORBWEAVE_ADMIN").stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut next_change = async || -> ContactsView {
         let line = tokio::time::timeout(secs(60), lines.next_line()).await.unwrap();
@@ -142,11 +153,18 @@ async fn check_jobs(office: &Node, [_, svalbard, troll, sat]: [NodeId; 4], first
     let batch = &view.work[0];
     assert_eq!((batch.stage, batch.prediction.worker), (BatchStage::Upload, sat));
     assert_eq!((batch.prediction.through, batch.prediction.late_by_ms), (Some(svalbard), None));
-    let queued: Vec<_> = view.passes[0].queued.iter().map(|queued| (queued.job.as_str(), queued.direction)).collect();
+    let queued: Vec<_> =
+        view.passes[0].queued.iter().map(|queued| (queued.job.as_str(), queued.direction)).collect();
     assert_eq!(queued, [("ice", TransferDirection::Up), ("ice", TransferDirection::Down)]);
     assert!(view.passes[1..].iter().all(|pass| pass.queued.is_empty()), "{view:?}");
-    assert_contains(&run(office, "contacts").await.ok(), &["ice (", " up)", "upload", "UTC through svalbard"]);
-    assert_contains(&run(office, "why ice").await.ok(), &["is running", "sat", "result at ", "UTC through svalbard"]);
+    assert_contains(
+        &run(office, "contacts").await.ok(),
+        &["ice (", " up)", "upload", "UTC through svalbard"],
+    );
+    assert_contains(
+        &run(office, "why ice").await.ok(),
+        &["is running", "sat", "result at ", "UTC through svalbard"],
+    );
     assert_eq!(run(office, "why ice/0 -o json").await.json::<Value>()["work"][0]["stage"], "upload");
     wait_for("`job get` names the pass", secs(60), async || {
         run(office, "job get ice").await.stderr.contains("UTC through svalbard").then_some(())
@@ -161,7 +179,10 @@ async fn check_jobs(office: &Node, [_, svalbard, troll, sat]: [NodeId; 4], first
     let text = run(office, "contacts --without svalbard").await.ok();
     assert_contains(&text, &["1 of 1 batches delayed, 1 newly late", "through troll", "1h0m", "late by "]);
     assert_contains(&run(office, "contacts --without troll").await.ok(), &["0 of 1 batches delayed"]);
-    assert_contains(&run(office, "contacts --without troll --without svalbard").await.ok(), &["no result", "missed"]);
+    assert_contains(
+        &run(office, "contacts --without troll --without svalbard").await.ok(),
+        &["no result", "missed"],
+    );
 
     // The task outlasts the first pass, and its output exceeds the budget of the second.
     let flags = "--time 1h --expect-time 30m --expect-output 60MB";
@@ -185,7 +206,8 @@ async fn the_tools_explain_a_mesh_without_passes_and_reject_invalid_input() {
     assert_contains(&run(office, "route office sat").await.ok(), &["no pass is needed"]);
 
     let selected = run(office, "job run PROGRAM --name local --input-folder camera/a").await.ok();
-    let direct = run(office, &format!("job run PROGRAM --input {}", folder.path().join("a1").display())).await.ok();
+    let direct =
+        run(office, &format!("job run PROGRAM --input {}", folder.path().join("a1").display())).await.ok();
     assert_eq!(selected, direct);
     assert_contains(&run(office, "job get local").await.ok(), &["sat"]);
     assert_contains(&run(office, "why local").await.ok(), &["The job local has succeeded: 1 of 1 tasks ran"]);
@@ -213,7 +235,10 @@ async fn the_tools_explain_a_mesh_without_passes_and_reject_invalid_input() {
         (format!("/v1/route?from={unknown}&to={unknown}"), 422),
     ] {
         let result = office.client.get_bytes(&path).await;
-        assert!(matches!(&result, Err(ClientError::Refused(error)) if error.status == status), "{path}: {result:?}");
+        assert!(
+            matches!(&result, Err(ClientError::Refused(error)) if error.status == status),
+            "{path}: {result:?}"
+        );
     }
 
     let file = mesh.root.path().join("orbit.yaml");

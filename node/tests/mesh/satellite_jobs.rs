@@ -61,7 +61,8 @@ async fn large_component_and_large_output_each_cross_two_stations_and_the_job_ru
     let before = counter(sky.node(SATELLITE), SENT).await;
     submit_output_job(&sky, &component_path("write-output"), LARGE_BYTES).await;
     wait_until_succeeded(&sky, "image").await;
-    let (sent, passes) = (counter(sky.node(SATELLITE), SENT).await - before, sky.latest_pass() + 1 - first_pass);
+    let (sent, passes) =
+        (counter(sky.node(SATELLITE), SENT).await - before, sky.latest_pass() + 1 - first_pass);
     let excess_percent = (sent - LARGE_BYTES) as f64 * 100.0 / LARGE_BYTES as f64;
     println!("download: {LARGE_BYTES} bytes in {passes} passes, satellite sent {excess_percent:.1} % more");
     assert!(passes >= 2 && excess_percent < 5.0 * passes as f64, "{excess_percent} % in {passes} passes");
@@ -87,7 +88,10 @@ async fn job_survives_crashes_of_stations_and_of_the_satellite_before_it_has_run
     sky.crash(SATELLITE).await;
     let task = accept_task(&instrument).await;
     let received = counter(sky.node(SATELLITE), RECEIVED).await;
-    assert!(received < size - 2 * MB, "the upload resumes after the crash, but {received} bytes were received");
+    assert!(
+        received < size - 2 * MB,
+        "the upload resumes after the crash, but {received} bytes were received"
+    );
 
     sky.crash(SATELLITE).await;
     drop(task);
@@ -137,10 +141,12 @@ async fn passes_stay_within_their_budget_and_a_job_reads_an_on_board_folder() {
     let (component, _) = padded(&sky, &component_path("write-output"), 3 * MB / 2);
 
     let first_pass = sky.wait_until_dark().await;
-    let traffic = async || [counter(sky.node(SATELLITE), RECEIVED).await, counter(sky.node(SATELLITE), SENT).await];
+    let traffic =
+        async || [counter(sky.node(SATELLITE), RECEIVED).await, counter(sky.node(SATELLITE), SENT).await];
     let before = traffic().await;
     let program = component_path("hash-input");
-    let args = ["job", "run", program.to_str().unwrap(), "--name", "digest", "--input-folder", "camera", "-d"];
+    let args =
+        ["job", "run", program.to_str().unwrap(), "--name", "digest", "--input-folder", "camera", "-d"];
     sky.node(CONTROL).run(&args).await.ok();
     submit_output_job(&sky, &component, 3 * MB / 2).await;
     wait_for("the job ends", STEP_TIMEOUT, async || {
@@ -183,7 +189,11 @@ async fn program_runs_once_per_object_of_an_input_folder() {
     let failures: [(&str, &[&str], &str); 5] = [
         ("photos", &["--", "fail"], "object \"day/a\" of folder photos: the program exited with status 1"),
         ("photos", &["--time", "1s", "--", "spin"], "ran for longer than 1 s"),
-        ("photos", &["--max-output", "1Ki", "--env", &format!("A={}", "a".repeat(400)), "--", "env", "A"], "\"empty\""),
+        (
+            "photos",
+            &["--max-output", "1Ki", "--env", &format!("A={}", "a".repeat(400)), "--", "env", "A"],
+            "\"empty\"",
+        ),
         ("photos/link", &[], "has no objects whose names start with \"link\""),
         ("photos/parent/", &[], "has no objects"),
     ];
@@ -234,7 +244,8 @@ async fn respond(mut task: TcpStream) {
 
 /// Submits the job `image`, which writes `bytes` bytes.
 async fn submit_output_job(sky: &Overpasses, component: &Path, bytes: u64) {
-    let args = ["job", "run", component.to_str().unwrap(), "--name", "image", "--requires", "tier=orbit", "-d"];
+    let args =
+        ["job", "run", component.to_str().unwrap(), "--name", "image", "--requires", "tier=orbit", "-d"];
     sky.node(CONTROL).run(&[&args[..], &["--", "stdout", &bytes.to_string(), "bytes"]].concat()).await.ok();
 }
 

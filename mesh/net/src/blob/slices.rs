@@ -105,10 +105,12 @@ impl BlobStore {
                     return Ok(());
                 }
                 let range = next_slice(start, size, bytes_max)?;
-                let fetched = self.fetch_range(&store, link.ok_or(SliceError::NoLink)?, hash, size, range).await;
+                let fetched =
+                    self.fetch_range(&store, link.ok_or(SliceError::NoLink)?, hash, size, range).await;
                 let after = store.blobs().observe(to_iroh_hash(hash)).await.map_err(BlobStoreError::other)?;
                 let end = prefix_bytes(&after).min(size);
-                (outcome.received_bytes, outcome.missing_bytes) = (end.saturating_sub(start), (size - end).max(1));
+                (outcome.received_bytes, outcome.missing_bytes) =
+                    (end.saturating_sub(start), (size - end).max(1));
                 if !after.is_complete() {
                     // After a crash, the store finds the blocks of a partial blob only if its index lists it.
                     if start == 0 && end > 0 {
@@ -143,7 +145,8 @@ impl BlobStore {
         let size = NonZeroU64::new(size).ok_or(SliceError::WrongSize(size))?;
         let import = store.blobs().import_bao(to_iroh_hash(hash), size, QUEUED_ITEMS_MAX).await;
         let mut import = import.map_err(BlobStoreError::other)?;
-        let received = timeout(BLOB_SERVE_DEADLINE, receive(link, hash, size.get(), range, &mut import)).await;
+        let received =
+            timeout(BLOB_SERVE_DEADLINE, receive(link, hash, size.get(), range, &mut import)).await;
         let ImportBaoHandle { tx: items, rx: written } = import;
         drop(items);
         written.await.map_err(BlobStoreError::other)?.map_err(BlobStoreError::other)?;
@@ -163,7 +166,8 @@ async fn receive(
     import: &mut ImportBaoHandle,
 ) -> Result<(), SliceError> {
     let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(SliceError::peer)?;
-    let request = GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::bytes(range)]));
+    let request =
+        GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::bytes(range)]));
     let pair = StreamPair::new(0, RecvAdapter(recv), SendAdapter::new(send));
     let connected = AtConnected::new(pair.t0, pair.recv, pair.send, request, Default::default());
     let ConnectedNext::StartRoot(root) = connected.next().await.map_err(SliceError::peer)? else {

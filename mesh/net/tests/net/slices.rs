@@ -30,9 +30,15 @@ async fn slices_are_whole_blocks_within_the_limit_and_any_longer_prefix_continue
         assert!(refused.error.is_some() && refused.received_bytes == 0 && refused.missing_bytes > 0);
     }
     assert_eq!(b.net.fetch_blob_slice(hash, SIZE, a.id, 2 * BLOCK - 1).await, progress(BLOCK, SIZE - BLOCK));
-    assert_eq!(b.net.fetch_blob_slice(hash, SIZE, a.id, 36 * BLOCK).await, progress(36 * BLOCK, 63 * BLOCK + 5));
+    assert_eq!(
+        b.net.fetch_blob_slice(hash, SIZE, a.id, 36 * BLOCK).await,
+        progress(36 * BLOCK, 63 * BLOCK + 5)
+    );
 
-    assert_eq!(c.net.fetch_blob_slice(hash, SIZE, b.id, 3 * BLOCK).await, progress(3 * BLOCK, 97 * BLOCK + 5));
+    assert_eq!(
+        c.net.fetch_blob_slice(hash, SIZE, b.id, 3 * BLOCK).await,
+        progress(3 * BLOCK, 97 * BLOCK + 5)
+    );
     let short = c.net.fetch_blob_slice(hash, SIZE, b.id, SIZE).await;
     assert_eq!((short.received_bytes, short.missing_bytes), (34 * BLOCK, 63 * BLOCK + 5));
     assert!(short.error.is_some());

@@ -194,7 +194,8 @@ fn parse_input_folder(text: &str) -> Result<String, String> {
 }
 
 fn parse_expected_time(text: &str) -> Result<Span, String> {
-    let time = text.parse::<Span>().and_then(|time| time.bounded(Duration::from_millis(1), EXPECTED_TIME_MAX));
+    let time =
+        text.parse::<Span>().and_then(|time| time.bounded(Duration::from_millis(1), EXPECTED_TIME_MAX));
     time.map_err(|error| error.to_string())
 }
 

@@ -8,8 +8,8 @@ use crate::output::{self, Format, TextColour, cell, format_table, hints};
 use comfy_table::Cell;
 use orbweave_api::Client;
 use orbweave_api::contacts::{
-    AssignedBatch, BatchPrediction, BatchStage, ContactView, ContactsView, HopView, QueuedTransfer, RouteView,
-    TransferDirection,
+    AssignedBatch, BatchPrediction, BatchStage, ContactView, ContactsView, HopView, QueuedTransfer,
+    RouteView, TransferDirection,
 };
 use orbweave_api::types::NodeView;
 use orbweave_failure::Failure;
@@ -38,8 +38,10 @@ pub async fn run(client: &Client, args: ContactsArgs) -> Result<(), Failure> {
     for (index, name) in args.without.iter().enumerate() {
         let station = find_node(&nodes, name)?;
         if station.scheduled {
-            return Err(Failure::new(format!("{name} is on scheduled links, but --without takes a ground station"))
-                .fix(format!("`orbweave contacts {name}` lists its stations")));
+            return Err(Failure::new(format!(
+                "{name} is on scheduled links, but --without takes a ground station"
+            ))
+            .fix(format!("`orbweave contacts {name}` lists its stations")));
         }
         let _ = write!(path, "{}{}", if index == 0 { "&without=" } else { "," }, station.id);
     }
@@ -51,7 +53,12 @@ pub async fn run(client: &Client, args: ContactsArgs) -> Result<(), Failure> {
         let timeless = ContactsView { at_ms: 0, ..view.clone() };
         if redraws || previous.as_ref() != Some(&timeless) {
             // Nodes may have joined since the names were fetched.
-            if view.passes.iter().flat_map(|pass| [pass.node, pass.station]).any(|id| !names.contains_key(&id)) {
+            if view
+                .passes
+                .iter()
+                .flat_map(|pass| [pass.node, pass.station])
+                .any(|id| !names.contains_key(&id))
+            {
                 names = fetch_node_names(client).await?;
             }
             let text = || Formatter::new(&names, view.at_ms).contacts(&view);
@@ -81,7 +88,9 @@ pub async fn route(client: &Client, args: RouteArgs) -> Result<(), Failure> {
     let names: NodeNames = nodes.into_iter().map(|node| (node.id, node.name)).collect();
     match args.output.format {
         Format::Json => output::print_json(&route),
-        Format::Text => output::print(&Formatter::new(&names, route.at_ms).route((from, to), args.size, &route)),
+        Format::Text => {
+            output::print(&Formatter::new(&names, route.at_ms).route((from, to), args.size, &route))
+        }
     }
 }
 
@@ -156,8 +165,10 @@ impl<'a> Formatter<'a> {
 
     fn pass_row(&self, pass: &ContactView) -> Vec<Cell> {
         let is_open = pass.begins_ms <= self.now_ms;
-        let (start, duration) = (pass.begins_ms, output::age(pass.ends_ms.saturating_sub(pass.begins_ms.max(self.now_ms))));
-        let mut queued: Vec<String> = pass.queued.iter().take(LISTED_TRANSFERS_MAX).map(format_transfer).collect();
+        let (start, duration) =
+            (pass.begins_ms, output::age(pass.ends_ms.saturating_sub(pass.begins_ms.max(self.now_ms))));
+        let mut queued: Vec<String> =
+            pass.queued.iter().take(LISTED_TRANSFERS_MAX).map(format_transfer).collect();
         if pass.queued.len() > LISTED_TRANSFERS_MAX {
             queued.push(format!("and {} more", pass.queued.len() - LISTED_TRANSFERS_MAX));
         }
@@ -188,7 +199,9 @@ impl<'a> Formatter<'a> {
             let result = match (self.result(prediction), &lateness) {
                 (None, _) => cell("the known passes allow no result", Some(TextColour::Red)),
                 (Some(result), None) => cell(format!("result at {result}"), None),
-                (Some(result), Some(late)) => cell(format!("result at {result}, {late}"), Some(TextColour::Red)),
+                (Some(result), Some(late)) => {
+                    cell(format!("result at {result}, {late}"), Some(TextColour::Red))
+                }
             };
             vec![
                 cell(batch.job.as_str(), None),
@@ -201,7 +214,8 @@ impl<'a> Formatter<'a> {
         let rows = work.iter().take(LISTED_BATCHES_MAX).map(row).collect();
         let mut text = format_table(&["JOB", "BATCH", "WORKER", "STAGE", "PREDICTION"], rows);
         if work.len() > LISTED_BATCHES_MAX {
-            let _ = writeln!(text, "and {} more batches: `-o json` lists all", work.len() - LISTED_BATCHES_MAX);
+            let _ =
+                writeln!(text, "and {} more batches: `-o json` lists all", work.len() - LISTED_BATCHES_MAX);
         }
         text
     }
@@ -221,7 +235,8 @@ impl<'a> Formatter<'a> {
         let (mut rows, mut delayed, mut late) = (Vec::new(), 0, 0);
         for batch in &view.work {
             let (before, after) = (batch.prediction, batch.without.unwrap_or(batch.prediction));
-            let [before_ms, after_ms] = [before, after].map(|prediction| prediction.result_ms.unwrap_or(u64::MAX));
+            let [before_ms, after_ms] =
+                [before, after].map(|prediction| prediction.result_ms.unwrap_or(u64::MAX));
             let becomes_late = before_ms <= batch.deadline_ms && after_ms > batch.deadline_ms;
             let delay_ms = after_ms.saturating_sub(before_ms);
             let is_delayed = becomes_late || delay_ms >= DELAY_MS_MIN;
@@ -234,8 +249,8 @@ impl<'a> Formatter<'a> {
                 true => self.name(after.worker),
                 false => format!("{} instead of {}", self.name(after.worker), self.name(before.worker)),
             };
-            let [result_before, result_after] =
-                [before, after].map(|prediction| self.result(&prediction).unwrap_or_else(|| "no result".to_owned()));
+            let [result_before, result_after] = [before, after]
+                .map(|prediction| self.result(&prediction).unwrap_or_else(|| "no result".to_owned()));
             let has_delay = is_delayed && after.result_ms.is_some();
             rows.push(vec![
                 cell(batch.job.as_str(), None),
@@ -246,12 +261,16 @@ impl<'a> Formatter<'a> {
                 cell(if has_delay { output::age(delay_ms) } else { "-".to_owned() }, None),
                 match after_ms <= batch.deadline_ms {
                     true => cell("met", Some(TextColour::Green)),
-                    false => cell(format_lateness(&after).unwrap_or_else(|| "missed".to_owned()), Some(TextColour::Red)),
+                    false => cell(
+                        format_lateness(&after).unwrap_or_else(|| "missed".to_owned()),
+                        Some(TextColour::Red),
+                    ),
                 },
             ]);
         }
         let total = view.work.len();
-        let mut text = format!("Without {stations}: {delayed} of {total} batches delayed, {late} newly late\n");
+        let mut text =
+            format!("Without {stations}: {delayed} of {total} batches delayed, {late} newly late\n");
         if !rows.is_empty() {
             let header = ["JOB", "BATCH", "WORKER", "RESULT", "RESULT WITHOUT", "DELAY", "DEADLINE"];
             let _ = write!(text, "\n{}", format_table(&header, rows));
@@ -268,7 +287,9 @@ impl<'a> Formatter<'a> {
             format!("{size} from {from} can reach {to} now: no pass is needed\n")
         };
         let row = |hop: &HopView| {
-            let link = hop.pass.map(|pass| format!("pass {} to {}", self.time(pass.begins_ms), self.time(pass.ends_ms)));
+            let link = hop
+                .pass
+                .map(|pass| format!("pass {} to {}", self.time(pass.begins_ms), self.time(pass.ends_ms)));
             vec![
                 cell(self.name(hop.from), None),
                 cell(self.name(hop.to), None),
@@ -304,8 +325,16 @@ mod tests {
     #[test]
     fn a_batch_can_move_or_have_no_result_without_a_station() {
         let [one, two, station] = [1, 2, 3].map(|byte| NodeId([byte; 32]));
-        let names = [(one, "sat-1"), (two, "sat-2"), (station, "troll")].map(|(id, name)| (id, name.to_owned())).into();
-        let at = |worker, result_ms| BatchPrediction { worker, starts_ms: None, result_ms, through: None, late_by_ms: None };
+        let names = [(one, "sat-1"), (two, "sat-2"), (station, "troll")]
+            .map(|(id, name)| (id, name.to_owned()))
+            .into();
+        let at = |worker, result_ms| BatchPrediction {
+            worker,
+            starts_ms: None,
+            result_ms,
+            through: None,
+            late_by_ms: None,
+        };
         let batch = |batch, without| AssignedBatch {
             job: "ice".parse().unwrap(),
             batch,
@@ -314,9 +343,15 @@ mod tests {
             prediction: at(one, Some(60_000)),
             without: Some(without),
         };
-        let work = vec![batch(0, at(one, Some(60_000))), batch(1, at(two, Some(90_000))), batch(2, at(one, None))];
-        let text = Formatter::new(&names, 0).contacts(&ContactsView { work, without: vec![station], ..Default::default() });
-        let lines: Vec<String> = text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        let work =
+            vec![batch(0, at(one, Some(60_000))), batch(1, at(two, Some(90_000))), batch(2, at(one, None))];
+        let text = Formatter::new(&names, 0).contacts(&ContactsView {
+            work,
+            without: vec![station],
+            ..Default::default()
+        });
+        let lines: Vec<String> =
+            text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines[0], "Without troll: 2 of 3 batches delayed, 1 newly late");
         let rows = [
             "ice 1 sat-2 instead of sat-1 00:01:00 UTC 00:01:30 UTC 30s met",

@@ -23,7 +23,9 @@ struct JobExplanation {
 pub async fn run(client: &Client, job: JobView, batch: Option<u32>, format: Format) -> Result<(), Failure> {
     if let Some(batch) = batch.filter(|batch| *batch >= job.lots) {
         let (name, last) = (&job.name, job.lots.saturating_sub(1));
-        return Err(Failure::new(format!("{name} has no batch {batch}: its batches are numbered 0 to {last}")));
+        return Err(Failure::new(format!(
+            "{name} has no batch {batch}: its batches are numbered 0 to {last}"
+        )));
     }
     let ContactsView { at_ms, mut work, .. } =
         get_json_if_supported(client, "/v1/contacts?limit=0").await?.unwrap_or_default();
@@ -51,7 +53,9 @@ pub async fn run(client: &Client, job: JobView, batch: Option<u32>, format: Form
     }
     for end in job.ends.iter().filter(|end| batch.is_none_or(|batch| batch == end.lot)) {
         // Batches without a receipt usually share one reason.
-        if let Some(why) = end.why.as_deref().map(sanitise_for_terminal).filter(|why| !text.contains(why.as_str())) {
+        if let Some(why) =
+            end.why.as_deref().map(sanitise_for_terminal).filter(|why| !text.contains(why.as_str()))
+        {
             let _ = writeln!(text, "Batch {} has no result: {why}", end.lot);
         }
     }

@@ -52,7 +52,12 @@ struct JobSubmitter<'a> {
 }
 
 /// Submits the jobs that the flags or a manifest describe, and waits for them unless `--detach` is set.
-pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs, flags: JobRunFlags) -> Result<(), Failure> {
+pub async fn run(
+    client: &Client,
+    dir: &StateDir,
+    args: JobRunArgs,
+    flags: JobRunFlags,
+) -> Result<(), Failure> {
     if args.component.is_none() && args.input.len() == 1 {
         return Err(Failure::new("the job has an input, but no component is specified")
             .fix("specify the component: `orbweave job run COMPONENT --input FILE`")

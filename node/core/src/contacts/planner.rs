@@ -97,10 +97,22 @@ impl Contacts {
                 let Some(itinerary) = itineraries.pop().flatten().filter(|own| own.result_at < until) else {
                     continue;
                 };
+                // The deadline of a batch that the new one overtakes, and that would have been on time.
+                let at_risk = |other: &Assignment| {
+                    Some(other.deadline)
+                        .filter(|due| *due > deadline && other.result_at().is_some_and(|at| at <= *due))
+                };
+                let unresolved = others.iter().zip(&itineraries).filter(|(_, after)| after.is_none());
+                if let Some(latest) = unresolved.filter_map(|(other, _)| at_risk(other)).max() {
+                    itineraries = timeline::predict(
+                        now,
+                        capacity,
+                        &self.forecast.passes(*worker, latest.max(until))?,
+                        &queue,
+                    );
+                }
                 let becomes_late = |(other, after): (&&Assignment, &Option<Itinerary>)| {
-                    let was_on_time = other.result_at().is_some_and(|before| before <= other.deadline);
-                    let result_at = after.as_ref().map_or(until, |after| after.result_at);
-                    other.deadline > deadline && was_on_time && result_at > other.deadline
+                    at_risk(other).is_some_and(|due| after.as_ref().is_none_or(|after| after.result_at > due))
                 };
                 if !others.iter().zip(&itineraries).any(becomes_late) {
                     best = Some(Choice { worker: *worker, stage: work.stage, itinerary });

@@ -152,6 +152,13 @@ fn an_urgent_job_overtakes_bulk_unless_that_makes_the_bulk_late() {
     let mut fleet = Fleet::new(&table);
     fleet.assign("tight", 110, (100 * MB, 1, 1)).unwrap();
     assert_eq!(fleet.assign("urgent", 60, (20 * MB, 1, 1)), None);
+
+    // The bulk job would move to a pass beyond the time span in which the urgent one is searched for.
+    for (bulk_deadline_s, is_accepted) in [(5_000, false), (7_000, true)] {
+        let mut fleet = Fleet::new(&[&[(0, 110, NORTH), (6_000, 6_100, NORTH)]]);
+        fleet.assign("bulk", bulk_deadline_s, (100 * MB, 1, 1)).unwrap();
+        assert_eq!(fleet.assign("urgent", 60, (20 * MB, 1, 1)).is_some(), is_accepted);
+    }
 }
 
 #[test]

@@ -23,7 +23,9 @@ pub struct Selection {
 pub fn contacts_view(outlook: &mut Outlook, selection: &Selection) -> ContactsView {
     let Selection { node, without, span, passes_max } = selection;
     let is_selected = |assignment: &&Assignment| {
-        node.is_none_or(|node| assignment.worker == node || legs(assignment).any(|(_, leg)| leg.station == node))
+        node.is_none_or(|node| {
+            assignment.worker == node || legs(assignment).any(|(_, leg)| leg.station == node)
+        })
     };
     outlook.replan_without(&[]);
     let selected = outlook.assignments().filter(is_selected);
@@ -117,7 +119,8 @@ fn pass_views<'a>(
         let job = &assignment.batch.job;
         for (direction, leg) in legs(assignment) {
             // Two predictions of one pass can have different edges.
-            let overlaps = |index: &&usize| passes[**index].begins < leg.ends && leg.begins < passes[**index].ends;
+            let overlaps =
+                |index: &&usize| passes[**index].begins < leg.ends && leg.begins < passes[**index].ends;
             let mut candidates = indexes.get(&(assignment.worker, leg.station)).into_iter().flatten();
             let Some(&index) = candidates.find(overlaps) else { continue };
             let queued = &mut views[index].queued;
@@ -126,7 +129,9 @@ fn pass_views<'a>(
                     transfer.batches += 1;
                     transfer.bytes = transfer.bytes.saturating_add(leg.bytes);
                 }
-                None => queued.push(QueuedTransfer { job: job.clone(), batches: 1, direction, bytes: leg.bytes }),
+                None => {
+                    queued.push(QueuedTransfer { job: job.clone(), batches: 1, direction, bytes: leg.bytes })
+                }
             }
         }
     }
@@ -166,7 +171,13 @@ pub fn route_view(now: Wall, (from, to): (NodeId, NodeId), bytes: u64, passes: &
             }
         }
         shares.remove(&from);
-        hops.extend(shares.into_iter().map(|(to, bytes)| HopView { from, to, bytes, arrives_ms, pass: None }));
+        hops.extend(shares.into_iter().map(|(to, bytes)| HopView {
+            from,
+            to,
+            bytes,
+            arrives_ms,
+            pass: None,
+        }));
     }
     hops.extend(uploads);
     hops.sort_by_key(|hop| hop.arrives_ms);
@@ -180,13 +191,22 @@ mod tests {
     #[test]
     fn ground_hops_connect_the_stations_of_a_route_between_satellites() {
         let [sender, receiver, a, b] = [1, 2, 3, 4].map(|byte| NodeId([byte; 32]));
-        let leg = |station, bytes, at| Leg { station, begins: Wall(at - 5), ends: Wall(at + 5), bytes, arrives: Wall(at) };
+        let leg = |station, bytes, at| Leg {
+            station,
+            begins: Wall(at - 5),
+            ends: Wall(at + 5),
+            bytes,
+            arrives: Wall(at),
+        };
         let down = |station, bytes, at| RouteHop { from: sender, to: station, leg: leg(station, bytes, at) };
         let up = |station, bytes, at| RouteHop { from: station, to: receiver, leg: leg(station, bytes, at) };
         let passes = [down(a, 70, 10), down(b, 30, 20), up(a, 50, 30), up(b, 50, 40)];
         let route = route_view(Wall(0), (sender, receiver), 100, &passes);
         let hops: Vec<_> = route.hops.iter().map(|hop| (hop.from, hop.to, hop.bytes)).collect();
-        assert_eq!(hops, [(sender, a, 70), (a, b, 20), (sender, b, 30), (a, receiver, 50), (b, receiver, 50)]);
+        assert_eq!(
+            hops,
+            [(sender, a, 70), (a, b, 20), (sender, b, 30), (a, receiver, 50), (b, receiver, 50)]
+        );
         assert_eq!(route.arrives_ms, 40);
         assert!(route_view(Wall(0), (a, a), 100, &[]).hops.is_empty());
     }

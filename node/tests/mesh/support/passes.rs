@@ -45,7 +45,10 @@ impl Overpasses {
         let mut plan = format!("link: {{ uplink: {rate}, downlink: {rate}, {link} }}\npasses:\n");
         for pass in 0..PASSES {
             let [begins, ends] = [0, PASS_MS].map(|offset| format_utc(this.begins_ms(pass) + offset));
-            plan += &format!("  - {{ begins: {begins}, ends: {ends}, with: \"{}\" }}\n", ids[Self::station(pass)]);
+            plan += &format!(
+                "  - {{ begins: {begins}, ends: {ends}, with: \"{}\" }}\n",
+                ids[Self::station(pass)]
+            );
         }
         std::fs::write(&contacts, plan).unwrap();
         this.mesh.nodes[SATELLITE].flags.push(format!("--contacts={}", contacts.display()));
@@ -60,8 +63,9 @@ impl Overpasses {
 
         let radio = format!("class = \"orbit\"\ndelay-ms = 10\nbits-per-s = {BITS_PER_S}");
         let (start, satellite) = (format_utc(this.first_pass_ms), ids[SATELLITE]);
-        let mut text =
-            format!("start = {start}\n{ground}[[link]]\nbetween = [\"{satellite}\"]\n{radio}\ncontacts = []\n");
+        let mut text = format!(
+            "start = {start}\n{ground}[[link]]\nbetween = [\"{satellite}\"]\n{radio}\ncontacts = []\n"
+        );
         for pass in 0..2 {
             let (station, from) = (ids[Self::station(pass)], pass * PERIOD_MS);
             text += &format!(

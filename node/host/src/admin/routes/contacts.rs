@@ -52,7 +52,8 @@ impl Predictor {
             ApiError::unavailable("the node is busy predicting passes for other requests")
                 .fix("try again, or query another ground node")
         })?;
-        let copy = self.actor.query_node(copy).await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?;
+        let copy =
+            self.actor.query_node(copy).await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?;
         // The thread keeps the permit, because it continues if the client disconnects.
         let computed = tokio::task::spawn_blocking(move || {
             let _permit = permit;
@@ -94,7 +95,8 @@ impl Snapshot {
 
     /// Returns the reason why the selected nodes can have no passes at any time, if there is one.
     fn obstacle(&self, is_selected: impl Fn(NodeId) -> bool) -> Option<&'static str> {
-        let mut plans = self.plans.iter().filter(|(node, plan)| plan.is_scheduled() && is_selected(**node)).peekable();
+        let mut plans =
+            self.plans.iter().filter(|(node, plan)| plan.is_scheduled() && is_selected(**node)).peekable();
         let has_site = |node: &NodeId| self.plans.get(node).is_some_and(|plan| plan.site.is_some());
         if self.is_on_scheduled_links {
             Some("this node is on scheduled links and predicts no passes; query a ground node")
@@ -114,7 +116,11 @@ fn check_range(name: &str, value: u64, range: RangeInclusive<u64>) -> Result<u64
     if range.contains(&value) {
         return Ok(value);
     }
-    Err(ApiError::bad_request(format!("`{name}` must be from {} to {}, not {value}", range.start(), range.end())))
+    Err(ApiError::bad_request(format!(
+        "`{name}` must be from {} to {}, not {value}",
+        range.start(),
+        range.end()
+    )))
 }
 
 #[derive(Deserialize)]
@@ -135,9 +141,12 @@ impl ContactsQuery {
         let hours = check_range("hours", self.hours.unwrap_or(HOURS_DEFAULT.into()), 1..=HOURS_MAX.into())?;
         let limit = check_range("limit", self.limit.unwrap_or(PASSES_DEFAULT.into()), 0..=PASSES_MAX.into())?;
         let without = self.without.iter().flat_map(|list| list.split(',')).filter(|id| !id.is_empty());
-        let without: BTreeSet<NodeId> = without.map(|id| parse_node_id("without", id)).collect::<Result<_, _>>()?;
+        let without: BTreeSet<NodeId> =
+            without.map(|id| parse_node_id("without", id)).collect::<Result<_, _>>()?;
         if without.len() > LOST_STATIONS_MAX {
-            return Err(ApiError::bad_request(format!("`without` may name at most {LOST_STATIONS_MAX} stations")));
+            return Err(ApiError::bad_request(format!(
+                "`without` may name at most {LOST_STATIONS_MAX} stations"
+            )));
         }
         let node = self.node.as_deref().filter(|id| !id.is_empty());
         Ok(Selection {
@@ -164,8 +173,10 @@ async fn list_contacts(
                 None => format!("no pass over a live station is predicted within {hours}h"),
             });
         }
-        let plans = zone.undelivered_plans.iter().filter(|(node, _)| selection.node.is_none_or(|only| only == *node));
-        view.undelivered_plans = plans.map(|&(node, since)| UndeliveredPlan { node, since_ms: since.0 }).collect();
+        let plans =
+            zone.undelivered_plans.iter().filter(|(node, _)| selection.node.is_none_or(|only| only == *node));
+        view.undelivered_plans =
+            plans.map(|&(node, since)| UndeliveredPlan { node, since_ms: since.0 }).collect();
         Ok(view)
     };
     predictor.predict(Snapshot::of, compute).await
@@ -188,12 +199,14 @@ async fn find_route(
     let bytes = check_range("bytes", query.bytes.unwrap_or(1), 1..=ROUTE_BYTES_MAX)?;
     let copy = move |node: &Node| (Snapshot::of(node), [from, to].map(|id| (id, node.name(id))));
     let compute = move |(mut zone, ends): (Snapshot, [(NodeId, String); 2])| {
-        let no_route = |why: &str| ApiError::refused(format!("no route from {} to {}: {why}", ends[0].1, ends[1].1));
+        let no_route =
+            |why: &str| ApiError::refused(format!("no route from {} to {}: {why}", ends[0].1, ends[1].1));
         for (id, name) in &ends {
             if zone.is_scheduled(*id) || zone.is_on_scheduled_links {
                 zone.obstacle(|node| node == *id).map_or(Ok(()), |obstacle| Err(no_route(obstacle)))?;
             } else if !zone.ground_nodes.contains(id) {
-                return Err(no_route(&format!("{name} is not a live member of this zone")).fix("see `orbweave nodes`"));
+                return Err(no_route(&format!("{name} is not a live member of this zone"))
+                    .fix("see `orbweave nodes`"));
             }
         }
         if let Some(passes) = zone.outlook.route(from, to, bytes) {

@@ -33,7 +33,9 @@ impl InputFolder {
     pub async fn list(&self) -> Result<Vec<String>, String> {
         let Self { name: folder, prefix, .. } = self;
         let (mut all, mut names, mut names_bytes) = (self.container.list(), Vec::new(), 0);
-        while let Some(name) = all.try_next().await.map_err(|why| format!("cannot list folder {folder}: {why}"))? {
+        while let Some(name) =
+            all.try_next().await.map_err(|why| format!("cannot list folder {folder}: {why}"))?
+        {
             if !name.starts_with(prefix.as_str()) {
                 continue;
             }
@@ -48,8 +50,11 @@ impl InputFolder {
             names.push(name);
         }
         if names.is_empty() {
-            let selection =
-                if prefix.is_empty() { String::new() } else { format!(" whose names start with {}", quote(prefix)) };
+            let selection = if prefix.is_empty() {
+                String::new()
+            } else {
+                format!(" whose names start with {}", quote(prefix))
+            };
             return Err(format!(
                 "folder {folder} has no objects{selection} on the node that ran the task; symbolic links and \
                  hidden files are not objects"
@@ -67,8 +72,9 @@ impl InputFolder {
         let failure_slot = Arc::clone(&failure);
         // The mutex only makes the stream `Sync`.
         let chunks = Mutex::new(object.chunks);
-        let chunks =
-            stream::poll_fn(move |cx| chunks.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx));
+        let chunks = stream::poll_fn(move |cx| {
+            chunks.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx)
+        });
         let chunks = chunks.map_err(move |why: String| {
             let _ = failure_slot.set(why.clone());
             io::Error::other(why)
