@@ -152,8 +152,12 @@ impl Node {
 
     /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
     pub(crate) fn on_durability_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
-        let is_record = matches!(message, DurabilityMessage::SignedRecord(_));
-        if !self.supports_rosters() && !(is_record && self.wire_version == WireVersion::Current) {
+        // A node on scheduled links has no rosters, but is sent records.
+        let is_understood = match message {
+            DurabilityMessage::SignedRecord(_) => self.wire_version == WireVersion::Current,
+            _ => self.supports_rosters(),
+        };
+        if !is_understood {
             return false;
         }
         self.remote_voters.on_message_received(self.ctx.now.mono, from);
