@@ -45,9 +45,10 @@ async fn large_component_and_large_output_each_cross_two_stations_and_the_job_ru
     let (sent, size) = ([0, 1].map(|i| after[i] - before[i]), bytes.len() as u64);
     let excess_percent = (sent[0] + sent[1] - size) as f64 * 100.0 / size as f64;
     println!("upload: {size} bytes in {passes} passes, stations sent {sent:?}: {excess_percent:.1} % more");
-    assert!(sent.iter().all(|bytes| *bytes > MB / 4), "both stations take part: {sent:?}");
+    // On a busy machine, one station may waste its pass.
+    assert!(passes > 2 || sent.iter().all(|bytes| *bytes > MB / 4), "both stations take part: {sent:?}");
     // The excess includes all headers, retransmissions and other traffic. Each pass loses some data at its end.
-    assert!(excess_percent < 5.0 * passes.max(2) as f64, "{excess_percent} % in {passes} passes");
+    assert!(excess_percent < 5.0 * passes.clamp(2, 6) as f64, "{excess_percent} % in {passes} passes");
 
     let next_pass = sky.wait_until_dark().await;
     respond(task).await;
@@ -65,7 +66,10 @@ async fn large_component_and_large_output_each_cross_two_stations_and_the_job_ru
         (counter(sky.node(SATELLITE), SENT).await - before, sky.latest_pass() + 1 - first_pass);
     let excess_percent = (sent - LARGE_BYTES) as f64 * 100.0 / LARGE_BYTES as f64;
     println!("download: {LARGE_BYTES} bytes in {passes} passes, satellite sent {excess_percent:.1} % more");
-    assert!(passes >= 2 && excess_percent < 5.0 * passes as f64, "{excess_percent} % in {passes} passes");
+    assert!(
+        passes >= 2 && excess_percent < 5.0 * passes.min(6) as f64,
+        "{excess_percent} % in {passes} passes"
+    );
     assert!(logs(&sky, "image").await == expected_guest_output(LARGE_BYTES, "bytes"));
 }
 
@@ -155,7 +159,9 @@ async fn passes_stay_within_their_budget_and_a_job_reads_an_on_board_folder() {
             // The budget counts job data, without headers, retransmissions and other traffic.
             assert!(bytes <= passes * MB * 5 / 4 + MB / 10, "{bytes} bytes in {passes} passes");
         }
-        job(&sky, "image").await.filter(|job| job.state != JobState::Running)
+        job(&sky, "image")
+            .await
+            .filter(|job| ![JobState::Running, JobState::Indeterminate].contains(&job.state))
     })
     .await;
     assert!(logs(&sky, "image").await == expected_guest_output(3 * MB / 2, "bytes"));

@@ -53,7 +53,7 @@ pub struct Comparison {
 pub struct Condition {
     /// Percentage of passes that fail without warning.
     pub failing_percent: u32,
-    /// Number of jobs whose deadline the oracle meets. All times are those of these jobs.
+    /// Number of jobs whose deadline the oracle meets if no pass fails. All times are those of these jobs.
     pub feasible_jobs: usize,
     /// The median time to result if a satellite were always in contact.
     pub median_without_waiting_s: Option<f64>,
@@ -79,6 +79,8 @@ pub struct Score {
     pub deadlines_met: usize,
     /// Number of all jobs that were refused.
     pub refused: usize,
+    /// Number of all jobs that were accepted, but have no result.
+    pub without_result: usize,
     /// The median time to result. A job without a result counts as infinitely late, which gives `None`.
     pub median_s: Option<f64>,
     /// The 90th percentile of the time to result.
@@ -100,6 +102,7 @@ impl Score {
         Self {
             deadlines_met: jobs.iter().zip(times).filter(is_met).count(),
             refused,
+            without_result: times.iter().filter(|time| time.is_none()).count().saturating_sub(refused),
             median_s: seconds(50),
             p90_s: seconds(90),
             times: sorted.iter().flatten().copied().collect(),
@@ -134,6 +137,7 @@ pub fn compare(
         conditions: Vec::new(),
         violations: Vec::new(),
     };
+    let mut is_feasible = Vec::new();
     for failing_percent in [0].into_iter().chain(Some(options.failing_percent).filter(|percent| *percent > 0))
     {
         let links = || true_links(fleet, length, failing_percent, dice.child(FAILURES_RNG_STREAM));
@@ -143,11 +147,11 @@ pub fn compare(
             fleet.satellites_with(job.payload, payloads).filter_map(on).min()
         };
         let bounds: Vec<Option<Duration>> = jobs.iter().map(bound).collect();
-        let is_feasible: Vec<bool> = jobs
-            .iter()
-            .zip(&bounds)
-            .map(|(job, bound)| bound.is_some_and(|time| time <= job.allowed_time))
-            .collect();
+        if failing_percent == 0 {
+            let fits =
+                |(job, bound): (&Job, &Option<Duration>)| bound.is_some_and(|time| time <= job.allowed_time);
+            is_feasible = jobs.iter().zip(&bounds).map(fits).collect();
+        }
         let mut score = |policy: Policy| -> Result<Score, String> {
             let run = format!("{policy:?}, {failing_percent} % failing");
             let mut cluster = fleet.cluster(links()?.0, payloads, seed);
@@ -178,6 +182,9 @@ pub fn compare(
             Ok(Score::of(&jobs, &times, &is_feasible, refused))
         };
         let (scheduler, first_fit) = (score(Policy::Planned)?, score(Policy::FirstFit)?);
+        if failing_percent == 0 && scheduler.without_result > 0 {
+            comparison.violations.push(format!("{} accepted jobs have no result", scheduler.without_result));
+        }
         let always = Contacts::new(vec![(Mono(0), Mono(u64::MAX))]);
         let unhindered: Vec<_> = jobs.iter().map(|job| oracle::time_to_result(job, &always)).collect();
         comparison.conditions.push(Condition {

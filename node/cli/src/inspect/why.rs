@@ -14,7 +14,7 @@ use orbweave_failure::Failure;
 pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
     let name = &args.what.workload;
     let Some(known) = find_workload(client, name).await?.map(|known| known.workload) else {
-        return match find_job(client, name).await? {
+        return match find_job(client, name).await.ok().flatten() {
             Some(job) => super::why_job::run(client, job, args.what.slot, args.output.format).await,
             None => Err(workload_not_found_error(client, name).await),
         };

@@ -62,6 +62,12 @@ impl Outlook {
         let mut nodes = self.contacts.forecast.scheduled_nodes();
         if let Some(node) = only.filter(|node| nodes.contains(node)) {
             nodes = vec![node];
+        } else if let Some(station) = only {
+            // Without a site, a node meets no orbit, and searching them all would find nothing.
+            let plan_of = |node: NodeId| self.contacts.profile(node).map(|profile| &profile.plan);
+            let has_site = self.contacts.hosts().contains(&station)
+                && plan_of(station).is_some_and(|plan| plan.site.is_some());
+            nodes.retain(|node| has_site || plan_of(*node).is_some_and(|plan| plan.passes.is_some()));
         }
         let mut span = Duration::from_secs(900);
         loop {

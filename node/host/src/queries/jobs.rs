@@ -176,11 +176,11 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
     let (net, hash, bytes) = (&handle.net, receipt.output, receipt.bytes);
     if !net.has_blob(hash).await.map_err(|e| ApiError::internal(e.to_string()))? {
         check_free_space(&handle.authorizer.large_files(), bytes)?;
-        // The worker comes last, because it may be on a scheduled link.
-        let mut providers = known.stewards;
-        if !providers.contains(&receipt.worker) {
-            providers.push(receipt.worker);
-        }
+        // The output must not cross a radio link again.
+        let worker = receipt.worker;
+        let is_scheduled = handle.actor.query_node(move |node| node.is_scheduled(worker)).await;
+        let mut providers = Vec::from_iter((is_scheduled != Some(true)).then_some(worker));
+        providers.extend(known.stewards);
         let fetched = net.fetch_blob(hash, bytes, &providers).await;
         fetched.map_err(|e| ApiError::unavailable(e.to_string()))?;
     }

@@ -123,8 +123,8 @@ fn print_comparison(comparison: &Comparison) {
             seconds(condition.median_without_waiting_s)
         );
         println!(
-            "{:10} {:>13} {:>8} {:>9} {:>12} {:>9}",
-            "", "DEADLINES MET", "REFUSED", "MEDIAN", "OVER ORACLE", "P90"
+            "{:10} {:>13} {:>8} {:>10} {:>9} {:>12} {:>9}",
+            "", "DEADLINES MET", "REFUSED", "NO RESULT", "MEDIAN", "OVER ORACLE", "P90"
         );
         for (name, score) in condition.scores() {
             let excess =
@@ -132,8 +132,8 @@ fn print_comparison(comparison: &Comparison) {
             let excess = excess.map_or("-".to_owned(), |percent| format!("{percent:.1} %"));
             let (median, p90) = (seconds(score.median_s), seconds(score.p90_s));
             println!(
-                "{name:10} {:13} {:8} {median:>9} {excess:>12} {p90:>9}",
-                score.deadlines_met, score.refused
+                "{name:10} {:13} {:8} {:10} {median:>9} {excess:>12} {p90:>9}",
+                score.deadlines_met, score.refused, score.without_result
             );
         }
     }
