@@ -76,15 +76,31 @@ pub const PARTS: &[Part] = &[
         uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
     Part { name: "contacts", state: Some("Contacts"), uses: &["protocol", "links"] },
+    Part { name: "job_view", state: None, uses: &["job", "protocol", "context", "contacts"] },
+    Part { name: "submitter", state: Some("Submitter"), uses: &["common", "job", "context", "job_view"] },
+    Part { name: "upstream", state: Some("SourceJobOutputs"), uses: &["job", "context"] },
     Part {
         name: "jobs",
         state: Some("Jobs"),
-        uses: &["common", "job", "protocol", "context", "contacts", "links"],
+        uses: &[
+            "common",
+            "job",
+            "protocol",
+            "context",
+            "contacts",
+            "links",
+            "job_view",
+            "submitter",
+            "upstream",
+        ],
     },
-    Part { name: "relay", state: Some("Relay"), uses: &["job", "protocol", "context", "contacts", "jobs"] },
+    Part {
+        name: "relay",
+        state: Some("Relay"),
+        uses: &["job", "protocol", "context", "contacts", "job_view"],
+    },
     Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },
-    // The worker accesses the rest of the node through the same view as `jobs`.
-    Part { name: "worker", state: Some("Worker"), uses: &["job", "protocol", "context", "jobs"] },
+    Part { name: "worker", state: Some("Worker"), uses: &["job", "protocol", "context", "job_view"] },
 ];
 
 /// Checks the size, dependencies and encapsulation of `parts`, given the repository's sources.

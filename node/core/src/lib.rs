@@ -45,6 +45,9 @@
 //! | [`object`] | describes the objects in containers |
 //! | [`migration`] | moves a store to another provider |
 //! | [`secrets`] | decides which nodes hold and receive secrets |
+//! | `job_view` | checks job tickets, and finds the nodes that may run a job |
+//! | `submitter` | sends a new job to its coordinators |
+//! | `upstream` | collects the outputs that a job reads from another |
 //! | `jobs` | coordinates jobs |
 //! | `worker` | runs batches of a job's tasks |
 //! | `contacts` | predicts passes, and chooses the satellite for a batch |
@@ -80,6 +83,7 @@ pub mod durability;
 mod entries;
 pub mod identity;
 pub mod job;
+mod job_view;
 mod jobs;
 mod leases;
 mod links;
@@ -100,11 +104,13 @@ mod replica;
 pub mod report;
 pub mod secrets;
 pub mod sky;
+mod submitter;
 mod sync;
 #[cfg(test)]
 mod testing;
 mod timekeeping;
 pub mod trouble;
+mod upstream;
 mod voters;
 pub mod why;
 mod worker;

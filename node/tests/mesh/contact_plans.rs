@@ -150,7 +150,13 @@ async fn operators_plan_reaches_a_dark_satellite_and_survives_its_restart() {
     let output = set("sat", CATALOGUE, None).await;
     assert!(output.stderr.contains("the orbital elements are"), "{output:?}");
     assert!(output.ok().contains("ground nodes use it now, and sat gets it at its next contact"));
+    let outdated = finding(ground, "/v1/doctor", "contacts-elements").await.unwrap();
+    assert!(
+        outdated.is_wrong() && outdated.what.contains("for sat, the orbital elements are"),
+        "{outdated:?}"
+    );
     set("sat", &later, None).await.ok();
+    assert_eq!(finding(ground, "/v1/doctor", "contacts-elements").await, None);
     assert_eq!(first_pass_end(ground).await, Some(old_ends - HOUR_MS));
     let waiting = finding(ground, "/v1/doctor", "contacts-undelivered").await.unwrap();
     assert!(!waiting.is_wrong() && waiting.what.contains("sat"), "{waiting:?}");

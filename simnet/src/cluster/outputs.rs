@@ -99,7 +99,10 @@ impl Cluster {
             uplink_bits_per_s: model.uplink_bits_per_s,
             downlink_bits_per_s: model.downlink_bits_per_s,
         };
-        let due = self.blob_transfers.start(self.time, line, provider as u32, i as u32, size, hash);
+        // As in production, a fetch continues after the stored prefix.
+        let missing =
+            size.saturating_sub(self.hosts[i].partial_blobs.get(&hash).copied().unwrap_or(0)).max(1);
+        let due = self.blob_transfers.start(self.time, line, provider as u32, i as u32, missing, hash);
         self.schedule_transfers(due);
     }
 

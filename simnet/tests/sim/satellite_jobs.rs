@@ -37,6 +37,17 @@ fn an_output_comes_down_through_two_stations() {
 }
 
 #[test]
+fn coordinators_copy_an_output_while_it_comes_down() {
+    let mut sky = Sky::new(2, &[&[pass(1, 30, 40), pass(3, 60, 200)]]);
+    sky.submit("wide", JobShape { output_bytes: 20_000_000, running_time: secs(15), ..SMALL }, 600);
+    sky.run_to(100);
+    let copiers = (0..3).filter(|host| sky.cluster.transferred_bytes(3, *host) > 5_000_000);
+    assert!(copiers.count() >= 2, "{}", sky.story());
+    sky.expect_result("wide", 140..150);
+    sky.finish();
+}
+
+#[test]
 fn the_satellite_with_the_earliest_result_wins_over_the_one_that_rises_first() {
     let mut sky = Sky::new(3, &[&[pass(1, 30, 40), pass(1, 200, 210)], &[pass(2, 50, 60), pass(3, 90, 100)]]);
     sky.submit("quick", JobShape { running_time: secs(20), ..SMALL }, 600);

@@ -1,9 +1,9 @@
 //! `contacts set`: replaces a node's contact plan with one that an operator signs.
 
+use crate::args::contacts::SetArgs;
 use crate::client::get_json_if_supported;
 use crate::client::nodes::find_node_in_any_zone;
 use crate::{output, signing};
-use clap::Args;
 use orbweave_api::Client;
 use orbweave_api::types::Status;
 use orbweave_dir::StateDir;
@@ -12,19 +12,6 @@ use orbweave_input::manifest::contacts;
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use serde::de::IgnoredAny;
-use std::path::PathBuf;
-
-/// Arguments of `orbweave contacts set`.
-#[derive(Debug, Args)]
-pub(crate) struct SetArgs {
-    /// Node name or ID prefix
-    node: String,
-    /// Contact file with the node's new orbit, passes or site, and its data rates
-    file: PathBuf,
-    /// Operator key file [default: operator.key in the state directory]
-    #[arg(long, value_name = "FILE")]
-    operator_key: Option<PathBuf>,
-}
 
 /// Signs the contents of a contacts file, and submits them as a node's contact plan.
 pub(crate) async fn set(client: &Client, dir: &StateDir, args: SetArgs) -> Result<(), Failure> {

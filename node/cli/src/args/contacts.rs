@@ -1,10 +1,10 @@
 //! Arguments of `contacts` and `route`.
 
 use super::OutputArg;
-use crate::admin::contact_plan::SetArgs;
 use clap::{Args, Subcommand, value_parser};
 use orbweave_api::contacts::{HOURS_DEFAULT, HOURS_MAX, PASSES_DEFAULT, PASSES_MAX, ROUTE_BYTES_MAX};
 use orbweave_input::manifest::quantity::Memory;
+use std::path::PathBuf;
 
 /// Arguments of `orbweave contacts`.
 #[derive(Debug, Args)]
@@ -36,6 +36,18 @@ pub(crate) struct ContactsArgs {
 pub(crate) enum ContactsCommand {
     /// Send a node a new contact plan, signed by an operator
     Set(SetArgs),
+}
+
+/// Arguments of `orbweave contacts set`.
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    /// Node name or ID prefix
+    pub node: String,
+    /// Contact file with the node's new orbit, passes or site, and its data rates
+    pub file: PathBuf,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
 }
 
 /// Arguments of `orbweave route`.

@@ -50,7 +50,11 @@ pub async fn run(client: &Client, args: ContactsArgs) -> Result<(), Failure> {
     let mut previous: Option<ContactsView> = None;
     loop {
         let view: ContactsView = client.get(&path).await?;
-        let timeless = ContactsView { at_ms: 0, ..view.clone() };
+        let mut timeless = ContactsView { at_ms: 0, ..view.clone() };
+        // The volume of a pass in progress shrinks continuously.
+        for pass in timeless.passes.iter_mut().filter(|pass| pass.begins_ms <= view.at_ms) {
+            (pass.begins_ms, pass.upload_bytes_max, pass.download_bytes_max) = (0, 0, 0);
+        }
         if redraws || previous.as_ref() != Some(&timeless) {
             // Nodes may have joined since the names were fetched.
             if view

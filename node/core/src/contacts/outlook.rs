@@ -125,7 +125,7 @@ impl Outlook {
 
     /// Returns the passes by which `bytes` get from one node to another first, ignoring queued work. The list
     /// is empty between two ground nodes. Returns `None` if the known passes do not suffice.
-    pub fn route(&mut self, from: NodeId, to: NodeId, bytes: u64) -> Option<Vec<RouteHop>> {
+    pub fn earliest_route(&mut self, from: NodeId, to: NodeId, bytes: u64) -> Option<Vec<RouteHop>> {
         let (mut hops, now) = (Vec::<RouteHop>::new(), self.now());
         for (node, direction) in [(from, Direction::Down), (to, Direction::Up)] {
             if from == to || !self.workers.contains_key(&node) {

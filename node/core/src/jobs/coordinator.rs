@@ -14,9 +14,9 @@ use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::{Conclusion, JobReport, LotReport, REASON_BYTES_MAX, Receipt};
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack, STEWARDS_MAX};
 use crate::job::{Kept, LISTED_MAX};
+use crate::job_view::{JOB_RETENTION, JobsView};
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
-use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::Record;
@@ -37,8 +37,6 @@ const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
 /// Time within which peers are expected to correct a local clock that jumped ahead. A node keeps each job for
 /// at least this long, so that a clock jump cannot make it delete the job early.
 const CLOCK_CORRECTION_GRACE_PERIOD: Duration = Duration::from_secs(3_600);
-/// Time for which a job's data is retained after the job's deadline or completion.
-pub(crate) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// The Paxos register of one batch: the accepted final result and its ballot.
 #[derive(Debug, Clone)]

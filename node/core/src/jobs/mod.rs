@@ -1,32 +1,29 @@
-//! This node's roles in jobs: it accepts submissions from users, coordinates jobs, and runs their batches as
-//! a worker. See [`crate::job`] for the protocol, whose messages call a batch a `lot` and a coordinator a
+//! This node's roles in jobs: it accepts submissions from users, coordinates jobs, and leads some of them.
+//! See [`crate::job`] for the protocol, whose messages call a batch a `lot` and a coordinator a
 //! `steward`.
 
 mod coordinator;
-mod demand;
-mod describe;
 mod leader;
 mod source;
-mod submission;
-mod tickets;
-pub(crate) mod view;
-mod workers;
 
-pub(crate) use coordinator::JOB_RETENTION;
-
+use crate::contacts::{Contacts, Unfinished};
 use crate::context::Context;
 use crate::io::CommandId;
 use crate::job::message::{JobMessage, StewardMessage};
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use crate::protocol::assignment::{BatchRef, TaskCost};
+use crate::submitter::Submitter;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Maximum number of submissions that wait for passes to be predicted. Further ones are not checked.
+const UNCHECKED_SUBMISSIONS_MAX: usize = 64;
+
 /// A node's state for the jobs that it submits or coordinates.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
-    submissions: BTreeMap<CommandId, submission::Submission>,
+    submitter: Submitter,
     coordinated_jobs: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
     /// The names of finished jobs that were evicted to free capacity, each with the time until which it stays
     /// reserved.
@@ -53,10 +50,28 @@ impl Jobs {
     /// Returns the hashes of the components, inputs and outputs of the jobs that this node coordinates or
     /// submits.
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
-        let submitted =
-            self.submissions.values().flat_map(|submission| submission.blob_hashes.iter().copied());
+        let submitted = self.submitter.blob_hashes();
         let coordinated = self.coordinated_jobs.values().flat_map(coordinator::JobCoordinator::blob_hashes);
         coordinated.chain(submitted).chain(self.pending_conclusions_by_output.keys().copied())
+    }
+
+    /// Submits a job ticket on behalf of a user, unless the job cannot meet its deadline.
+    pub fn check_and_submit(
+        &mut self,
+        ctx: &mut Context,
+        view: &JobsView<'_>,
+        contacts: &mut Contacts,
+        id: CommandId,
+        bytes: &[u8],
+    ) {
+        match view.deadline_refusal(ctx, contacts, bytes) {
+            Ok(Some(why)) => ctx.reply(id, Err(why)),
+            Err(Unfinished) if self.unchecked_submissions.len() < UNCHECKED_SUBMISSIONS_MAX => {
+                self.unchecked_submissions.push((id, bytes.to_vec()));
+                self.continue_planning_soon(ctx);
+            }
+            Ok(None) | Err(Unfinished) => self.submitter.submit(ctx, view, id, bytes),
+        }
     }
 
     pub fn handle_message(
@@ -69,7 +84,10 @@ impl Jobs {
         match message {
             JobMessage::Take(ticket) => self.on_admit_request(ctx, view, from, &ticket),
             JobMessage::Taken(job, ticket, refused) => {
-                self.on_admit_response(ctx, view, from, &job, ticket, refused)
+                if refused.is_none() {
+                    self.on_ticket_confirmed(ctx, view, from, &job, ticket);
+                }
+                self.submitter.on_admit_response(ctx, from, &job, ticket, refused);
             }
             JobMessage::Held(ticket) => self.on_job_accepted(ctx, view, from, &ticket),
             JobMessage::Among(job, identity, message) => {
@@ -149,7 +167,7 @@ impl Jobs {
 
     /// Runs the periodic work for all jobs. Called once per second.
     pub fn tick(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
-        self.tick_submissions(ctx, view);
+        self.submitter.tick(ctx, view);
         self.tick_coordinators(ctx, view);
         self.tick_leaders(ctx, view);
     }

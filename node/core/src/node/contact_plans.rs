@@ -20,8 +20,8 @@ pub enum ContactProfileError {
     Invalid(String),
     /// The plan would move the node onto or off scheduled links.
     #[error(
-        "a running node cannot change between a site and an orbit or passes: restart the node with the new \
-         contacts file"
+        "a running node cannot gain or lose its orbit or table of passes: restart the node with `--contacts \
+         FILE`"
     )]
     NeedsRestart,
     /// The node is not in this zone.

@@ -3,8 +3,8 @@
 use crate::contacts::{Contacts, Outlook, Transfer, TransferOutcome};
 use crate::context::Context;
 use crate::cordon::Service;
+use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
 use crate::node::Node;
 use crate::node::jobs::JobSubsystems;
 use crate::protocol::assignment::{AssignmentMessage, ITEMS_PER_MESSAGE_MAX};
@@ -97,10 +97,17 @@ impl Node {
             AssignmentMessage::Reports(_) => {}
             _ if !is_from_ground => return,
             // A leader updates its own schedule directly.
-            AssignmentMessage::Assigned(assignments) if !is_own => {
-                assignments
-                    .iter()
-                    .for_each(|assignment| self.contacts.on_assignment_announced(now, assignment.clone()));
+            AssignmentMessage::Assigned(assignments) => {
+                for assignment in assignments {
+                    if !is_own {
+                        self.contacts.on_assignment_announced(now, assignment.clone());
+                    }
+                    let known = self.contacts.assignment(&assignment.batch);
+                    if let Some(known) = known.filter(|_| self.jobs.is_coordinator_of(&assignment.batch.job))
+                    {
+                        self.relay.prefetch_output(&mut self.ctx, known);
+                    }
+                }
             }
             AssignmentMessage::Stage(assignment, _) if !is_own => {
                 self.contacts.on_assignment_announced(now, *assignment.clone())

@@ -7,10 +7,10 @@ mod onboard;
 mod station;
 mod transfers;
 
-use crate::contacts::{Contacts, Transfer, TransferOutcome};
+use crate::contacts::{Assignment, Contacts, Transfer, TransferOutcome};
 use crate::context::Context;
 use crate::job::message::Ran;
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use crate::protocol::assignment::{AssignmentMessage, OnboardEntry};
 use downloads::Downloads;
 use onboard::Onboard;
@@ -123,6 +123,12 @@ impl Relay {
             _ => {}
         }
         self.wake(ctx);
+    }
+
+    /// Copies the part of an output that a station has downloaded so far. A job's coordinators do this, so that
+    /// little remains to be fetched when the download ends.
+    pub fn prefetch_output(&mut self, ctx: &mut Context, assignment: &Assignment) {
+        self.downloads.expect(ctx, assignment);
     }
 
     /// Handles a new or lost link between a node on scheduled links and a ground node.

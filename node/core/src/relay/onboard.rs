@@ -9,7 +9,7 @@ use crate::io::Write;
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job::ticket::{JobSpec, Pack};
-use crate::jobs::JOB_RETENTION;
+use crate::job_view::JOB_RETENTION;
 use crate::protocol::assignment::{
     AssignmentMessage, BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX, OnboardEntry,
 };

@@ -12,7 +12,7 @@ use crate::io::{LotOutput, Output};
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::ticket::Pack;
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use crate::worker::Worker;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};

@@ -12,7 +12,7 @@ use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::{JobOptions, JobSpec, LOTS_MAX, Pack};
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use forwarded::ForwardedBatch;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, PublicKey, Resources, WorkloadName};

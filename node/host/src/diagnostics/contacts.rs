@@ -1,10 +1,12 @@
 //! Gathers the facts that the checks in [`crate::doctor::contacts`] evaluate.
 
+use crate::clock::wall_now;
 use crate::doctor::contacts::{self, LateBatch};
 use orbweave_api::finding::Finding;
 use orbweave_core::Node;
 use orbweave_core::contacts::Assignment;
 use orbweave_core::report::MemberReport;
+use orbweave_input::manifest::contacts::remarks;
 use orbweave_model::NodeId;
 use std::collections::BTreeSet;
 
@@ -13,9 +15,11 @@ pub fn findings(node: &Node, members: &[MemberReport]) -> Vec<Finding> {
     let plans = node.undelivered_contact_plans().into_iter();
     let plans: Vec<_> = plans.map(|(member, set_at)| (node.name(member), set_at)).collect();
     let late: Vec<LateBatch> = node.contact_outlook().assignments().filter_map(as_late_batch).collect();
+    let outdated: Vec<_> = members.iter().filter_map(warning_about_elements).collect();
     let found = [
         contacts::undelivered_plans_finding(&plans),
         outdated_nodes_finding(node, members),
+        contacts::outdated_elements_finding(&outdated),
         contacts::late_batches_finding(&late),
     ];
     found.into_iter().flatten().collect()
@@ -26,6 +30,13 @@ pub fn count_batches(node: &Node) -> (u64, u64) {
     let outlook = node.contact_outlook();
     let late = outlook.assignments().filter_map(as_late_batch).count();
     (outlook.assignments().count() as u64, late as u64)
+}
+
+/// Returns a satellite's name and the warning about its orbital elements, if they are outdated.
+fn warning_about_elements(member: &MemberReport) -> Option<(String, String)> {
+    let plan =
+        member.info.plan.as_ref().filter(|plan| plan.passes.is_none() && member.info.left != Some(true))?;
+    Some((member.name.clone(), remarks(plan, wall_now()).into_iter().next()?))
 }
 
 fn as_late_batch(assignment: &Assignment) -> Option<LateBatch> {

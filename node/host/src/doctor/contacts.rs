@@ -45,6 +45,17 @@ pub fn outdated_nodes_finding(workers: &[String], stations: &[String]) -> Option
     ))
 }
 
+/// Reports satellites whose orbital elements are outdated. Each comes with the warning about its elements.
+pub fn outdated_elements_finding(satellites: &[(String, String)]) -> Option<Finding> {
+    let (first, warning) = satellites.first()?;
+    let names: Vec<String> = satellites.iter().map(|(name, _)| name.clone()).collect();
+    Some(Finding::warning(
+        "contacts-elements",
+        format!("the predicted passes of {} are unreliable; for {first}, {warning}", format_names(&names)),
+        format!("send current elements: orbweave contacts set {first} FILE"),
+    ))
+}
+
 /// Reports late batches, with the details of the one whose deadline is first.
 pub fn late_batches_finding(batches: &[LateBatch]) -> Option<Finding> {
     let LateBatch { job, deadline, result_at } = batches.iter().min_by_key(|batch| batch.deadline)?;

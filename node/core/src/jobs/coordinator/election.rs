@@ -4,9 +4,9 @@ use super::{CLOCK_CORRECTION_GRACE_PERIOD, JobCoordinator, Kept};
 use crate::context::Context;
 use crate::io::Write;
 use crate::job::message::{JobMessage, StewardMessage};
+use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
-use crate::jobs::view::JobsView;
 use orbweave_model::{NodeId, WorkloadName};
 use std::time::Duration;
 

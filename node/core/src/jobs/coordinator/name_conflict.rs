@@ -9,8 +9,8 @@ use crate::context::Context;
 use crate::job::message::JobMessage;
 use crate::job::outcome::JobReport;
 use crate::job::ticket::JobSpec;
+use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,14 +91,14 @@ impl Jobs {
     ) {
         let is_undecided =
             self.coordinated_jobs.get(name).is_some_and(JobCoordinator::has_unresolved_name_conflict);
-        if report.steward != from || !(is_undecided || self.has_pending_submission(name)) {
+        if report.steward != from || !(is_undecided || self.submitter.has_pending_submission(name)) {
             return;
         }
         let Ok((signed, ticket, spec)) = view.verify_ticket(ctx, &report.ticket) else { return };
         if signed != *name || !spec.stewards.contains(&from) {
             return;
         }
-        self.adopt_conflicting_ticket(ctx, name, &ticket, &spec);
+        self.submitter.adopt_conflicting_ticket(ctx, name, &ticket, &spec);
         if is_undecided {
             self.resolve_name_conflict(ctx, view, from, name, ticket, &spec);
         }

@@ -9,13 +9,13 @@
 //! Coordinators of the first Orbweave release do not respond to recovery requests. If the other coordinators
 //! run that release, the recovering node takes no part in older jobs.
 
-use super::{BatchRegister, JOB_RETENTION, JobCoordinator, Kept};
+use super::{BatchRegister, JobCoordinator, Kept};
 use crate::context::Context;
 use crate::context::STATE_LOSS_DETECTION_TIME;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::LotReport;
+use crate::job_view::{JOB_RETENTION, JobsView};
 use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_state::record::Record;

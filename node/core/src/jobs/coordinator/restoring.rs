@@ -3,8 +3,8 @@
 use super::{BatchRegister, JobCoordinator, Kept};
 use crate::context::Context;
 use crate::job::outcome::LotReport;
+use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
 use orbweave_model::Hash;
 use orbweave_trust::Release;
 use std::collections::BTreeSet;

@@ -2,8 +2,9 @@
 
 use crate::contacts::Contacts;
 use crate::context::Context;
-use crate::jobs::view::JobsView;
-use crate::jobs::{JOB_RETENTION, Jobs};
+use crate::job_view::JOB_RETENTION;
+use crate::job_view::JobsView;
+use crate::jobs::Jobs;
 use crate::standing::Standing;
 use orbweave_model::{NodeId, WorkloadName};
 

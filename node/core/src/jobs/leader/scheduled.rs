@@ -5,10 +5,10 @@ use crate::contacts::{Assignment, BatchRef, Candidate, Choice, Contacts, SLIP_TO
 use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::job::ticket::Pack;
+use crate::job_view::JobsView;
+use crate::job_view::estimate_demand;
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::JobCoordinator;
-use crate::jobs::demand::estimate_demand;
-use crate::jobs::view::JobsView;
 use crate::protocol::assignment::{AssignmentMessage, BatchOrder, ITEMS_PER_MESSAGE_MAX, TaskCost};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,8 +7,8 @@ use crate::io::{CommandId, LotOutput, Output};
 use crate::job::message::JobMessage;
 use crate::job::outcome::{Conclusion, concluded};
 use crate::job::ticket::{JobSpec, Pack};
+use crate::job_view::{JobsView, MeshQueries};
 use crate::jobs::Jobs;
-use crate::jobs::view::{JobsView, MeshQueries};
 use crate::letter::Letter;
 use crate::node_info::NodeInfo;
 use crate::testing::{START_TIME, TestMesh, node_info};
@@ -205,7 +205,7 @@ impl Bench {
     /// Submits a job on node `i` as an operator, and processes all immediate effects.
     pub fn submit(&mut self, i: usize, name: &str, spec: &JobSpec) {
         let ticket = self.ticket(&self.papers.operator, name, spec);
-        self.with_jobs(i, |jobs, ctx, view| jobs.submit(ctx, view, CommandId(0), &ticket));
+        self.with_jobs(i, |jobs, ctx, view| jobs.submitter.submit(ctx, view, CommandId(0), &ticket));
         self.run_until_idle();
     }
 

@@ -209,10 +209,10 @@ async fn find_route(
                     .fix("see `orbweave nodes`"));
             }
         }
-        if let Some(passes) = zone.outlook.route(from, to, bytes) {
+        if let Some(passes) = zone.outlook.earliest_route(from, to, bytes) {
             return Ok(route_view(zone.outlook.now(), (from, to), bytes, &passes));
         }
-        let why = match zone.outlook.route(from, to, 1) {
+        let why = match zone.outlook.earliest_route(from, to, 1) {
             Some(_) => format!("the predicted passes cannot carry {}", orbweave_input::words::bytes(bytes)),
             None => "no usable pass is predicted".to_owned(),
         };

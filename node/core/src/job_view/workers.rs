@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::JobSpec;
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use crate::node_info::NodeInfo;
 use orbweave_model::NodeId;
 use orbweave_scheduler::candidate::{Candidate, Choice, Need};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 impl JobsView<'_> {
     /// Returns those of `nodes` that meet a job's requirements for workers.
-    pub(super) fn filter_eligible_workers(
+    pub fn filter_eligible_workers(
         &self,
         spec: &JobSpec,
         release: &Release,
@@ -48,7 +48,7 @@ impl JobsView<'_> {
     }
 
     /// Returns whether `worker` is a node to which the job's batches could have been dispatched.
-    pub(super) fn is_possible_worker(&self, spec: &JobSpec, worker: NodeId) -> bool {
+    pub fn is_possible_worker(&self, spec: &JobSpec, worker: NodeId) -> bool {
         let matches = |info: &Arc<NodeInfo>| spec.requires.matches(&info.labels);
         // Gateways also sign receipts for batches that ran in other zones.
         self.nodes.get(&worker).is_some_and(matches) || self.gateways.contains(&worker)

@@ -1,7 +1,7 @@
 //! Describes assignments to nodes on scheduled links for users.
 
 use crate::contacts::{Assignment, Itinerary, Leg, Stage};
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use orbweave_model::Wall;
 
 fn format_bytes(bytes: u64) -> String {
@@ -14,13 +14,13 @@ fn format_bytes(bytes: u64) -> String {
 
 impl JobsView<'_> {
     /// Returns text such as `result at 2026-11-27 14:32:00 UTC through svalbard`.
-    pub(super) fn describe_result(&self, itinerary: &Itinerary) -> String {
+    pub fn describe_result(&self, itinerary: &Itinerary) -> String {
         let station = itinerary.downloads.last().map(|leg| self.mesh_queries.display_name(leg.station));
         format!("result at {} UTC through {}", itinerary.result_at, station.unwrap_or_default())
     }
 
     /// Describes the stage of a batch, the pass that it waits for, and its result.
-    pub(super) fn describe_assignment(
+    pub fn describe_assignment(
         &self,
         assignment: &Assignment,
         transfer_error: Option<&str>,
@@ -39,6 +39,9 @@ impl JobsView<'_> {
         };
         let itinerary = assignment.itinerary.as_ref();
         let stage = match assignment.stage {
+            Stage::Upload(0, 0) => {
+                format!("to be offered{}", pass(itinerary.and_then(|itinerary| itinerary.uploads.first())))
+            }
             Stage::Upload(component, input) => {
                 let leg = itinerary.and_then(|itinerary| itinerary.uploads.first());
                 format!("{} to upload{}", format_bytes(component.saturating_add(input)), pass(leg))

@@ -10,8 +10,7 @@ use crate::context::Context;
 use crate::io::CommandId;
 use crate::job::message::{JobMessage, is_name_taken};
 use crate::job::ticket::JobSpec;
-use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
@@ -78,7 +77,7 @@ impl SubmittedTicket {
 
 /// A job submission that is waiting for a majority of the coordinators.
 #[derive(Debug)]
-pub(crate) struct Submission {
+struct Submission {
     name: WorkloadName,
     /// The submitted ticket, followed by the tickets of other jobs that coordinators have stored under the
     /// same name.
@@ -88,10 +87,21 @@ pub(crate) struct Submission {
     started_at: Mono,
     last_request_at: Mono,
     /// The hashes of the job's component and inputs, which the coordinators fetch from this node.
-    pub blob_hashes: Vec<Hash>,
+    blob_hashes: Vec<Hash>,
 }
 
-impl Jobs {
+/// The submissions that this node makes on behalf of users.
+#[derive(Debug, Default)]
+pub(crate) struct Submitter {
+    submissions: BTreeMap<CommandId, Submission>,
+}
+
+impl Submitter {
+    /// Returns the hashes of the components and inputs of the pending submissions.
+    pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
+        self.submissions.values().flat_map(|submission| submission.blob_hashes.iter().copied())
+    }
+
     /// Submits a job ticket on behalf of a user. The command `id` gets its reply once the job is accepted or
     /// refused.
     pub fn submit(&mut self, ctx: &mut Context, view: &JobsView<'_>, id: CommandId, bytes: &[u8]) {
@@ -144,18 +154,14 @@ impl Jobs {
     }
 
     /// Handles a coordinator's acceptance or refusal of a ticket.
-    pub(super) fn on_admit_response(
+    pub fn on_admit_response(
         &mut self,
         ctx: &mut Context,
-        view: &JobsView<'_>,
         from: NodeId,
         name: &WorkloadName,
         digest: Hash,
         refused: Option<String>,
     ) {
-        if refused.is_none() {
-            self.on_ticket_confirmed(ctx, view, from, name, digest);
-        }
         let of_name = self.submissions.iter().filter(|(_, submission)| submission.name == *name);
         for id in of_name.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.update_submission(ctx, id, from, digest, refused.clone());
@@ -211,7 +217,7 @@ impl Jobs {
     }
 
     /// Returns whether a local submission is waiting for any job with this name to be accepted.
-    pub(super) fn has_pending_submission(&self, name: &WorkloadName) -> bool {
+    pub fn has_pending_submission(&self, name: &WorkloadName) -> bool {
         self.submissions
             .values()
             .any(|submission| submission.succeeds_if_same_name_job_accepted && submission.name == *name)
@@ -219,7 +225,7 @@ impl Jobs {
 
     /// Adds a conflicting job's ticket, which a coordinator reported, to each local submission with the same
     /// job name, and submits that ticket too.
-    pub(super) fn adopt_conflicting_ticket(
+    pub fn adopt_conflicting_ticket(
         &mut self,
         ctx: &mut Context,
         name: &WorkloadName,
@@ -242,7 +248,7 @@ impl Jobs {
         }
     }
 
-    pub(super) fn tick_submissions(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
+    pub fn tick(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let now = ctx.now.mono;
         let due = self
             .submissions

@@ -3,8 +3,8 @@
 use crate::context::Context;
 use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
-use crate::jobs::coordinator::JOB_RETENTION;
-use crate::jobs::view::JobsView;
+use crate::job_view::JOB_RETENTION;
+use crate::job_view::JobsView;
 use crate::protocol::assignment::{BatchOrder, BatchRef};
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
@@ -67,7 +67,7 @@ impl JobsView<'_> {
     }
 
     /// Parses and validates a ticket, without checking its author's permissions.
-    pub(super) fn parse_ticket_without_authorization(
+    pub fn parse_ticket_without_authorization(
         &self,
         ctx: &Context,
         bytes: &[u8],
@@ -116,7 +116,7 @@ impl JobsView<'_> {
     }
 
     /// Verifies and returns the release of a job's component.
-    pub(super) fn verify_release(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
+    pub fn verify_release(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
         Release::verify(
             &spec.release,
             self.authority,
@@ -128,13 +128,13 @@ impl JobsView<'_> {
     }
 
     /// Checks that a ticket's author is currently authorized to submit jobs.
-    pub(super) fn authorize_submission(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
+    pub fn authorize_submission(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
         let may = self.authority.may(&ticket.id().author, Roles::OPERATE, ctx.wall_time());
         if may { Ok(()) } else { Err(TicketError::DelegationExpired) }
     }
 
     /// Checks that this node may start to coordinate a job, and returns the job's verified release.
-    pub(super) fn check_admission(
+    pub fn check_admission(
         &self,
         ctx: &Context,
         ticket: &Record,

@@ -1,4 +1,12 @@
-//! The job subsystem's read-only view of the rest of the node.
+//! The read-only view of the node that all roles in jobs share, and the checks and estimates based on it.
+
+mod demand;
+mod describe;
+mod tickets;
+mod workers;
+
+pub(crate) use demand::estimate_demand;
+pub(crate) use tickets::TicketError;
 
 use crate::context::Context;
 use crate::cordon::Service;
@@ -10,6 +18,10 @@ use orbweave_state::membership::MemberState;
 use orbweave_trust::{Authority, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for which a job's data is retained after the job's deadline or completion.
+pub(crate) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// A read-only view of the node's other subsystems, as needed by jobs.
 pub(crate) struct JobsView<'a> {

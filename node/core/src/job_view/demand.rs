@@ -3,10 +3,8 @@
 use crate::contacts::{BatchRef, Candidate, Contacts, Demand, HORIZON, Unfinished};
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::io::CommandId;
 use crate::job::ticket::{JobOptions, JobSpec, Pack};
-use crate::jobs::Jobs;
-use crate::jobs::view::JobsView;
+use crate::job_view::JobsView;
 use crate::node_info::NodeInfo;
 use crate::standing::Standing;
 use orbweave_model::NodeId;
@@ -23,11 +21,9 @@ const TASK_MS_DEFAULT: u64 = 1_000;
 const TASK_OUTPUT_BYTES_DEFAULT: u64 = 4 * 1024;
 /// Age from which a submitted ticket counts as a repetition. Its job may be running, so it is not refused.
 const NEW_TICKET_AGE_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of submissions that wait for passes to be predicted. Further ones are not checked.
-const UNCHECKED_SUBMISSIONS_MAX: usize = 64;
 
 /// Returns the expected needs of a batch, which reads `upstream_outputs` if its job has a source job.
-pub(super) fn estimate_demand(
+pub(crate) fn estimate_demand(
     contacts: &Contacts,
     (ticket, spec, release): (&Record, &JobSpec, &Release),
     index: u32,
@@ -51,10 +47,19 @@ pub(super) fn estimate_demand(
     }
 }
 
+/// Returns a value of `--deadline` that is at least `ms`.
+fn deadline_flag(ms: u64) -> String {
+    match ms {
+        0..600_000 => format!("{}s", ms.div_ceil(1_000)),
+        600_000..36_000_000 => format!("{}m", ms.div_ceil(60_000)),
+        _ => format!("{}h", ms.div_ceil(3_600_000)),
+    }
+}
+
 impl JobsView<'_> {
     /// Returns the nodes on scheduled links that have a job's labels. As with services, a job must require a
     /// label to run on such a node.
-    pub(super) fn scheduled_nodes_with_labels(&self, spec: &JobSpec) -> impl Iterator<Item = NodeId> {
+    pub fn scheduled_nodes_with_labels(&self, spec: &JobSpec) -> impl Iterator<Item = NodeId> {
         let nodes = self.nodes.iter().filter(|_| !spec.requires.is_empty() && !self.is_on_scheduled_links);
         nodes
             .filter(|(_, info)| info.is_scheduled() && spec.requires.matches(&info.labels))
@@ -63,7 +68,7 @@ impl JobsView<'_> {
 
     /// Returns whether only nodes on scheduled links can run a job. A ground node that is merely busy or
     /// suspect is worth waiting for, and so is another zone.
-    pub(super) fn needs_scheduled_nodes(&self, spec: &JobSpec) -> bool {
+    pub fn needs_scheduled_nodes(&self, spec: &JobSpec) -> bool {
         let can_run = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             !info.is_scheduled()
                 && spec.requires.matches(&info.labels)
@@ -77,7 +82,7 @@ impl JobsView<'_> {
     }
 
     /// Returns the nodes on scheduled links that can be assigned a job's batches.
-    pub(super) fn scheduled_candidates(
+    pub fn scheduled_candidates(
         &self,
         contacts: &Contacts,
         spec: &JobSpec,
@@ -95,7 +100,7 @@ impl JobsView<'_> {
     }
 
     /// Returns the reason why a new job cannot meet its deadline, if only nodes on scheduled links can run it.
-    fn deadline_refusal(
+    pub fn deadline_refusal(
         &self,
         ctx: &Context,
         contacts: &mut Contacts,
@@ -133,36 +138,15 @@ impl JobsView<'_> {
             // The job waits for a place in a queue, so its earliest result is not known.
             _ if candidates.iter().any(|(node, _)| contacts.has_full_queue(*node)) => return Ok(None),
             Some(choice) => format!(
-                "the earliest possible is a {} from {}, which needs --deadline {}s or more",
+                "the earliest possible is a {} from {}, which needs --deadline {} or more",
                 self.describe_result(&choice.itinerary),
                 self.mesh_queries.display_name(choice.worker),
-                (choice.itinerary.result_at.0 - now.0).div_ceil(1_000),
+                deadline_flag(choice.itinerary.result_at.0.saturating_sub(now.0)),
             ),
             None if spec.deadline > now + HORIZON => return Ok(None),
             None => "no known pass of a suitable node has the capacity for it; `orbweave contacts` lists the passes"
                 .to_owned(),
         };
         Ok(Some(format!("the job {job} cannot meet its deadline of {} UTC: {why}", spec.deadline)))
-    }
-}
-
-impl Jobs {
-    /// Submits a job ticket on behalf of a user, unless the job cannot meet its deadline.
-    pub fn check_and_submit(
-        &mut self,
-        ctx: &mut Context,
-        view: &JobsView<'_>,
-        contacts: &mut Contacts,
-        id: CommandId,
-        bytes: &[u8],
-    ) {
-        match view.deadline_refusal(ctx, contacts, bytes) {
-            Ok(Some(why)) => ctx.reply(id, Err(why)),
-            Err(Unfinished) if self.unchecked_submissions.len() < UNCHECKED_SUBMISSIONS_MAX => {
-                self.unchecked_submissions.push((id, bytes.to_vec()));
-                self.continue_planning_soon(ctx);
-            }
-            Ok(None) | Err(Unfinished) => self.submit(ctx, view, id, bytes),
-        }
     }
 }
