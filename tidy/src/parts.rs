@@ -76,8 +76,12 @@ pub const PARTS: &[Part] = &[
         uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
     Part { name: "contacts", state: Some("Contacts"), uses: &["protocol", "links"] },
-    Part { name: "job_view", state: None, uses: &["job", "protocol", "context", "contacts"] },
-    Part { name: "submitter", state: Some("Submitter"), uses: &["common", "job", "context", "job_view"] },
+    Part { name: "job_view", state: None, uses: &["job", "protocol", "context", "contacts", "links"] },
+    Part {
+        name: "submitter",
+        state: Some("Submitter"),
+        uses: &["common", "job", "protocol", "context", "job_view"],
+    },
     Part { name: "upstream", state: Some("SourceJobOutputs"), uses: &["job", "context"] },
     Part {
         name: "jobs",

@@ -43,7 +43,7 @@ fn coordinators_copy_an_output_while_it_comes_down() {
     sky.run_to(100);
     let copiers = (0..3).filter(|host| sky.cluster.transferred_bytes(3, *host) > 5_000_000);
     assert!(copiers.count() >= 2, "{}", sky.story());
-    sky.expect_result("wide", 140..150);
+    sky.expect_result("wide", 160..165);
     sky.finish();
 }
 
@@ -65,6 +65,18 @@ fn an_urgent_job_overtakes_a_bulk_upload() {
     sky.expect_result("urgent", 40..48);
     sky.expect_result("bulk", 80..90);
     sky.finish();
+}
+
+#[test]
+fn a_short_job_goes_before_a_long_one_only_if_that_has_time_to_spare() {
+    for (long_deadline_s, expected) in [(450, 31..40), (115, 80..95)] {
+        let mut sky = Sky::new(4, &[&[pass(1, 30, 150)]]);
+        sky.submit("long", JobShape { input_bytes: 5_000_000, ..SMALL }, long_deadline_s);
+        sky.run_to(20);
+        sky.submit("short", SMALL, 1_000);
+        sky.expect_result("short", expected);
+        sky.finish();
+    }
 }
 
 #[test]

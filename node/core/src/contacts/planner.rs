@@ -3,7 +3,7 @@
 
 use super::schedule::BATCHES_PER_NODE_MAX;
 use super::timeline::{self, Work};
-use super::{Assignment, BatchRef, Contacts, Demand, Itinerary, Stage, Unfinished};
+use super::{Assignment, BatchRef, Contacts, Demand, Itinerary, Pass, Stage, Unfinished};
 use orbweave_model::{NodeId, Resources, Wall};
 use std::time::Duration;
 
@@ -15,6 +15,11 @@ const IMPROVEMENT_MIN: Duration = Duration::from_millis(250);
 /// Amount by which a predicted result must move before the assignment is reconsidered and announced again.
 pub(crate) const SLIP_TOLERANCE: Duration = Duration::from_secs(5);
 
+/// Maximum length of a queue that a batch with a later deadline may overtake.
+const OVERTAKEN_BATCHES_MAX: usize = 8;
+/// Time after their results within which overtaken batches must have their new results.
+const OVERTAKING_LOOKAHEAD: Duration = Duration::from_secs(2 * 3_600);
+
 /// A node that may run a batch, with its capacity.
 pub(crate) type Candidate = (NodeId, Resources);
 
@@ -24,11 +29,13 @@ pub(crate) struct Choice {
     pub worker: NodeId,
     pub stage: Stage,
     pub itinerary: Itinerary,
+    /// See [`Assignment::priority`].
+    pub priority: Option<Wall>,
 }
 
 impl Assignment {
     fn as_work(&self) -> Work<'_> {
-        Work { batch: &self.batch, deadline: self.deadline, demand: &self.demand, stage: self.stage }
+        Work { batch: &self.batch, queue_key: self.queue_key(), demand: &self.demand, stage: self.stage }
     }
 
     /// Returns whether another node should be considered, now that the result is predicted as `revised`. A
@@ -74,8 +81,12 @@ impl Contacts {
                 let until = best
                     .as_ref()
                     .map_or(now + Duration::from_secs(minutes * 60), |best| best.itinerary.result_at);
-                let work =
-                    Work { batch, deadline, demand, stage: self.schedule.first_stage(*worker, demand) };
+                let work = Work {
+                    batch,
+                    queue_key: deadline,
+                    demand,
+                    stage: self.schedule.first_stage(*worker, demand),
+                };
                 let least =
                     self.least_duration(*worker, capacity, &work, fastest).saturating_add(IMPROVEMENT_MIN);
                 if now + least >= until {
@@ -85,44 +96,103 @@ impl Contacts {
                 if passes.first().is_none_or(|pass| pass.begins + least >= until) {
                     continue;
                 }
-                let others: Vec<&Assignment> =
-                    self.schedule.on_worker(*worker).filter(|other| other.batch != *batch).collect();
-                let ahead = others.iter().filter(|other| other.deadline <= deadline).count();
-                if ahead >= BATCHES_PER_NODE_MAX || others.len() >= 2 * BATCHES_PER_NODE_MAX {
-                    continue;
-                }
-                let queue: Vec<Work<'_>> = others.iter().map(|other| other.as_work()).chain([work]).collect();
-                let mut itineraries = timeline::predict(now, capacity, &passes, &queue);
-                self.forecast.charge(4 * queue.len() as u64);
-                let Some(itinerary) = itineraries.pop().flatten().filter(|own| own.result_at < until) else {
-                    continue;
-                };
-                // The deadline of a batch that the new one overtakes, and that would have been on time.
-                let at_risk = |other: &Assignment| {
-                    Some(other.deadline)
-                        .filter(|due| *due > deadline && other.result_at().is_some_and(|at| at <= *due))
-                };
-                let unresolved = others.iter().zip(&itineraries).filter(|(_, after)| after.is_none());
-                if let Some(latest) = unresolved.filter_map(|(other, _)| at_risk(other)).max() {
-                    itineraries = timeline::predict(
-                        now,
-                        capacity,
-                        &self.forecast.passes(*worker, latest.max(until))?,
-                        &queue,
-                    );
-                }
-                let becomes_late = |(other, after): (&&Assignment, &Option<Itinerary>)| {
-                    at_risk(other).is_some_and(|due| after.as_ref().is_none_or(|after| after.result_at > due))
-                };
-                if !others.iter().zip(&itineraries).any(becomes_late) {
-                    best = Some(Choice { worker: *worker, stage: work.stage, itinerary });
-                }
+                let candidate = (*worker, *capacity);
+                let in_turn = self.place_in_turn(candidate, work, &passes, until)?;
+                let until = in_turn.as_ref().map_or(until, |choice| choice.itinerary.result_at);
+                best = self.place_in_front(candidate, work, until)?.or(in_turn).or(best);
             }
             if best.is_some() {
                 return Ok(best);
             }
         }
         Ok(None)
+    }
+
+    /// Places a new batch in a node's queue by its deadline. Returns `None` if its result is not before `until`,
+    /// or if another batch would become late. `passes` are the node's passes until then.
+    fn place_in_turn(
+        &mut self,
+        (worker, capacity): Candidate,
+        work: Work<'_>,
+        passes: &[Pass],
+        until: Wall,
+    ) -> Result<Option<Choice>, Unfinished> {
+        let others: Vec<&Assignment> =
+            self.schedule.on_worker(worker).filter(|other| other.batch != *work.batch).collect();
+        let ahead = others.iter().filter(|other| other.queue_key() <= work.queue_key).count();
+        if ahead >= BATCHES_PER_NODE_MAX || others.len() >= 2 * BATCHES_PER_NODE_MAX {
+            return Ok(None);
+        }
+        let queue: Vec<Work<'_>> = others.iter().map(|other| other.as_work()).chain([work]).collect();
+        let mut itineraries = timeline::predict(self.now, &capacity, passes, &queue);
+        self.forecast.charge(4 * queue.len() as u64);
+        let Some(itinerary) = itineraries.pop().flatten().filter(|own| own.result_at < until) else {
+            return Ok(None);
+        };
+        // The deadline of a batch that the new one overtakes, and that would have been on time.
+        let at_risk = |other: &Assignment| {
+            let is_in_time = other.result_at().is_some_and(|at| at <= other.deadline);
+            (is_in_time && other.queue_key() > work.queue_key).then_some(other.deadline)
+        };
+        let unresolved = others.iter().zip(&itineraries).filter(|(_, after)| after.is_none());
+        if let Some(latest) = unresolved.filter_map(|(other, _)| at_risk(other)).max() {
+            let passes = self.forecast.passes(worker, latest.max(until))?;
+            itineraries = timeline::predict(self.now, &capacity, &passes, &queue);
+        }
+        let becomes_late = |(other, after): (&&Assignment, &Option<Itinerary>)| {
+            at_risk(other).is_some_and(|due| after.as_ref().is_none_or(|after| after.result_at > due))
+        };
+        let is_harmless = !others.iter().zip(&itineraries).any(becomes_late);
+        Ok(is_harmless.then_some(Choice { worker, stage: work.stage, itinerary, priority: None }))
+    }
+
+    /// Places a new batch before a node's other batches, although some have earlier deadlines. Returns `None`
+    /// unless its result is before `until`, it gains more time than the others lose, and each delayed batch still
+    /// needs at most half of the time until its deadline.
+    fn place_in_front(
+        &mut self,
+        (worker, capacity): Candidate,
+        work: Work<'_>,
+        until: Wall,
+    ) -> Result<Option<Choice>, Unfinished> {
+        let others = self.schedule.on_worker(worker).filter(|other| other.batch != *work.batch);
+        let others: Vec<&Assignment> = others.take(OVERTAKEN_BATCHES_MAX + 1).collect();
+        let first_key =
+            others.iter().filter(|other| !other.stage.has_started()).map(|other| other.queue_key()).min();
+        let Some(first_key) =
+            first_key.filter(|key| *key <= work.queue_key && others.len() <= OVERTAKEN_BATCHES_MAX)
+        else {
+            return Ok(None);
+        };
+        let (now, priority) = (self.now, Wall(first_key.0.saturating_sub(1)));
+        let horizon =
+            others.iter().filter_map(|other| other.result_at()).fold(until, Wall::max) + OVERTAKING_LOOKAHEAD;
+        let passes = self.forecast.passes(worker, horizon)?;
+        let [in_turn, mut in_front] = [work.queue_key, priority].map(|queue_key| {
+            let queue: Vec<Work<'_>> =
+                others.iter().map(|other| other.as_work()).chain([Work { queue_key, ..work }]).collect();
+            timeline::predict(now, &capacity, &passes, &queue)
+        });
+        self.forecast.charge(8 * in_turn.len() as u64);
+        let wait_ms = |itinerary: &Option<Itinerary>| {
+            itinerary.as_ref().map_or(horizon, |itinerary| itinerary.result_at).0.saturating_sub(now.0)
+        };
+        let total_ms = |all: &[Option<Itinerary>]| all.iter().map(wait_ms).fold(0, u64::saturating_add);
+        let can_yield = |(index, other): (usize, &&Assignment)| {
+            let allowed_ms = wait_ms(&in_turn[index]).max(other.deadline.0.saturating_sub(now.0) / 2);
+            in_front[index].is_some() && wait_ms(&in_front[index]) <= allowed_ms
+        };
+        let gain = Duration::from_millis(total_ms(&in_turn).saturating_sub(total_ms(&in_front)));
+        if gain <= SLIP_TOLERANCE || !others.iter().enumerate().all(can_yield) {
+            return Ok(None);
+        }
+        let itinerary = in_front.pop().flatten().filter(|own| own.result_at < until);
+        Ok(itinerary.map(|itinerary| Choice {
+            worker,
+            stage: work.stage,
+            itinerary,
+            priority: Some(priority),
+        }))
     }
 
     /// Returns a lower bound on the time that `work` takes on `worker`: as if it were idle and always in

@@ -85,10 +85,11 @@ impl Fleet {
             requires: Selector::default(),
         };
         let deadline = at(deadline_s);
-        let Choice { worker, stage, itinerary } =
+        let Choice { worker, stage, itinerary, priority } =
             self.contacts.choose((&batch, deadline, &demand), &self.candidates).unwrap()?;
         let itinerary = Some(itinerary);
         let assignment = Assignment {
+            priority,
             batch,
             version: (0, 1),
             worker,

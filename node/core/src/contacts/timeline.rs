@@ -1,6 +1,6 @@
 //! Predicts when one node on scheduled links completes each of its batches.
 //!
-//! The model follows the node's behaviour. It has one radio, which uploads batches in order of deadline. A
+//! The model follows the node's behaviour. It has one radio, which uploads batches in order of their keys. A
 //! batch starts once it is uploaded and capacity is free. Outputs are downloaded in the order in which they
 //! are finished. Each transfer is routed by the earliest-arrival search, and may span several passes.
 
@@ -23,7 +23,8 @@ const WHOLE_NODE: u64 = 1_000_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Work<'a> {
     pub batch: &'a BatchRef,
-    pub deadline: Wall,
+    /// Batches with lower keys are uploaded and started first.
+    pub queue_key: Wall,
     pub demand: &'a Demand,
     pub stage: Stage,
 }
@@ -165,31 +166,42 @@ pub(super) fn predict(
     queue: &[Work<'_>],
 ) -> Vec<Option<Itinerary>> {
     let mut order: Vec<(usize, &Work<'_>)> = queue.iter().enumerate().collect();
-    order.sort_by_key(|(_, work)| (std::cmp::Reverse(work.stage.rank()), work.deadline, work.batch));
+    order.sort_by_key(|(_, work)| (std::cmp::Reverse(work.stage.rank()), work.queue_key, work.batch));
     let (mut uplink, mut downlink) =
         (Radio::new(now, passes, Direction::Up), Radio::new(now, passes, Direction::Down));
-    let (mut components, mut runs) = (BTreeSet::<Hash>::new(), Vec::new());
-    let mut finished = Vec::new();
-    for (index, Work { demand, stage, deadline, .. }) in order {
-        let is_first_user = components.insert(demand.component.hash);
-        let uploads = match *stage {
+    let (mut components, mut waiting) = (BTreeSet::<Hash>::new(), Vec::new());
+    for (index, work) in order {
+        let is_first_user = components.insert(work.demand.component.hash);
+        let uploads = match work.stage {
             Stage::Upload(component, input) => {
                 uplink.transfer(now, input.saturating_add(if is_first_user { component } else { 0 }))
             }
             _ => Some(Vec::new()),
         };
-        let Some(uploads) = uploads else { continue };
+        if let Some(uploads) = uploads {
+            waiting.push((uploads.last().map_or(now, |leg| leg.arrives), index, work, uploads));
+        }
+    }
+    let (mut runs, mut finished) = (Vec::new(), Vec::new());
+    // `waiting` is ordered by the time at which a batch is ready. Of those that are ready when capacity becomes
+    // free, the one with the lowest key starts.
+    while let Some((ready, _, first, _)) = waiting.first() {
+        let free_at = earliest_start(&runs, *ready, first.demand.share(capacity));
+        let startable = waiting.iter().enumerate().filter(|(_, (ready, ..))| *ready <= free_at);
+        let next = startable.min_by_key(|(_, (_, _, work, _))| (!work.stage.has_started(), work.queue_key));
+        let (ready, index, Work { demand, stage, queue_key, .. }, uploads) =
+            waiting.remove(next.map_or(0, |(position, _)| position));
         let share = demand.share(capacity);
         let (starts, ends, output_bytes) = match *stage {
             Stage::Download(bytes) => (now, now, bytes),
             Stage::Running(ends) => (now, ends.max(now), demand.output_bytes),
             Stage::Upload(..) | Stage::Queued => {
-                let starts = earliest_start(&runs, uploads.last().map_or(now, |leg| leg.arrives), share);
+                let starts = earliest_start(&runs, ready, share);
                 (starts, starts + demand.running_time(capacity), demand.output_bytes)
             }
         };
         runs.push(Run { starts, ends, share });
-        finished.push(((ends, *deadline, index), starts, uploads, output_bytes));
+        finished.push(((ends, *queue_key, index), starts, uploads, output_bytes));
     }
     finished.sort_by_key(|(order, ..)| *order);
     let mut itineraries = vec![None; queue.len()];

@@ -189,9 +189,17 @@ pub struct Assignment {
     /// The largest part of the output that is on the ground.
     #[n(7)]
     pub partial_output: Option<PartialOutput>,
+    /// If the batch goes before others with earlier deadlines, the time that orders it instead of its deadline.
+    #[n(8)]
+    pub priority: Option<Wall>,
 }
 
 impl Assignment {
+    /// Returns the key by which the worker orders its batches, lowest first.
+    pub(crate) fn queue_key(&self) -> Wall {
+        self.priority.unwrap_or(self.deadline)
+    }
+
     /// Returns when the result is expected on the ground.
     pub fn result_at(&self) -> Option<Wall> {
         self.itinerary.as_ref().map(|itinerary| itinerary.result_at)
@@ -220,6 +228,9 @@ pub(crate) struct BatchOrder {
     /// The outputs of another job that the batch reads.
     #[n(2)]
     pub upstream_outputs: Vec<Pack>,
+    /// See [`Assignment::priority`].
+    #[n(3)]
+    pub priority: Option<Wall>,
 }
 
 /// A station's offer of a batch to its worker. A repeated offer requests a report.

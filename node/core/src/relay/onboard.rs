@@ -287,7 +287,7 @@ impl Onboard {
             transfers.start(*blob, ctx.me, 0);
         }
         let mut by_urgency: Vec<(&BatchRef, &Batch)> = self.batches.iter().collect();
-        by_urgency.sort_by_key(|(_, batch)| batch.spec.deadline);
+        by_urgency.sort_by_key(|(_, batch)| batch.order.priority.unwrap_or(batch.spec.deadline));
         let by_urgency: Vec<BatchRef> = by_urgency.into_iter().map(|(key, _)| key.clone()).collect();
         if wakeup.is_due(self.start_retry_at) {
             self.start_batches(ctx, view, &by_urgency);
@@ -365,7 +365,7 @@ impl Onboard {
             batch.state = State::Running(ctx.now.mono, width);
             batch.report_to.extend(self.stations.keys());
             in_use = in_use.plus(&usage(batch));
-            let BatchOrder { ticket, index, upstream_outputs } = batch.order.clone();
+            let BatchOrder { ticket, index, upstream_outputs, .. } = batch.order.clone();
             ctx.send(ctx.me, JobMessage::Run(key.job.clone(), index, Some(ticket), Some(upstream_outputs)));
         }
     }

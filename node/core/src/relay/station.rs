@@ -179,7 +179,7 @@ impl Station {
         let mut failing = Vec::new();
         for (worker, mut queue) in queues {
             wakeup.is_due(ctx.now.mono + IDLE_INTERVAL);
-            queue.sort_by_key(|(assignment, _)| assignment.deadline);
+            queue.sort_by_key(|(assignment, _)| assignment.queue_key());
             let contact = self.workers.entry(worker).or_default();
             contact.follow_passes(ctx, view, &mut queue, wakeup);
             if view.jobs.mesh_queries.is_linked(worker) {

@@ -113,6 +113,7 @@ impl JobCoordinator {
             stage,
             itinerary: None,
             partial_output: None,
+            priority: None,
         })
     }
 
@@ -166,7 +167,7 @@ impl Leadership {
         before: Assignment,
         choice: Choice,
     ) {
-        let Choice { worker, stage, itinerary } = choice;
+        let Choice { worker, stage, itinerary, priority } = choice;
         let (BatchRef { job, index, .. }, name) = (&before.batch, view.mesh_queries.display_name(worker));
         let text =
             format!("assigned batch {index} of job {job} to {name}: {}", view.describe_result(&itinerary));
@@ -178,8 +179,14 @@ impl Leadership {
             ));
         }
         ctx.emit_event(event);
-        let assignment =
-            Assignment { worker, stage, itinerary: Some(itinerary), partial_output: None, ..before };
+        let assignment = Assignment {
+            worker,
+            stage,
+            itinerary: Some(itinerary),
+            partial_output: None,
+            priority,
+            ..before
+        };
         self.assign(ctx, view, contacts, assignment);
     }
 }
@@ -430,6 +437,7 @@ impl JobCoordinator {
                 ticket: self.ticket.bytes().to_vec().into(),
                 index,
                 upstream_outputs: self.upstream_outputs(index),
+                priority: assignment.priority,
             };
             ctx.send_assignment_message(station, AssignmentMessage::Stage(Box::new(assignment), order));
         }

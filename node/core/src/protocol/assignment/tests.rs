@@ -11,6 +11,7 @@ const STATION: NodeId = NodeId([2; 32]);
 
 fn order() -> BatchOrder {
     BatchOrder {
+        priority: Some(Wall(7)),
         ticket: vec![1, 2].into(),
         index: 3,
         upstream_outputs: vec![Pack { hash: Hash([4; 32]), size: 5 }],
@@ -34,6 +35,7 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
     let itinerary =
         Itinerary { uploads: vec![leg], starts_at: Wall(16), downloads: vec![leg], result_at: Wall(19) };
     let assignment = |stage| Assignment {
+        priority: Some(Wall(7)),
         batch: batch.clone(),
         version: (1, 2),
         worker: WORKER,
