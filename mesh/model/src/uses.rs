@@ -2,6 +2,7 @@
 
 mod container;
 mod files;
+mod runtime;
 mod secret;
 mod shared;
 mod swap;
@@ -10,6 +11,10 @@ pub use container::ContainerUse;
 #[doc(hidden)]
 pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
+#[doc(hidden)]
+pub use runtime::{
+    EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_MAX, PROGRAM_ARGUMENTS_MAX, ProgramUse,
+};
 pub use secret::SecretUse;
 #[doc(hidden)]
 pub use shared::{SHARED_STORE_ENTRY_NAME, SHARED_STORES_LABEL, SharedStoreName, SharedStoreNameError};
@@ -86,6 +91,31 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(10)]
     pub provider_trial: Option<ProviderTrial>,
+    /// The limits on reusing instances. With `None`, each call has its own instance.
+    #[doc(hidden)]
+    #[n(11)]
+    pub reuse: Option<InstanceReuse>,
+    /// The imported interfaces that native processes on the node serve.
+    #[doc(hidden)]
+    #[n(12)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub plugins: Vec<String>,
+    /// Whether imports that nothing serves are linked to stubs, which fail when they are called.
+    #[doc(hidden)]
+    #[n(13)]
+    pub stubs_unknown_imports: Option<bool>,
+    /// The path prefix that is removed from a request before the component sees it.
+    #[doc(hidden)]
+    #[n(14)]
+    pub stripped_prefix: Option<String>,
+    /// Set if the component is a program that runs as a service.
+    #[doc(hidden)]
+    #[n(15)]
+    pub program: Option<ProgramUse>,
+    /// For a job, the guest path of the scratch directory whose files are returned with each task's result.
+    #[doc(hidden)]
+    #[n(16)]
+    pub output_dir: Option<String>,
 }
 
 /// The configuration of a workload's key-value store.
@@ -177,14 +207,20 @@ impl Uses {
             (self.containers.len(), "containers", CONTAINERS_MAX),
             (self.files.len(), "file paths", FILES_MAX),
             (self.secrets.len(), "secrets", SECRETS_MAX),
+            (self.plugins.len(), "plugins", PLUGINS_MAX),
+            (
+                self.program.as_ref().map_or(0, |program| program.arguments.len()),
+                "arguments",
+                PROGRAM_ARGUMENTS_MAX,
+            ),
         ];
         let exceeded = limits.into_iter().find(|(len, _, max)| len > max);
         exceeded.map(|(_, what, max)| (what, max as u64))
     }
 }
 
-/// A destination to which a workload may connect: a host name, all subdomains of a name (`*.example.com`), or
-/// an IP address. Without an explicit port, the protocol's default port applies.
+/// A destination to which a workload may connect: a host name, all subdomains of a name (`*.example.com`), any
+/// host (`*`), or an IP address. Without an explicit port, the protocol's default port applies.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Destination {
     host: HostPattern,
@@ -194,6 +230,8 @@ pub struct Destination {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum HostPattern {
     Name(String),
+    /// Every host. The node's network policy still applies to its addresses.
+    Any,
     /// All subdomains of a name. Holds their common suffix, including the leading dot.
     Subdomains(String),
     Address(IpAddr),
@@ -228,6 +266,7 @@ impl Destination {
         self.port.unwrap_or(default_port) == port
             && match &self.host {
                 HostPattern::Name(name) => *name == host,
+                HostPattern::Any => true,
                 HostPattern::Subdomains(suffix) => {
                     host.len() > suffix.len() && host.ends_with(suffix.as_str())
                 }
@@ -246,6 +285,12 @@ impl Destination {
     pub fn is_named(&self, host: &str) -> bool {
         let port = self.port.unwrap_or_default();
         self.is_host(host, port, port)
+    }
+
+    /// Returns whether this destination is `*`, which matches every host.
+    #[doc(hidden)]
+    pub fn is_any_host(&self) -> bool {
+        self.host == HostPattern::Any
     }
 
     /// Returns the port, if one is specified.
@@ -306,6 +351,7 @@ impl FromStr for Destination {
         }
         let name = normalize_host(host);
         let host = match name.strip_prefix('*') {
+            Some("") => HostPattern::Any,
             Some(suffix) if suffix.strip_prefix('.').is_some_and(is_valid_host_name) => {
                 HostPattern::Subdomains(suffix.to_owned())
             }
@@ -321,6 +367,7 @@ impl fmt::Display for Destination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.host, self.port) {
             (HostPattern::Name(name), _) => write!(f, "{name}")?,
+            (HostPattern::Any, _) => f.write_str("*")?,
             (HostPattern::Subdomains(suffix), _) => write!(f, "*{suffix}")?,
             (HostPattern::Address(IpAddr::V6(address)), Some(_)) => write!(f, "[{address}]")?,
             (HostPattern::Address(address), _) => write!(f, "{address}")?,
@@ -389,7 +436,16 @@ mod tests {
 
     #[test]
     fn destinations_round_trip_and_parse_errors_suggest_a_fix() {
-        for text in ["a.example", "*.a.example:8443", "10.0.0.1", "10.0.0.1:80", "[::1]:80", "2001:db8::1"] {
+        for text in [
+            "a.example",
+            "*",
+            "*:8443",
+            "*.a.example:8443",
+            "10.0.0.1",
+            "10.0.0.1:80",
+            "[::1]:80",
+            "2001:db8::1",
+        ] {
             assert_eq!(text.parse::<Destination>().unwrap().to_string(), text);
         }
         for (text, expected) in [
@@ -398,7 +454,7 @@ mod tests {
             ("https://me:sec/ret@api.example.com/v1", "write api.example.com"),
             ("api.example.com:0", "invalid port"),
             ("api.example.com:http", "invalid port"),
-            ("*", "a wildcard"),
+            ("**", "a wildcard"),
             ("api.*.com", "a wildcard"),
             ("*api.example.com", "a wildcard"),
             ("", "is not a valid host"),

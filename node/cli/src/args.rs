@@ -2,6 +2,8 @@
 
 mod compile;
 pub(crate) mod contacts;
+pub(crate) mod convert;
+pub(crate) mod develop;
 mod environment;
 pub(crate) mod front;
 mod help;
@@ -11,10 +13,14 @@ mod network;
 pub(crate) mod node;
 mod node_flags;
 pub(crate) mod parse;
+pub(crate) mod part;
 mod path_mapping;
+pub(crate) mod plugin;
+pub(crate) mod project;
 mod quota;
 #[cfg(test)]
 mod reference;
+pub(crate) mod schedule;
 pub(crate) mod start;
 pub(crate) mod store;
 pub(crate) mod ticket;

@@ -1,5 +1,6 @@
 //! Commands that report the state of the mesh, its nodes and its workloads.
 
+pub(crate) mod component;
 pub(crate) mod contacts;
 pub(crate) mod describe;
 pub(crate) mod doctor;

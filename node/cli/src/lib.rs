@@ -6,12 +6,18 @@
 mod admin;
 mod args;
 mod client;
+mod convert;
+mod develop;
 mod inspect;
 mod job;
 mod logs;
 mod man;
 mod node;
 mod output;
+mod part;
+mod plugin;
+mod project;
+mod schedule;
 mod signing;
 mod store;
 #[cfg(test)]
@@ -90,23 +96,7 @@ fn resolve_state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
 async fn dispatch_subcommand(CommandLine { global, subcommand: action }: CommandLine) -> Result<(), Failure> {
     let (command, flags) = match action {
         ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
-        ParsedSubcommand::Extension(ExtensionCommand::Store(command)) => {
-            let dir = resolve_state_dir(&global)?;
-            return store::run(&global.client(&dir)?, &dir, command).await;
-        }
-        ParsedSubcommand::Extension(ExtensionCommand::Contacts(mut args)) => {
-            let dir = resolve_state_dir(&global)?;
-            return match args.command.take() {
-                Some(ContactsCommand::Set(args)) => {
-                    contact_plan::set(&global.client(&dir)?, &dir, args).await
-                }
-                None => contacts::run(&global.client(&dir)?, args).await,
-            };
-        }
-        ParsedSubcommand::Extension(ExtensionCommand::Route(args)) => {
-            return contacts::route(&global.client(&resolve_state_dir(&global)?)?, args).await;
-        }
-        ParsedSubcommand::Extension(ExtensionCommand::Man { destination }) => return man::run(&destination),
+        ParsedSubcommand::Extension(command) => return dispatch_extension(&global, command).await,
         ParsedSubcommand::Join(args, flags) => {
             return join::run(resolve_state_dir(&global)?, *args, &flags).await;
         }
@@ -168,5 +158,27 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         Command::SupportBundle(args) => support::run(&client()?, &dir, args).await,
         Command::Down => status::down(&client()?, &dir).await,
         Command::Schema { .. } | Command::Completion { .. } | Command::Demo(_) => Ok(()),
+    }
+}
+
+async fn dispatch_extension(global: &args::GlobalArgs, command: ExtensionCommand) -> Result<(), Failure> {
+    let dir = || resolve_state_dir(global);
+    let client = || -> Result<Client, Failure> { global.client(&dir()?) };
+    match command {
+        ExtensionCommand::Store(command) => store::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Contacts(mut args) => match args.command.take() {
+            Some(ContactsCommand::Set(args)) => contact_plan::set(&client()?, &dir()?, args).await,
+            None => contacts::run(&client()?, args).await,
+        },
+        ExtensionCommand::Route(args) => contacts::route(&client()?, args).await,
+        ExtensionCommand::New(args) => project::run_new(args).await,
+        ExtensionCommand::Build(args) => project::run_build(args).await,
+        ExtensionCommand::Dev(args) => develop::run(args).await,
+        ExtensionCommand::Inspect(args) => inspect::component::run(args).await,
+        ExtensionCommand::Convert(args) => convert::run(args).await,
+        ExtensionCommand::Part(command) => part::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Schedule(command) => schedule::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Plugin(command) => plugin::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Man { destination } => man::run(&destination),
     }
 }

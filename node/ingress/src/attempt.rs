@@ -7,6 +7,7 @@ use super::frame::{
 };
 use super::mesh::{LocalService, Mesh};
 use super::slow_client::discard_on_drop;
+use super::table::RouteTable;
 use super::target::Target;
 use super::traffic::{InFlightGuard, Traffic};
 use bytes::Bytes;
@@ -29,6 +30,9 @@ pub const RESPONSE_BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// limit exists because such a response may never end. Once streaming has started, the request cannot be
 /// retried.
 const UNKNOWN_LENGTH_BUFFERING_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The request header that tells a guest which prefix was removed from the path.
+const PREFIX_HEADER: &str = "x-forwarded-prefix";
 
 /// An HTTP request to a workload, without its body.
 #[derive(Debug, Clone)]
@@ -92,7 +96,7 @@ pub async fn run<M: Mesh>(
     let outstanding = mesh.traffic().track_request(&call.workload, target);
     let mut response = match destination {
         Destination::Local(service) => {
-            let response = send_to_local_service(call, &service, body, deadline).await;
+            let response = send_to_local_service(mesh, call, &service, body, deadline).await;
             if response.is_ok() {
                 mesh.traffic().record_local_response(&call.workload);
             }
@@ -133,14 +137,15 @@ fn response_buffering_time_limits(headers: &HeaderMap, deadline: Instant) -> Opt
     })
 }
 
-async fn send_to_local_service<S: LocalService>(
+async fn send_to_local_service<M: Mesh>(
+    mesh: &M,
     call: &HttpCall,
-    service: &S,
+    service: &M::Service,
     body: IngressBody,
     deadline: Instant,
 ) -> Result<Response<IngressBody>, CallFailure> {
     let time_left = deadline.saturating_duration_since(Instant::now());
-    let request = build_guest_request(call, body)?;
+    let request = build_guest_request(&mesh.routes(), call, body)?;
     match timeout_at(deadline, pin!(service.http(request, time_left))).await {
         Ok(response) => response.map(strip_response_hop_headers),
         Err(_) => Err(CallFailure::DeadlineExceeded(time_left)),
@@ -346,13 +351,22 @@ fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<
     Ok(response)
 }
 
-/// Builds the request for the guest, with an absolute URI and a `Host` header.
-pub fn build_guest_request(call: &HttpCall, body: IngressBody) -> Result<Request<IngressBody>, CallFailure> {
+/// Builds the request for the guest, with an absolute URI and a `Host` header, and without a stripped prefix.
+pub fn build_guest_request(
+    routes: &RouteTable,
+    call: &HttpCall,
+    body: IngressBody,
+) -> Result<Request<IngressBody>, CallFailure> {
     let bad = |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("malformed request: {e}"));
+    let (prefix, rest) = routes.split_prefix(&call.workload, &call.target).unzip();
+    let target = match rest {
+        Some(rest) if !rest.starts_with('/') => &format!("/{rest}"),
+        rest => rest.unwrap_or(&call.target),
+    };
     let uri = http::Uri::builder()
         .scheme(if call.https { "https" } else { "http" })
         .authority(call.authority.as_str())
-        .path_and_query(call.target.as_str())
+        .path_and_query(target)
         .build()
         .map_err(|e| bad(&e))?;
     let host = HeaderValue::from_str(&call.authority).map_err(|e| bad(&e))?;
@@ -362,6 +376,9 @@ pub fn build_guest_request(call: &HttpCall, body: IngressBody) -> Result<Request
     *request.uri_mut() = uri;
     *request.headers_mut() = call.headers.clone();
     request.headers_mut().insert(HOST, host);
+    if let Some(prefix) = prefix {
+        request.headers_mut().insert(PREFIX_HEADER, HeaderValue::from_str(prefix).map_err(|e| bad(&e))?);
+    }
     if let Some(length) = length.filter(|&n| n > 0) {
         request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
     }

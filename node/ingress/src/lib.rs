@@ -45,5 +45,7 @@ mod validity;
 
 pub use failure::{CallFailure, without_backtrace};
 pub use server::{ATTEMPTS_HEADER, REPLICA_HEADER};
+#[doc(hidden)]
+pub use server::{handle_workload_request, has_internal_route};
 pub use table::{Conflict, HttpRoute, Replica, RouteEntry, RouteTable};
 pub use traffic::{Traffic, TrafficEvent, in_flight_key};

@@ -18,10 +18,11 @@ use super::traffic::TrafficCounter;
 use super::upload;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, LOCATION, RETRY_AFTER, VIA};
 use http::uri::Scheme;
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use orbweave_model::limit;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -71,6 +72,33 @@ pub async fn handle_request<M: Mesh>(
     }
 }
 
+/// A request extension that marks a request from a workload on this node.
+#[derive(Debug, Clone, Copy)]
+struct FromWorkload;
+
+/// Returns whether [`handle_workload_request`] has a route for `uri`.
+pub fn has_internal_route<M: Mesh>(mesh: &M, uri: &Uri) -> bool {
+    uri.host().is_some_and(|host| mesh.routes().find_internal(host, uri.path()).is_some())
+}
+
+/// Handles a request that a workload on this node sends to a `.mesh` host. The receiver sees a client on
+/// loopback.
+pub async fn handle_workload_request<M: Mesh>(
+    mesh: &M,
+    request: Request<IngressBody>,
+) -> Response<IngressBody> {
+    let (mut parts, body) = request.into_parts();
+    let is_https = parts.uri.scheme() == Some(&Scheme::HTTPS);
+    let sender = RemoteClient { address: Ipv4Addr::LOCALHOST.into(), is_https };
+    if let Err((status, text)) =
+        admission::validate_and_prepare_request(&mut parts, sender, &TrustedProxies::default())
+    {
+        return error_response(status, text);
+    }
+    parts.extensions.insert(FromWorkload);
+    handle_validated_request(mesh, Request::from_parts(parts, body)).await
+}
+
 /// Handles a client request that has passed validation, regardless of the HTTP version that it arrived with.
 pub async fn handle_validated_request<M: Mesh>(
     mesh: &M,
@@ -113,7 +141,11 @@ async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Resu
     let (parts, body) = request.into_parts();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
-    let Some(entry) = routes.find(host.as_deref(), parts.uri.path()) else {
+    let entry = match parts.extensions.get() {
+        Some(FromWorkload) => routes.find_internal(host.as_deref().unwrap_or_default(), parts.uri.path()),
+        None => routes.find(host.as_deref(), parts.uri.path()),
+    };
+    let Some(entry) = entry else {
         if let Some(failure) = routes.failure_if_incomplete() {
             return Err(DispatchError { failure, attempt_count: 0 }.into());
         }

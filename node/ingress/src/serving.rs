@@ -68,7 +68,10 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     let responding = async {
         let call = http_call_from_head(head)?;
         match (service, routing) {
-            (Some(service), _) => service.http(build_guest_request(&call, body)?, time_limit).await,
+            (Some(service), _) => {
+                let request = build_guest_request(&mesh.routes(), &call, body)?;
+                service.http(request, time_limit).await
+            }
             (None, Some(routing)) => Box::pin(relay_request(mesh, &call, body, routing, deadline)).await,
             (None, None) => Err(CallFailure::NotHere),
         }

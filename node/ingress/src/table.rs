@@ -74,6 +74,7 @@ pub struct RouteTable {
     entries: Vec<Arc<RouteEntry>>,
     down_nodes: BTreeSet<NodeId>,
     may_be_missing_workloads: bool,
+    stripped_prefixes: BTreeMap<WorkloadName, String>,
 }
 
 impl RouteTable {
@@ -104,6 +105,39 @@ impl RouteTable {
     #[must_use]
     pub fn with_initial_sync_complete(self, has_caught_up: bool) -> Self {
         Self { may_be_missing_workloads: !has_caught_up, ..self }
+    }
+
+    /// Sets the path prefixes that are removed from the requests to workloads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_stripped_prefixes(self, stripped_prefixes: BTreeMap<WorkloadName, String>) -> Self {
+        Self { stripped_prefixes, ..self }
+    }
+
+    /// Returns the prefix that is removed from a request's `target` before a workload sees it, and the rest.
+    pub(crate) fn split_prefix<'t>(
+        &self,
+        workload: &WorkloadName,
+        target: &'t str,
+    ) -> Option<(&str, &'t str)> {
+        let prefix = self.stripped_prefixes.get(workload)?;
+        let rest =
+            target.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']))?;
+        Some((prefix, rest))
+    }
+
+    /// Returns the workload for a request from another workload: the one whose route has this `.mesh` host, or
+    /// else the one with this name. Other hosts are never matched, or a route could capture requests to them.
+    pub(crate) fn find_internal(&self, host: &str, path: &str) -> Option<&Arc<RouteEntry>> {
+        let host = normalize_host(host);
+        let name = host.strip_suffix(MESH_SUFFIX)?;
+        let has_host = |entry: &&Arc<RouteEntry>| entry.http.as_ref().is_some_and(|http| http.host.is_some());
+        // A route that is limited to a path does not open the workload's other paths.
+        let by_name = || {
+            let entry = self.workload(&name.parse().ok()?)?;
+            match_path_prefix(entry.http.as_ref()?.path.as_deref().unwrap_or_default(), path).map(|_| entry)
+        };
+        self.find(Some(&host), path).filter(has_host).or_else(by_name)
     }
 
     /// Returns whether the table has all of the mesh's workloads.

@@ -2,7 +2,8 @@
 
 use crate::health::HealthRegistry;
 use crate::limit;
-use crate::policy::Policy;
+use crate::mesh_routes::MeshRoutes;
+use crate::policy::{Policy, is_foreign_and_public};
 use crate::resolve::Resolve;
 use crate::secrets::Secrets;
 use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, WorkloadResourceQuota};
@@ -11,7 +12,7 @@ use futures::future::BoxFuture;
 use orbweave_model::uses::Destination;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -45,6 +46,8 @@ pub(crate) struct NodeEgress {
     pub address_policy: Policy,
     pub connection_limiter: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
+    /// Set once the node's ingress exists.
+    pub mesh_routes: OnceLock<Arc<dyn MeshRoutes>>,
 }
 
 /// One workload's access to the network, which enforces its address checks and connection limits.
@@ -85,6 +88,8 @@ pub(crate) enum ConnectError {
          listed in the manifest instead"
     )]
     NoPublicAddress(String),
+    #[error("{0} has no public address, and `*` allows only public hosts: name the host in `uses.http`")]
+    NotPublic(String),
     #[error("cannot resolve {host}: {reason}")]
     LookupFailed { host: String, reason: String },
     #[error("timed out resolving {0}")]
@@ -138,6 +143,11 @@ impl WorkloadEgress {
         self.node_egress.secrets.as_deref()
     }
 
+    /// Returns the interface through which requests reach the mesh's own services.
+    pub fn mesh_routes(&self) -> Option<&dyn MeshRoutes> {
+        self.node_egress.mesh_routes.get().map(|routes| &**routes)
+    }
+
     /// Logs a warning with details that are withheld from the guest. Warnings are rate-limited, because a
     /// guest can trigger them at will.
     pub fn log_warning(&self, message: &str) {
@@ -188,6 +198,15 @@ impl WorkloadEgress {
         mut found: Vec<IpAddr>,
     ) -> Result<Vec<IpAddr>, ConnectError> {
         let ConnectRequest { host, port, default_port, destinations, .. } = request;
+        let mut matching = destinations
+            .iter()
+            .filter(|destination| destination.is_host(host, port, default_port))
+            .peekable();
+        // The ranges that the operator allows are meant for hosts that a manifest names.
+        if matching.peek().is_some() && matching.all(Destination::is_any_host) {
+            found.retain(|address| is_foreign_and_public(*address));
+            return if found.is_empty() { Err(ConnectError::NotPublic(host.to_owned())) } else { Ok(found) };
+        }
         let refused = found.first().copied();
         found.retain(|address| {
             let is_named =

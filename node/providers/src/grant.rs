@@ -7,6 +7,7 @@ use crate::blobs::ContainerBackends;
 use crate::connect::{Connect, NodeEgress, SystemConnector, WorkloadEgress};
 use crate::http::{WorkloadHttpClient, placeholders};
 use crate::limit;
+use crate::mesh_routes::MeshRoutes;
 use crate::mesh_stores::MeshStores;
 use crate::network::TcpFilter;
 use crate::policy::Policy;
@@ -32,7 +33,7 @@ use rustls::RootCertStore;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 /// The configuration of a node's providers. Create it with `Options::default()`, then set the fields that you
@@ -145,6 +146,7 @@ impl NodeProviders {
             address_policy: policy,
             connection_limiter: connections,
             secrets: sealed,
+            mesh_routes: OnceLock::new(),
         });
         let memory = Arc::new(MemoryBudget::new(limit::MEMORY_BYTES_ALL_MAX, None));
         let (tls, blobs, workloads) =
@@ -161,6 +163,12 @@ impl NodeProviders {
             migration_peers: peers,
             workloads_by_name: workloads,
         }))
+    }
+
+    /// Lets workloads send HTTP requests to the mesh's own services. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn connect_mesh_routes(&self, routes: Arc<dyn MeshRoutes>) {
+        self.0.egress.mesh_routes.get_or_init(|| routes);
     }
 
     /// Grants `uses` to a workload, replacing its previous grants. Must be called within a tokio runtime.

@@ -120,6 +120,15 @@ impl HttpClientInner {
                 target.connect_request(&self.allowed_destinations).not_in_manifest_error(),
             ));
         }
+        let is_named = |destination: &Destination| {
+            !destination.is_any_host() && target.matches_any(std::slice::from_ref(destination))
+        };
+        if let Some(routes) = self.egress.mesh_routes().filter(|routes| routes.serves(request.uri()))
+            && self.allowed_destinations.iter().any(is_named)
+        {
+            let response = timeout(timeouts.first_byte, routes.send(request)).await;
+            return response.map_err(|_| HttpError::HttpResponseTimeout.into());
+        }
         let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
         if let Some(CallingInstance(first)) = request.extensions_mut().remove() {

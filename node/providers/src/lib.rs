@@ -26,6 +26,7 @@ mod grant;
 mod health;
 mod http;
 mod login;
+mod mesh_routes;
 mod mesh_stores;
 mod network;
 mod policy;
@@ -43,6 +44,8 @@ pub use connect::{Connect, SystemConnector};
 pub use grant::{NodeProviders, Options};
 #[doc(hidden)]
 pub use health::Outage;
+#[doc(hidden)]
+pub use mesh_routes::MeshRoutes;
 pub use mesh_stores::MeshStores;
 pub use policy::Policy;
 pub use resolve::{Resolve, SystemResolver};

@@ -20,7 +20,7 @@ const METADATA_ADDRESSES: [IpAddr; 2] = [
 impl Policy {
     /// Returns whether workloads may reach `address` through a host name.
     pub fn allows(&self, address: IpAddr) -> bool {
-        self.is_in_operator_allowed_range(address) || (is_public(address) && !is_own_address(address))
+        self.is_in_operator_allowed_range(address) || is_foreign_and_public(address)
     }
 
     /// Returns whether a workload may reach `address` if its manifest lists that exact address.
@@ -31,6 +31,11 @@ impl Policy {
     fn is_in_operator_allowed_range(&self, address: IpAddr) -> bool {
         self.allowed.iter().any(|range| range.contains(address))
     }
+}
+
+/// Returns whether `address` is on the public internet, and does not belong to this machine.
+pub(crate) fn is_foreign_and_public(address: IpAddr) -> bool {
+    is_public(address) && !is_own_address(address)
 }
 
 /// Returns whether `address` belongs to this machine. Traffic to such an address bypasses external firewalls.

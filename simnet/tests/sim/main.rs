@@ -20,6 +20,7 @@ mod quotas;
 mod rebalancing;
 mod rollouts;
 mod satellite_jobs;
+mod schedules;
 mod trust;
 mod versions;
 mod zones;

@@ -5,10 +5,14 @@ use std::fmt::Write;
 
 pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Set up a mesh", &["init", "up", "ticket", "join", "start", "down", "demo"]),
-    ("Run workloads", &["deploy", "plan", "scale", "rollout", "delete", "job", "call", "sign", "push"]),
+    ("Develop applications", &["new", "build", "dev", "inspect", "convert"]),
+    (
+        "Run workloads",
+        &["deploy", "plan", "scale", "rollout", "part", "delete", "job", "schedule", "call", "sign", "push"],
+    ),
     ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),
     ("Manage data", &["store", "voters", "provider", "secret"]),
-    ("Manage nodes", &["nodes", "zones", "contacts", "route", "cordon", "drain", "uncordon"]),
+    ("Manage nodes", &["nodes", "zones", "contacts", "route", "plugin", "cordon", "drain", "uncordon"]),
     ("Control access", &["grant", "revoke", "quota"]),
     ("Troubleshoot", &["status", "doctor", "support-bundle"]),
     ("Set up editors and shells", &["schema", "completion", "man"]),

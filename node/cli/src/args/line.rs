@@ -6,7 +6,13 @@
 //! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
 
 use super::contacts::{ContactsArgs, RouteArgs};
+use super::convert::ConvertArgs;
+use super::develop::{DevArgs, InspectArgs};
 use super::node_flags::{self, NodeFlags};
+use super::part::PartCommand;
+use super::plugin::PluginCommand;
+use super::project::{BuildArgs, NewArgs};
+use super::schedule::ScheduleCommand;
 use super::start::{self, StartArgs};
 use super::store::StoreCommand;
 use super::ticket::{self, JoinCommand, TicketExtensionCommand};
@@ -25,6 +31,25 @@ pub(crate) enum ExtensionCommand {
     Contacts(ContactsArgs),
     /// Find the earliest time at which data from one node can reach another
     Route(RouteArgs),
+    /// Create a project from a template
+    New(NewArgs),
+    /// Build a project's component with its language's toolchain
+    Build(BuildArgs),
+    /// Run a project on a temporary node, and rebuild it when a file changes
+    Dev(DevArgs),
+    /// List a component's imports and exports, and the `uses` that it needs
+    Inspect(InspectArgs),
+    /// Convert a wasmCloud or Spin application into a manifest
+    Convert(ConvertArgs),
+    /// List the workloads that contain a shared component, or update it in all of them
+    #[command(subcommand)]
+    Part(PartCommand),
+    /// Run a job at regular times
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
+    /// Manage the interfaces that native processes offer on nodes
+    #[command(subcommand)]
+    Plugin(PluginCommand),
     /// Write the man pages to a directory
     Man {
         /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist

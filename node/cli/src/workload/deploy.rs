@@ -244,7 +244,7 @@ async fn prepare_workload(
         }
     };
     let generation = current.as_ref().map_or(1, |current| current.generation + 1);
-    let mut spec = file.manifest.workload(generation, release, status.node);
+    let mut spec = file.workload_spec(generation, release, status.node).map_err(fit::too_many_conditions)?;
     if let Some(exclusive) = &mut spec.exclusive {
         *exclusive =
             voters::choose_exclusive_voters(client, name, exclusive.lease_ms, current.as_ref()).await?;

@@ -116,6 +116,7 @@ impl NodeParts {
             services.clone(),
             resources.certificates,
         );
+        providers.connect_mesh_routes(Arc::new(ingress.clone()));
         let network = NetworkHandle { actor: actor.clone(), net: net.clone(), state: Arc::new(network) };
         let secrets = SecretsHandle { actor: actor.clone(), net: net.clone(), keyring };
         let provider_queries =

@@ -1,6 +1,7 @@
 //! Connects the ingress to the running node's ports, streams, services and routes.
 
 mod findings;
+mod internal;
 mod readiness;
 mod routes;
 mod services;

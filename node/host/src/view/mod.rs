@@ -251,7 +251,11 @@ pub fn release_view(release: &Release) -> ReleaseView {
 
 /// Builds the route table for the ingress.
 pub fn route_table(node: &Node) -> RouteTable {
-    RouteTable::new(node.routes().into_iter().map(route_entry))
+    let routes = node.routes();
+    let prefix = |name: &WorkloadName| Some((name.clone(), node.uses_of(name)?.stripped_prefix.clone()?));
+    let prefixes = routes.iter().filter_map(|report| prefix(&report.name)).collect();
+    RouteTable::new(routes.into_iter().map(route_entry))
+        .with_stripped_prefixes(prefixes)
         .with_down(node.down())
         .with_initial_sync_complete(node.has_caught_up())
 }

@@ -3,7 +3,8 @@
 use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
 use orbweave_model::uses::{
-    ContainerUse, Destination, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER, PROVIDES, SHARED_STORES_LABEL,
+    ContainerUse, Destination, EXTENSIONS_LABEL, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER,
+    PLUGIN_LABEL_PREFIX, PROVIDES, SHARED_STORES_LABEL,
 };
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
@@ -20,14 +21,20 @@ pub fn advertised_labels<'f>(
     let folder_input = dirs.peek().map(|_| FOLDER_INPUT_LABEL.to_owned());
     let provides = std::iter::once(PROVIDES.to_owned()).chain(has_files.then(|| HAS_FILES.to_owned()));
     let provides = provides.chain(dirs.map(|name| format!("{HAS_FOLDER}{name}")));
-    let provides = provides.chain([SHARED_STORES_LABEL.to_owned()]).chain(folder_input).take(free_slots);
+    let provides = provides
+        .chain([SHARED_STORES_LABEL.to_owned()])
+        .chain(folder_input)
+        .chain([EXTENSIONS_LABEL.to_owned()])
+        .take(free_slots);
     labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
 }
 
 /// Returns the labels that the operator set, without the internal ones.
 pub fn user_labels(labels: &Labels) -> Labels {
     let is_user_label = |key: &str| {
-        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL].contains(&key) && !key.starts_with(HAS_FOLDER)
+        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL, EXTENSIONS_LABEL].contains(&key)
+            && !key.starts_with(HAS_FOLDER)
+            && !key.starts_with(PLUGIN_LABEL_PREFIX)
     };
     labels.iter().filter(|(key, _)| is_user_label(key)).map(to_label).collect()
 }

@@ -5,7 +5,7 @@ use super::interfaces::Interfaces;
 use super::unmet::{self, Role};
 use crate::manifest::{ManifestFile, Messages, Uses};
 use orbweave_failure::Failure;
-use orbweave_model::Selector;
+use orbweave_model::{LabelError, Selector};
 use orbweave_wasm::Lacking;
 use std::path::Path;
 
@@ -61,7 +61,15 @@ pub fn check(
         ))
         .fix(format!("the component imports {}", interfaces.imports_in_words())));
     }
-    let links: Vec<&str> = spec.links.iter().map(|link| link.import.0.as_str()).collect();
+    let plugins = file.extensions().uses.plugins.names();
+    if let Some(import) = plugins.iter().find(|import| !interfaces.imports(import)) {
+        return Err(Failure::new(format!(
+            "{manifest}: spec.uses.plugins names {import}, which {path} does not import"
+        ))
+        .fix(format!("the component imports {}", interfaces.imports_in_words())));
+    }
+    let links: Vec<&str> =
+        spec.links.iter().map(|link| &link.import.0).chain(plugins).map(String::as_str).collect();
     // Only exclusive work can be unfenced.
     let exclusive = is_exclusive || spec.partition.is_fenced() || spec.partition.unfenced;
     let mut granted = granted(&spec.uses);
@@ -101,12 +109,16 @@ pub fn granted(uses: &Uses) -> Vec<Lacking> {
 /// Returns the node selector `requires` with an added condition: the node must support the resources in
 /// `uses`. Fails if the selector would have too many conditions.
 pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
-    uses.requires(requires).map_err(|error| {
-        Failure::new(format!(
-            "cannot add a condition to `requires` to select the nodes that support `uses`: {error}"
-        ))
-        .fix("remove a condition from `requires`, or replace several with one node label")
-    })
+    uses.requires(requires).map_err(too_many_conditions)
+}
+
+/// Explains that the conditions for a workload's features do not fit into its selector.
+#[doc(hidden)]
+pub fn too_many_conditions(error: LabelError) -> Failure {
+    Failure::new(format!(
+        "cannot add a condition to `requires` to select the nodes that support `uses`: {error}"
+    ))
+    .fix("remove a condition from `requires`, or replace several with one node label")
 }
 
 /// Fails if the manifest grants a resource that the component cannot use, which indicates a mistake in the

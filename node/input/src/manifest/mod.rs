@@ -9,6 +9,8 @@ mod containers;
 mod de;
 mod error;
 mod expand;
+#[doc(hidden)]
+pub mod extensions;
 pub mod field;
 mod files;
 mod foreign;
@@ -50,9 +52,11 @@ pub use types::Manifest;
 pub use uses::{StoreServer, StoreSource, Uses};
 
 use crate::location::source;
-use orbweave_core::workload::WorkloadOptions;
-use orbweave_model::WorkloadName;
+use extensions::Extensions;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_model::{LabelError, NodeId, WorkloadName};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tree::YamlNode;
@@ -66,6 +70,7 @@ pub struct ManifestFile {
     pub application: Option<WorkloadName>,
     base_dir: PathBuf,
     store_sharing: sharing::SharingSettings,
+    extensions: Extensions,
 }
 
 /// The `kind` field of a manifest. All other fields are ignored.
@@ -132,12 +137,41 @@ impl ManifestFile {
         Ok((files, warnings))
     }
 
-    /// Returns [`Manifest::options`] with the file's `acrossZones` setting applied.
+    /// Returns [`Manifest::options`] with the file's `acrossZones` setting and extension fields applied.
     #[doc(hidden)]
     pub fn workload_options(&self) -> WorkloadOptions {
         let mut options = self.manifest.options();
         options.spread_voters_across_zones = self.store_sharing.private_stores_span_zones.then_some(true);
+        let mut uses = options.uses.take().unwrap_or_default();
+        self.extensions.apply(&self.manifest.spec, &mut uses);
+        options.uses = (!uses.is_empty()).then_some(uses);
         options
+    }
+
+    /// Returns [`Manifest::workload`] with the conditions on nodes that the extension fields need. Fails if
+    /// there would be too many conditions.
+    #[doc(hidden)]
+    pub fn workload_spec(
+        &self,
+        generation: u64,
+        release: Vec<u8>,
+        origin: NodeId,
+    ) -> Result<WorkloadSpec, LabelError> {
+        let mut spec = self.manifest.workload(generation, release, origin);
+        self.extensions.required_labels().iter().try_for_each(|label| spec.requires.and(label))?;
+        Ok(spec)
+    }
+
+    /// Returns the fields that [`Manifest`] lacks.
+    #[doc(hidden)]
+    pub fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+
+    /// Like [`Self::extensions`], but the fields can be changed.
+    #[doc(hidden)]
+    pub fn extensions_mut(&mut self) -> &mut Extensions {
+        &mut self.extensions
     }
 
     /// Returns the shared stores that the workload uses.
@@ -166,6 +200,7 @@ impl ManifestFile {
 fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestError> {
     let kind = de::deserialize_node::<ManifestKindField>(tree)?.kind;
     let sharing_fields = sharing::extract_sharing_fields(tree, kind == Some(AnyManifestKind::Application));
+    let mut extensions = extract_extensions(tree, kind == Some(AnyManifestKind::Application))?;
     let (application, manifests) = match kind {
         Some(AnyManifestKind::Application) => {
             let application: Application = de::deserialize_node(tree)?;
@@ -177,16 +212,40 @@ fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestErr
         }
         Some(AnyManifestKind::Service) | None => (None, vec![de::deserialize_node(tree)?]),
     };
-    let file = |mut manifest| {
+    let file = |mut manifest: Manifest| {
+        let name = manifest.metadata.name.as_str();
+        let component =
+            application.as_ref().and_then(|application| name.get(application.as_str().len() + 1..));
+        let extensions = extensions.remove(component.unwrap_or_default()).unwrap_or_default();
         let sharing = sharing::apply_sharing_fields(&sharing_fields, application.as_ref(), &mut manifest)?;
         Ok(ManifestFile {
             manifest,
             application: application.clone(),
             base_dir: PathBuf::new(),
             store_sharing: sharing,
+            extensions,
         })
     };
     manifests.into_iter().map(file).collect()
+}
+
+/// Removes the extension fields of each service. Returns them by the service's name in its application, or by
+/// an empty name.
+fn extract_extensions(
+    tree: &mut YamlNode,
+    is_application: bool,
+) -> Result<BTreeMap<String, Extensions>, ManifestError> {
+    let Some(spec) = tree.get_mut("spec") else { return Ok(BTreeMap::new()) };
+    let extract = |name: &str, path: &str, spec: &mut YamlNode| {
+        let extensions =
+            Extensions::extract(spec).map_err(|error| error.with_field_prefix(path, spec.position))?;
+        Ok((name.to_owned(), extensions))
+    };
+    if !is_application {
+        return [extract("", "spec", spec)].into_iter().collect();
+    }
+    let components = spec.get_mut("components").into_iter().flat_map(YamlNode::entries_mut);
+    components.map(|(name, spec)| extract(name, &format!("spec.components.{name}"), spec)).collect()
 }
 
 /// Deserializes the jobs of a manifest.

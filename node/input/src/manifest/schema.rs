@@ -8,6 +8,7 @@ use super::jobs::Jobs;
 use super::{Application, Manifest};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
+use serde_json::Value;
 
 /// The base URL of the published schemas.
 const SCHEMA_BASE_URL: &str = "https://orbweave.dev/schema";
@@ -34,7 +35,17 @@ pub fn schema_text(kind: SchemaOf) -> String {
 }
 
 fn render_schema<T: JsonSchema>(kind: &str) -> String {
-    let mut schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<T>();
+    let mut generator = SchemaSettings::draft2020_12().into_generator();
+    let extensions = (kind != "jobs").then(|| super::extensions::schemas(&mut generator));
+    let mut schema = generator.into_root_schema_for::<T>();
+    for (name, extension) in extensions.into_iter().flatten() {
+        let properties = schema.pointer_mut(&format!("/$defs/{name}/properties"));
+        if let (Some(Value::Object(properties)), Some(Value::Object(added))) =
+            (properties, extension.get("properties"))
+        {
+            properties.extend(added.clone());
+        }
+    }
     schema.insert("$id".to_owned(), format!("{SCHEMA_BASE_URL}/{kind}.v1alpha1.json").into());
     schema.insert("title".to_owned(), format!("Orbweave {kind}").into());
     let mut text = serde_json::to_string_pretty(&schema).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The `uses.secrets` section of a manifest.
 
-use super::uses::{RESOURCE_NAME_PATTERN, deserialize_destinations};
+use super::uses::{RESOURCE_NAME_PATTERN, deserialize_named_destinations};
 use orbweave_model::uses::{DESTINATIONS_MAX, Destination, SECRETS_MAX, SecretUse, is_plain_name};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -27,7 +27,7 @@ pub(super) struct Placeholder {
     #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     name: String,
     /// The hosts to which the secret may be sent, in the same format as `http`.
-    #[serde(deserialize_with = "deserialize_destinations")]
+    #[serde(deserialize_with = "deserialize_named_destinations")]
     #[schemars(with = "Vec<String>", length(min = 1, max = DESTINATIONS_MAX))]
     hosts: Vec<Destination>,
     /// Whether the secret may also be sent without TLS.

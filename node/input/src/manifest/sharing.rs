@@ -52,38 +52,29 @@ pub(super) struct ExtractedSharingFields {
     has_explicit_size: bool,
 }
 
-fn map_entries_mut(node: &mut YamlNode) -> impl Iterator<Item = (&str, &mut YamlNode)> {
-    let entries = if let YamlValue::Map(entries) = &mut node.value { &mut entries[..] } else { &mut [] };
-    entries.iter_mut().map(|(key, node)| (key.name.as_str(), node))
-}
-
-fn map_value_mut<'a>(node: &'a mut YamlNode, name: &str) -> Option<&'a mut YamlNode> {
-    map_entries_mut(node).find_map(|(key, node)| (key == name).then_some(node))
-}
-
 /// Removes the `shared` and `acrossZones` fields from a manifest tree. Their stores remain as ordinary `mesh`
 /// stores.
 pub(super) fn extract_sharing_fields(
     tree: &mut YamlNode,
     is_application: bool,
 ) -> Vec<ExtractedSharingFields> {
-    let Some(spec) = map_value_mut(tree, "spec") else { return Vec::new() };
+    let Some(spec) = tree.get_mut("spec") else { return Vec::new() };
     if !is_application {
         return extract_from_service(spec, None);
     }
-    let components = map_value_mut(spec, "components").into_iter().flat_map(map_entries_mut);
+    let components = spec.get_mut("components").into_iter().flat_map(YamlNode::entries_mut);
     components.flat_map(|(component, spec)| extract_from_service(spec, Some(component))).collect()
 }
 
 fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<ExtractedSharingFields> {
     let mut extracted = Vec::new();
-    for (kind, stores) in map_value_mut(spec, "uses").into_iter().flat_map(map_entries_mut) {
+    for (kind, stores) in spec.get_mut("uses").into_iter().flat_map(YamlNode::entries_mut) {
         let (is_container, default_size) = match kind {
             "keyvalue" => (false, STORE_BYTES),
             "blobstore" => (true, CONTAINER_BYTES),
             _ => continue,
         };
-        for (key, store) in map_entries_mut(stores) {
+        for (key, store) in stores.entries_mut() {
             let (shared, across_zones) = (store.remove_key("shared"), store.remove_key("acrossZones"));
             if shared.is_none() && across_zones.is_none() {
                 continue;

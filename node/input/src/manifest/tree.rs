@@ -59,7 +59,7 @@ pub(super) enum YamlValue {
     Map(Vec<(YamlKey, YamlNode)>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct YamlKey {
     pub(super) position: Place,
     pub(super) name: String,
@@ -78,6 +78,26 @@ impl YamlNode {
         let YamlValue::Map(entries) = &mut self.value else { return None };
         let index = entries.iter().position(|(key, _)| key.name == name)?;
         Some(entries.remove(index).1)
+    }
+
+    /// Like [`Self::get`], but the value can be changed.
+    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut YamlNode> {
+        self.entries_mut().find_map(|(key, node)| (key == name).then_some(node))
+    }
+
+    /// Returns the entries of this node, if it is a map.
+    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &mut YamlNode)> {
+        let entries = if let YamlValue::Map(entries) = &mut self.value { &mut entries[..] } else { &mut [] };
+        entries.iter_mut().map(|(key, node)| (key.name.as_str(), node))
+    }
+
+    /// Moves the entries with the keys `names` out of this map, into a new one.
+    pub(super) fn split_off(&mut self, names: &[&str]) -> YamlNode {
+        let mut moved = Vec::new();
+        if let YamlValue::Map(entries) = &mut self.value {
+            moved.extend(entries.extract_if(.., |(key, _)| names.contains(&key.name.as_str())));
+        }
+        YamlNode { position: self.position, value: YamlValue::Map(moved), first_confusable_char: None }
     }
 
     /// Returns the items of the list under the key `name`, or an empty slice if there is no such list.

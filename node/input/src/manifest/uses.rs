@@ -8,9 +8,9 @@ use super::secrets::{NO_SECRET_NAME, SecretSource, deserialize_secrets};
 use orbweave_core::register::STORE_BYTES_MAX;
 use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
-    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, FILES_MAX, HAS_FILES, HAS_FOLDER, MESH,
-    PROVIDES, SECRETS_MAX, SHARED_STORES_LABEL, STORES_MAX, SecretUse, StoreUse, Uses as Agreed,
-    is_plain_name,
+    CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, EXTENSIONS_LABEL, FILES_MAX, HAS_FILES,
+    HAS_FOLDER, MESH, PROVIDES, SECRETS_MAX, SHARED_STORES_LABEL, STORES_MAX, SecretUse, StoreUse,
+    Uses as Agreed, is_plain_name,
 };
 use orbweave_model::{LabelError, Selector};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -26,7 +26,7 @@ const CONFIG_BYTES_MAX: usize = 8 * 1024;
 /// Maximum length of the name of a value in `uses.config`.
 const CONFIG_NAME_BYTES_MAX: usize = 128;
 /// JSON Schema pattern for a destination: a host, a wildcard domain or an IP address, with an optional port.
-const DESTINATION_PATTERN: &str = r"^(\*\.)?[^\s/@*]+$";
+const DESTINATION_PATTERN: &str = r"^((\*\.)?[^\s/@*]+|\*(:[0-9]+)?)$";
 pub(super) const RESOURCE_NAME_PATTERN: &str = r"^[A-Za-z0-9_-][A-Za-z0-9._-]*$";
 
 /// The external resources that a component may use. Everything else is unavailable or denied.
@@ -38,7 +38,7 @@ pub struct Uses {
     #[schemars(with = "BTreeMap<String, EnvValue>", extend("maxProperties" = CONFIG_MAX))]
     pub config: BTreeMap<String, String>,
     /// The hosts that the component may send HTTP requests to: `api.example.com`, `*.example.com` for all
-    /// subdomains, or an IP address. Without a port, 443 and 80 are allowed.
+    /// subdomains, `*` for all public hosts, an IP address, or the `.mesh` name of another service. Without a port, 443 and 80 are allowed.
     #[serde(deserialize_with = "deserialize_destinations")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = DESTINATION_PATTERN)))]
     pub http: Vec<Destination>,
@@ -187,6 +187,9 @@ impl Uses {
         if self.as_agreed().is_some_and(|uses| !uses.shared_store_names().is_empty()) {
             all.and(SHARED_STORES_LABEL)?;
         }
+        if self.http.iter().any(Destination::is_any_host) {
+            all.and(EXTENSIONS_LABEL)?;
+        }
         for dir_name in self.blobstore.values().filter_map(ContainerSource::folder) {
             all.and(&format!("{HAS_FOLDER}{dir_name}"))?;
         }
@@ -299,9 +302,7 @@ fn deserialize_config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String
     Ok(values.into_iter().map(|(name, value)| (name, value.0)).collect())
 }
 
-pub(super) fn deserialize_destinations<'de, D: Deserializer<'de>>(
-    d: D,
-) -> Result<Vec<Destination>, D::Error> {
+fn deserialize_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
     let destinations = parsed_list::<Destination, D>(d)?.unwrap_or_default();
     if destinations.len() > DESTINATIONS_MAX {
         let given = destinations.len();
@@ -313,8 +314,21 @@ pub(super) fn deserialize_destinations<'de, D: Deserializer<'de>>(
     Ok(destinations)
 }
 
-fn deserialize_tcp_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+/// Like [`deserialize_destinations`], but rejects `*`.
+pub(super) fn deserialize_named_destinations<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<Vec<Destination>, D::Error> {
     let destinations = deserialize_destinations(d)?;
+    if destinations.iter().any(Destination::is_any_host) {
+        return Err(D::Error::custom(
+            "`*` is allowed only in `uses.http`: name the hosts, or write `*.example.com`",
+        ));
+    }
+    Ok(destinations)
+}
+
+fn deserialize_tcp_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+    let destinations = deserialize_named_destinations(d)?;
     match destinations.iter().find(|destination| destination.port().is_none()) {
         None => Ok(destinations),
         Some(portless) => Err(D::Error::custom(format!("{portless} has no port: write `{portless}:5432`"))),

@@ -10,7 +10,7 @@ pub(super) fn from_connect_error(error: ConnectError) -> HttpFailure {
     let why = Some(error.to_string());
     let code = match error {
         ConnectError::NotInManifest { .. } => HttpError::HttpRequestDenied,
-        ConnectError::NoPublicAddress(_) => HttpError::DestinationIpProhibited,
+        ConnectError::NoPublicAddress(_) | ConnectError::NotPublic(_) => HttpError::DestinationIpProhibited,
         ConnectError::LookupFailed { .. } => HttpError::DnsError { rcode: None, info_code: None },
         ConnectError::LookupTimeout(_) => HttpError::DnsTimeout,
         ConnectError::LimitReached(_) => HttpError::ConnectionLimitReached,

@@ -8,9 +8,10 @@ use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
 use orbweave_model::limit::COMPONENT_BYTES_MAX;
 use orbweave_model::uses::is_guest_path;
-use orbweave_model::{Hash, wire};
+use orbweave_model::{Hash, Wall, wire};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 use tokio::sync::OnceCell;
 
@@ -94,8 +95,11 @@ impl PackedAssets {
         &self.component.bytes()[..self.location.len_without_assets]
     }
 
-    pub(super) fn component_hash(&self) -> Hash {
-        self.component.release().statement().blake3
+    /// Returns the component's hash and the modification time of its files. The time is that of the release,
+    /// so it is the same on all replicas, and HTTP caches notice an update.
+    pub(super) fn identity(&self) -> (Hash, Wall) {
+        let statement = self.component.release().statement();
+        (statement.blake3, statement.not_before)
     }
 
     fn unpack(&self, to: &Path) -> io::Result<()> {
@@ -103,8 +107,18 @@ impl PackedAssets {
         if !has_free_space(orbweave_platform::disk_at(to)?, bytes.len() as u64) {
             return Err(io::Error::other("not enough free space on the node's disk"));
         }
-        unpack_assets(bytes, to)
+        unpack_assets(bytes, to)?;
+        let modified = UNIX_EPOCH.checked_add(Duration::from_millis(self.identity().1.0));
+        set_modification_times(to, modified.unwrap_or(UNIX_EPOCH))
     }
+}
+
+/// Sets the modification time of a file, or of a directory and everything in it.
+fn set_modification_times(path: &Path, modified: SystemTime) -> io::Result<()> {
+    if path.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| set_modification_times(&entry?.path(), modified))?;
+    }
+    fs::File::open(path)?.set_modified(modified)
 }
 
 fn unpack_assets(bytes: &[u8], to: &Path) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use super::assets::{PackedAssets, UnpackedAssets};
 use super::open::OpenFileTracker;
 use crate::limit;
-use orbweave_model::Hash;
+use orbweave_model::{Hash, Wall};
 use orbweave_platform::{DirBuilderExt, Disk};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 pub struct FileSpace {
     root: PathBuf,
     scratch_usage: Mutex<TotalScratchUsage>,
-    assets_by_component: Mutex<BTreeMap<Hash, Weak<UnpackedAssets>>>,
+    assets_by_component: Mutex<BTreeMap<(Hash, Wall), Weak<UnpackedAssets>>>,
     pub(super) open_files: Arc<OpenFileTracker>,
 }
 
@@ -70,9 +70,9 @@ impl FileSpace {
         let assets = {
             let mut all = self.assets_by_component.lock().unwrap_or_else(PoisonError::into_inner);
             all.retain(|_, assets| assets.strong_count() > 0);
-            let existing = all.get(&packed.component_hash()).and_then(Weak::upgrade);
+            let existing = all.get(&packed.identity()).and_then(Weak::upgrade);
             let assets = existing.unwrap_or_default();
-            all.insert(packed.component_hash(), Arc::downgrade(&assets));
+            all.insert(packed.identity(), Arc::downgrade(&assets));
             assets
         };
         assets.ensure_unpacked(self, packed).await?;
@@ -130,6 +130,7 @@ pub(super) fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
             copy_dir(&entry.path(), &to)?;
         } else {
             fs::copy(entry.path(), &to)?;
+            fs::File::open(&to)?.set_modified(entry.metadata()?.modified()?)?;
         }
     }
     Ok(())

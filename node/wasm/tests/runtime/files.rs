@@ -187,3 +187,16 @@ async fn no_directory_exists_without_a_grant_and_assets_do_not_cause_recompilati
     assert!(loaded.from_cache());
     assert_ne!(loaded.hash(), bench.runtime.load(&plain).await.unwrap().hash());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bundled_files_have_the_modification_time_of_their_release() {
+    let (bench, component) = (bench(), with_assets(&toolchain_guest("rust-files")));
+    let _service = start(&bench, &component, mounts(&[], &["/assets"]), &space(&bench)).await;
+    let unpacked =
+        std::fs::read_dir(bench.cache.path().join("files")).unwrap().map(|dir| dir.unwrap().path());
+    let assets = unpacked.map(|dir| dir.join("assets")).find(|dir| dir.exists()).unwrap();
+    for path in [assets.join("logo.txt"), assets] {
+        let modified = path.metadata().unwrap().modified().unwrap().duration_since(std::time::UNIX_EPOCH);
+        assert_eq!(modified.unwrap().as_millis(), component.release().statement().not_before.0.into());
+    }
+}

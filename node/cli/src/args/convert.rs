@@ -1,0 +1,5 @@
+//! TODO
+
+/// TODO
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConvertArgs {}

@@ -1,0 +1,8 @@
+//! TODO
+
+/// TODO
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum PluginCommand {
+    /// TODO
+    Ls,
+}

@@ -1,0 +1,8 @@
+//! TODO
+pub(crate) async fn run(
+    _: &orbweave_api::Client,
+    _: &orbweave_dir::StateDir,
+    _: crate::args::plugin::PluginCommand,
+) -> Result<(), orbweave_failure::Failure> {
+    todo!()
+}

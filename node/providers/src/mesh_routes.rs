@@ -1,0 +1,14 @@
+//! The interface through which a workload's HTTP requests reach other services of the mesh.
+
+use futures::future::BoxFuture;
+use http::{Request, Response, Uri};
+use orbweave_wasm::HttpBody;
+
+/// The routes of the mesh's services.
+pub trait MeshRoutes: Send + Sync {
+    /// Returns whether a service of the mesh handles requests for `uri`.
+    fn serves(&self, uri: &Uri) -> bool;
+
+    /// Sends a request to that service. As for any client, a failure is a response with an error status.
+    fn send(&self, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>>;
+}
