@@ -1,5 +1,7 @@
 //! Error types of the runtime.
 
+mod backtrace;
+
 use orbweave_model::Hash;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -145,6 +147,13 @@ impl CallError {
             CallError::Refused(_) => "refused",
             CallError::Host(_) => "host",
         }
+    }
+
+    /// Describes a trap. The cause comes first, because the backtrace is long and may be truncated.
+    pub(crate) fn from_trap(error: &wasmtime::Error) -> Self {
+        let (cause, context) = (error.root_cause().to_string(), error.to_string());
+        let text = if cause == context { cause } else { format!("{cause}; {}", backtrace::shorten(&context)) };
+        CallError::Trapped(truncate_text(&text, crate::limit::TRAP_TEXT_BYTES_MAX))
     }
 
     /// Returns the error for a call whose replica was stopped while the call was running.

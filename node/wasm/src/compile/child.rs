@@ -2,7 +2,7 @@
 //!
 //! A malicious component can make the compiler use unbounded memory or time, and the compiler may have bugs.
 //! Compilation therefore runs in a process that applies resource limits before reading the component, has no
-//! environment variables or files, and is killed when its parent exits.
+//! files and no environment except [`engine::SOURCE_LINES_VARIABLE`], and is killed when its parent exits.
 
 use super::engine;
 use super::request::CompileRequest;

@@ -7,7 +7,9 @@ use super::pool_size::InstancePoolSize;
 use crate::limit;
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroUsize;
-use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
+use wasmtime::{
+    Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, WasmBacktraceDetails,
+};
 
 /// Number of bytes of linear memory that stay resident when wasmtime reuses an instance slot. These bytes are
 /// zeroed in place instead of being returned to the kernel.
@@ -18,13 +20,20 @@ const TABLE_KEEP_RESIDENT_BYTES: usize = 64 * 1024;
 /// Maximum number of idle warm slots in wasmtime's instance pool. A warm slot stays initialized for the
 /// component that last ran in it.
 const UNUSED_WARM_SLOTS_MAX: u32 = 64;
-/// Maximum number of frames in a trap's backtrace.
-const BACKTRACE_FRAMES_MAX: usize = 16;
+/// Maximum number of frames in a trap's backtrace. A panic in unoptimised Rust takes about twelve itself.
+const BACKTRACE_FRAMES_MAX: usize = 32;
+
+/// The environment variable with which wasmtime adds source lines to backtraces, if it is `1`.
+///
+/// This is off by default, because the node itself then parses a guest's DWARF at each trap, outside of the
+/// guest's limits. The setting is part of the [`compatibility_hash`], so each value has its own cache entries.
+pub const SOURCE_LINES_VARIABLE: &str = "WASMTIME_BACKTRACE_DETAILS";
 
 fn base_engine_config(concurrent: bool) -> Config {
     let mut config = Config::new();
     config.concurrency_support(concurrent);
     config.epoch_interruption(true);
+    config.wasm_backtrace_details(WasmBacktraceDetails::Environment);
     config.wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES_MAX));
     config
 }

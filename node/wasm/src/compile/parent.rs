@@ -2,6 +2,7 @@
 
 use super::child::COMPILE_ARGUMENT;
 use super::progress;
+use super::engine::SOURCE_LINES_VARIABLE;
 use super::request::CompileRequest;
 use crate::config::RuntimeConfig;
 use crate::error::{LoadError, truncate_text};
@@ -26,6 +27,8 @@ pub(crate) async fn compile_in_child_process(
     let mut child = Command::new(&config.compiler)
         .arg(COMPILE_ARGUMENT)
         .env_clear()
+        // The code loads only if both engines have the same setting.
+        .envs(std::env::var_os(SOURCE_LINES_VARIABLE).map(|value| (SOURCE_LINES_VARIABLE, value)))
         .current_dir("/")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
