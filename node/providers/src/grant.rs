@@ -2,6 +2,7 @@
 //! instances.
 
 mod outages;
+mod plugins;
 
 use crate::blobs::ContainerBackends;
 use crate::connect::{Connect, NodeEgress, SystemConnector, WorkloadEgress};
@@ -10,6 +11,7 @@ use crate::limit;
 use crate::mesh_routes::MeshRoutes;
 use crate::mesh_stores::MeshStores;
 use crate::network::TcpFilter;
+use crate::plugins::Plugins;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
 use crate::secrets::{self, Secrets};
@@ -24,15 +26,18 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
-use orbweave_model::uses::{ContainerUse, MESH, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path};
+use orbweave_model::uses::{ContainerUse, MESH, PluginInterface, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
-    Network, Providers, SocketPlace, Store, Stores, Timeouts,
+    Network, Providers, ReusePolicy, ReuseSettings, SocketPlace, Store, Stores, Timeouts,
 };
 use rustls::RootCertStore;
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -63,6 +68,9 @@ pub struct Options {
     pub sealed: Option<Arc<dyn Secrets>>,
     /// The interface for querying other nodes during a store's migration to another provider.
     pub peers: Option<Arc<dyn Peers>>,
+    /// The socket of each plugin.
+    #[doc(hidden)]
+    pub plugins: BTreeMap<PluginInterface, PathBuf>,
 }
 
 impl Default for Options {
@@ -79,6 +87,7 @@ impl Default for Options {
             mesh: None,
             sealed: None,
             peers: None,
+            plugins: BTreeMap::new(),
         }
     }
 }
@@ -96,6 +105,7 @@ struct NodeProvidersInner {
     memory_store_budget: Arc<MemoryBudget>,
     mesh_stores: Option<Arc<dyn MeshStores>>,
     migration_peers: Option<Arc<dyn Peers>>,
+    plugins: Plugins,
     workloads_by_name: Mutex<BTreeMap<String, Arc<WorkloadProviders>>>,
 }
 
@@ -111,10 +121,13 @@ struct RetainedWorkloadState {
     store_bindings: Mutex<BTreeMap<String, StoreBinding>>,
     /// The total size of the workload's in-memory stores.
     memory_store_usage: Arc<MemoryBudget>,
+    next_generation: AtomicU64,
 }
 
 struct GrantedResources {
     declared_uses: Uses,
+    /// A number that differs from that of all earlier grants of the workload.
+    generation: u64,
     http_client: WorkloadHttpClient,
     tcp_filter: TcpFilter,
     stores: BTreeMap<String, Arc<StoreProviderSwitch>>,
@@ -138,6 +151,7 @@ impl NodeProviders {
             mesh,
             sealed,
             peers,
+            plugins,
         } = options;
         let connections = Arc::new(ConnectionLimiter::new(connections_max));
         let egress = Arc::new(NodeEgress {
@@ -161,6 +175,7 @@ impl NodeProviders {
             memory_store_budget: memory,
             mesh_stores: mesh,
             migration_peers: peers,
+            plugins: Plugins::new(plugins),
             workloads_by_name: workloads,
         }))
     }
@@ -215,6 +230,7 @@ impl NodeProviders {
             egress,
             store_bindings: Mutex::default(),
             memory_store_usage: Arc::new(total),
+            next_generation: AtomicU64::new(0),
         };
         let grants = ArcSwap::from_pointee(self.build_granted_resources(&retained, uses));
         Arc::new(WorkloadProviders { granted_resources: grants, retained_state: retained })
@@ -320,6 +336,7 @@ impl NodeProviders {
             tcp_filter: TcpFilter::new(uses.tcp.clone(), egress),
             mounts: Arc::new(build_mounts(uses)),
             declared_uses: uses.clone(),
+            generation: retained.next_generation.fetch_add(1, Relaxed),
         }
     }
 
@@ -343,6 +360,7 @@ impl WorkloadProviders {
         providers.containers = Some(Arc::clone(&self) as Arc<dyn Containers>);
         let mounted = files.map(|space| WorkloadFiles(Arc::clone(&self), Arc::clone(space)));
         providers.files = mounted.map(|mounted| Arc::new(mounted) as Arc<dyn Files>);
+        providers.reuse = Some(Arc::clone(&self) as Arc<dyn ReusePolicy>);
         providers.stores = Some(self as Arc<dyn Stores>);
         providers
     }
@@ -361,6 +379,21 @@ impl Config for WorkloadProviders {
     /// configuration.
     fn all(&self) -> Vec<(String, String)> {
         self.granted_resources.load().declared_uses.config.clone().into_iter().collect()
+    }
+}
+
+impl ReusePolicy for WorkloadProviders {
+    fn current(&self) -> Option<ReuseSettings> {
+        let grants = self.granted_resources.load();
+        let limits = grants.declared_uses.reuse?;
+        let mut configuration = DefaultHasher::new();
+        grants.generation.hash(&mut configuration);
+        if let Some(secrets) = self.retained_state.egress.secrets() {
+            for name in grants.declared_uses.secrets.keys() {
+                secrets.version(name).hash(&mut configuration);
+            }
+        }
+        Some(ReuseSettings { limits, configuration_id: configuration.finish() })
     }
 }
 

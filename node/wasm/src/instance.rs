@@ -3,9 +3,13 @@
 pub(crate) mod admission;
 pub(crate) mod files;
 pub(crate) mod handover;
+pub(crate) mod lease;
+pub(crate) mod leftovers;
 pub(crate) mod outbound;
+pub(crate) mod pool;
 pub(crate) mod quotas;
 pub(crate) mod run;
 pub(crate) mod shared;
 pub(crate) mod sockets;
 pub(crate) mod state;
+mod survival;

@@ -8,6 +8,7 @@ pub(crate) mod http;
 pub(crate) mod keyvalue;
 pub(crate) mod messaging;
 pub(crate) mod network;
+pub(crate) mod reuse;
 
 use crate::files::Files;
 use blobstore::{Container, Containers};
@@ -16,6 +17,7 @@ use futures::future::BoxFuture;
 use http::HttpClient;
 use keyvalue::{Store, Stores};
 use network::Network;
+use reuse::ReusePolicy;
 use std::sync::Arc;
 
 /// The providers of the external resources that one workload may use. Build a value from
@@ -35,6 +37,9 @@ pub struct Providers {
     pub containers: Option<Arc<dyn Containers>>,
     /// The workload's files.
     pub files: Option<Arc<dyn Files>>,
+    /// The settings for instance reuse. If `None`, every call gets a fresh instance.
+    #[doc(hidden)]
+    pub reuse: Option<Arc<dyn ReusePolicy>>,
 }
 
 /// The stores and containers that one call has opened. The call keeps them even if their providers are

@@ -14,6 +14,7 @@ use crate::config::InstanceLimits;
 use crate::cpu::offload::CallThreadPolicy;
 use crate::error::CallError;
 use crate::files::{PackedAssets, ReplicaFiles};
+use crate::instance::pool::InstancePool;
 use crate::instance::shared::{RuntimeResources, ServiceState};
 use crate::instance::state::InstanceState;
 use crate::providers::Providers;
@@ -34,6 +35,17 @@ use wasmtime::component::InstancePre;
 pub struct Service {
     pub(crate) state: Arc<ServiceState>,
     entry_points: Arc<EntryPoints>,
+    _pool_guard: Arc<ClosePoolOnDrop>,
+}
+
+/// Drops a service's idle instances together with its last handle. They refer to the service's state, and
+/// would keep it alive.
+struct ClosePoolOnDrop(Arc<ServiceState>);
+
+impl Drop for ClosePoolOnDrop {
+    fn drop(&mut self) {
+        self.0.instance_pool.close();
+    }
 }
 
 /// The standard interfaces that the component exports.
@@ -80,6 +92,7 @@ impl Service {
             runtime_resources: runtime,
             release_name: loaded.release_name.clone(),
             instance_pre: pre,
+            instance_pool: InstancePool::new(),
             export_table: table,
             limits,
             env,
@@ -98,7 +111,8 @@ impl Service {
         };
         let entry_points =
             Arc::new(EntryPoints { http_handler: proxy, program_entry_point: command, message_handler });
-        Ok(Self { state: Arc::new(shared), entry_points })
+        let state = Arc::new(shared);
+        Ok(Self { _pool_guard: Arc::new(ClosePoolOnDrop(Arc::clone(&state))), state, entry_points })
     }
 
     /// Unpacks the component's assets, if its guests may read them. If this method is not called, the first
@@ -130,6 +144,13 @@ impl Service {
     pub fn end(&self) {
         self.state.call_permits.close();
         self.state.stop_signal.notify_waiters();
+        self.state.instance_pool.close();
+    }
+
+    /// Returns the number of instances that are waiting to be reused.
+    #[doc(hidden)]
+    pub fn idle_instances(&self) -> usize {
+        self.state.instance_pool.idle_count()
     }
 
     /// Returns the component's exports.

@@ -1,7 +1,8 @@
 //! Admission control for calls. A call needs one permit from its service and one from the runtime's instance
 //! pool.
 
-use super::shared::ServiceState;
+use super::pool::SlotPermit;
+use super::shared::{RuntimeResources, ServiceState};
 use crate::error::CallError;
 use crate::limit;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub(crate) struct OutstandingCallGuard {
 /// A permit to run one instance. Must outlive the instance's store.
 pub(crate) struct InstancePermit {
     outstanding_call: OutstandingCallGuard,
+    /// Whether the runtime's permit is still held, and has not passed to an idle instance.
+    has_slot: bool,
 }
 
 impl OutstandingCallGuard {
@@ -32,14 +35,38 @@ impl OutstandingCallGuard {
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
         let service = &self.service;
         let service_permit = acquire_before_deadline(&service.call_permits, deadline).await?;
-        let pool_permit =
-            acquire_before_deadline(&service.runtime_resources.instance_permits, deadline).await?;
+        let pool_permit = match service.runtime_resources.instance_permits.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => evict_or_wait(&service.runtime_resources, deadline).await?,
+        };
         // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
         service_permit.forget();
         pool_permit.forget();
         service.runtime_resources.epoch_ticker.record_guest_start();
-        Ok(InstancePermit { outstanding_call: self })
+        Ok(InstancePermit { outstanding_call: self, has_slot: true })
     }
+}
+
+impl InstancePermit {
+    /// Takes the runtime's permit, for an instance that outlives its call. Call this at most once.
+    pub(super) fn take_slot(&mut self) -> SlotPermit {
+        self.has_slot = false;
+        SlotPermit(Arc::clone(&self.outstanding_call.service.runtime_resources))
+    }
+}
+
+/// Acquires one of the runtime's permits from an idle instance or, if there is none, from a call that ends.
+async fn evict_or_wait(
+    runtime: &RuntimeResources,
+    deadline: Instant,
+) -> Result<SemaphorePermit<'_>, CallError> {
+    let _waiting = runtime.instance_pools.register_waiting_call();
+    while runtime.instance_pools.evict_oldest() {
+        if let Ok(permit) = runtime.instance_permits.try_acquire() {
+            return Ok(permit);
+        }
+    }
+    acquire_before_deadline(&runtime.instance_permits, deadline).await
 }
 
 async fn acquire_before_deadline(
@@ -61,7 +88,9 @@ impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
         service.runtime_resources.epoch_ticker.record_guest_exit();
-        service.runtime_resources.instance_permits.add_permits(1);
+        if self.has_slot {
+            service.runtime_resources.instance_permits.add_permits(1);
+        }
         service.call_permits.add_permits(1);
     }
 }

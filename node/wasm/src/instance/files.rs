@@ -39,7 +39,8 @@ pub(crate) struct ResourceCountLimiter<T>(Vec<u32>, PhantomData<fn() -> T>);
 impl<T: Send + 'static> ResourceCountLimiter<T> {
     /// Starts tracking `new`. Returns `false` if `max` resources are already live.
     pub(crate) fn try_track(&mut self, table: &ResourceTable, new: &Resource<T>, max: usize) -> bool {
-        self.0.retain(|number| table.get(&Resource::<T>::new_borrow(*number)).is_ok());
+        // `new` may have the number of a resource that was dropped.
+        self.0.retain(|&number| number != new.rep() && table.get(&Resource::<T>::new_borrow(number)).is_ok());
         let has_capacity = self.0.len() < max;
         self.0.extend(has_capacity.then(|| new.rep()));
         has_capacity

@@ -4,6 +4,7 @@
 //! reader until then, so the guest would block forever on a full buffer. The guest's own task therefore reads
 //! ahead, up to [`limit::EARLY_BODY_BYTES_MAX`].
 
+use super::lease::CallEnd;
 use crate::limit;
 use bytes::{Bytes, BytesMut};
 use http::StatusCode;
@@ -32,6 +33,8 @@ struct PendingResponseState {
 
 struct BodyPrebufferState {
     is_awaiting_response: bool,
+    /// How the call ends if the guest returns normally.
+    call_end: CallEnd,
     /// Body of the most recently created response.
     body: Option<Arc<Mutex<BufferedBody>>>,
     /// Number of bytes that may still be buffered, across all bodies.
@@ -59,6 +62,7 @@ impl PendingResponse {
     pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
         let reader = BodyPrebufferState {
             is_awaiting_response: true,
+            call_end: CallEnd::Failed,
             body: None,
             remaining_buffer_bytes: limit::EARLY_BODY_BYTES_MAX,
         };
@@ -77,9 +81,14 @@ impl PendingResponse {
 
     /// Records that the guest has called `response-outparam.set`, and stops buffering the body. The receiver
     /// of the response reads the rest of the body.
-    pub(crate) fn mark_response_set(&self) {
+    pub(crate) fn mark_response_set(&self, call_end: CallEnd) {
         let mut reader = lock(&self.0.prebuffer_state);
-        (reader.is_awaiting_response, reader.body) = (false, None);
+        (reader.is_awaiting_response, reader.body, reader.call_end) = (false, None, call_end);
+    }
+
+    /// Returns how the call ends if the guest returns normally.
+    pub(crate) fn call_end(&self) -> CallEnd {
+        lock(&self.0.prebuffer_state).call_end
     }
 
     /// Polls `guest` to completion, buffering any body that it writes before it sets the response.

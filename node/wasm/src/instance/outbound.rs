@@ -1,6 +1,7 @@
 //! Sends guests' outgoing HTTP requests, made through `wasi:http` 0.2 and 0.3. The node supplies the client
 //! ([`HttpClient`]). Without a client, every request is denied.
 
+use super::leftovers::CallBodies;
 use crate::providers::http::{CallingInstance, HttpBody, HttpClient, HttpError, HttpFailure, Timeouts};
 use crate::stdio::log::ServiceLog;
 use http::{HeaderName, Request, Response};
@@ -16,6 +17,8 @@ pub(crate) struct OutboundHttpHooks {
     /// The request extension that identifies this instance to the HTTP client. Created when the instance
     /// sends its first request.
     caller_identity: Option<CallingInstance>,
+    /// `None` if the instance ends with its call.
+    pub(super) call_bodies: Option<CallBodies>,
 }
 
 pub(super) struct OutboundHttpAccess {
@@ -58,10 +61,16 @@ impl WasiHttpHooks for OutboundHttpHooks {
         };
         request.extensions_mut().insert(self.caller_identity.get_or_insert_default().clone());
         let (sent, logs) = (client.send(request, timeouts), Arc::clone(logs));
+        let call_bodies = self.call_bodies.clone();
         Box::new(async move {
             match sent.await {
-                // The client drives the connection itself.
-                Ok(response) => Ok((response, Box::new(ready(Ok(()))) as Box<_>)),
+                Ok(mut response) => {
+                    if let Some(bodies) = call_bodies {
+                        response = response.map(|body| bodies.limit_to_call(body));
+                    }
+                    // The client drives the connection itself.
+                    Ok((response, Box::new(ready(Ok(()))) as Box<_>))
+                }
                 Err(HttpFailure { code, why: details }) => {
                     details.into_iter().for_each(|details| {
                         logs.log_host_message(format!("an outgoing request failed: {details}"))

@@ -3,6 +3,7 @@
 use crate::limit;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Semaphore;
 
 /// Host resources used by all uploads of one instance.
@@ -10,6 +11,14 @@ pub(crate) struct UploadBudget {
     /// Number of buffered bytes that containers have not read yet.
     pub buffered_bytes: AtomicUsize,
     pub concurrent_upload_permits: Arc<Semaphore>,
+}
+
+impl UploadBudget {
+    /// Returns whether an upload is running, or data is waiting for one.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.buffered_bytes.load(Relaxed) > 0
+            || self.concurrent_upload_permits.available_permits() < limit::UPLOADS_AT_ONCE_MAX
+    }
 }
 
 impl Default for UploadBudget {
@@ -35,6 +44,10 @@ impl CompareAndSwapMemoryUsage {
         }
         self.0 = sum;
         Ok(())
+    }
+
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.0 > 0
     }
 
     pub(crate) fn release(&mut self, bytes: usize) {

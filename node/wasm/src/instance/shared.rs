@@ -1,5 +1,6 @@
 //! The state that instances share: per service, and per runtime.
 
+use super::pool::{InstancePool, InstancePools};
 use super::state::InstanceState;
 use crate::component::exports::ExportTable;
 use crate::config::InstanceLimits;
@@ -11,6 +12,7 @@ use crate::files::ReplicaFiles;
 use crate::providers::Providers;
 use crate::providers::data::Data;
 use crate::providers::messaging::Messaging;
+use crate::providers::reuse::ReuseSettings;
 use crate::stdio::log::ServiceLog;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -22,6 +24,7 @@ use wasmtime::component::InstancePre;
 /// The resources that all services of a runtime share.
 pub(crate) struct RuntimeResources {
     pub(crate) instance_permits: Semaphore,
+    pub(crate) instance_pools: InstancePools,
     pub(crate) socket_permits: Arc<Semaphore>,
     pub(crate) guest_thread_pool: FairThreadPool,
     pub(crate) epoch_ticker: EpochTicker,
@@ -32,6 +35,7 @@ pub(crate) struct ServiceState {
     pub(crate) runtime_resources: Arc<RuntimeResources>,
     pub(crate) release_name: String,
     pub(crate) instance_pre: InstancePre<InstanceState>,
+    pub(crate) instance_pool: InstancePool,
     pub(crate) export_table: ExportTable,
     pub(crate) limits: InstanceLimits,
     pub(crate) env: Vec<(String, String)>,
@@ -65,6 +69,11 @@ impl ServiceState {
     /// Returns the error for a guest that was dropped before it completed.
     pub(crate) fn aborted_guest_error(&self) -> CallError {
         if self.call_permits.is_closed() { CallError::replica_stopped() } else { CallError::DeadlineExceeded }
+    }
+
+    /// Returns the current settings for instance reuse, or `None` if the next call gets a fresh instance.
+    pub(crate) fn reuse_settings(&self) -> Option<ReuseSettings> {
+        self.providers.reuse.as_ref()?.current().filter(|_| !self.instance_pool.survival.has_fallen_back())
     }
 
     pub(crate) fn engine(&self) -> &Engine {

@@ -1,13 +1,18 @@
 //! Per-instance state: the memory budget, the deadline, and the host side of WASI.
 
+mod reuse;
+
+pub(crate) use reuse::{begin_reusable_call, end_reusable_call};
+
 use super::files::InstanceFiles;
 use super::handover::PendingResponse;
+use super::leftovers::Leftover;
 use super::outbound::{OutboundHttpAccess, OutboundHttpHooks};
 use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
 use super::sockets::{self, SocketPermits};
 use crate::cpu::slice;
-use crate::error::{CallError, truncate_text};
+use crate::error::CallError;
 use crate::limit;
 use crate::providers::{OpenedStoresAndContainers, Providers};
 use crate::stdio::log::{GuestOutput, LogStream};
@@ -23,6 +28,8 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
 /// Length of a guest's time slice in epoch ticks, which amounts to one to two milliseconds.
 const TIME_SLICE_EPOCH_TICKS: u64 = 2;
+/// The time that takes the place of a deadline when a program that runs as a service streams an object.
+const PROGRAM_STREAM_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The state of one instance, held in its wasmtime store. It is created for every call, so it must stay
 /// small.
@@ -49,6 +56,8 @@ struct HostState {
     wasi_ctx: Option<Box<WasiCtx>>,
     /// A program's standard streams, which replace the service's log.
     program_streams: Option<Box<ProgramStreams>>,
+    /// The arguments of a program that runs as a service.
+    program_arguments: Vec<String>,
     /// The standard error stream, if the guest is a program.
     program_stderr: Option<Output>,
     /// The state that buffers a response body until the guest sets the response. `None` unless the call
@@ -60,6 +69,9 @@ struct HostState {
     message_buffer_permits: Option<Arc<Semaphore>>,
     http_ctx: Option<WasiHttpCtx>,
     outbound_http: OutboundHttpHooks,
+    /// Standard output and standard error, if they go to the service's log.
+    log_outputs: Option<[GuestOutput; 2]>,
+    obstacle_to_reuse: Option<Leftover>,
 }
 
 impl HostState {
@@ -78,6 +90,11 @@ impl InstanceState {
         let host = self.host_state();
         host.program_stderr = Some(streams.stderr.clone());
         host.program_streams = Some(Box::new(streams));
+    }
+
+    /// Sets the arguments of a program whose output goes to the service's log.
+    pub(crate) fn set_program_arguments(&mut self, arguments: Vec<String>) {
+        self.host_state().program_arguments = arguments;
     }
 
     pub(crate) fn program_stderr(&self) -> Option<&Output> {
@@ -161,7 +178,8 @@ impl InstanceState {
 
     /// Returns the time until the deadline of the whole call, which includes streaming the response body.
     pub(crate) fn time_until_call_deadline(&self) -> Duration {
-        self.call_deadline.saturating_duration_since(Instant::now())
+        let limit = self.service.limits.call_time.max(PROGRAM_STREAM_TIMEOUT);
+        self.call_deadline.saturating_duration_since(Instant::now()).min(limit)
     }
 }
 
@@ -184,7 +202,7 @@ pub(crate) fn new_wasmtime_store(service: &Arc<ServiceState>, deadline: Instant)
 /// Creates a wasmtime store for one call. The guest is interrupted after one CPU time slice.
 pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Instant) -> Store<InstanceState> {
     let limit = usize::try_from(service.limits.memory_bytes).unwrap_or(usize::MAX);
-    let budget = MemoryBudget { limit_bytes: limit, used_bytes: 0, was_memory_growth_denied: false };
+    let budget = MemoryBudget { limit_bytes: limit, ..MemoryBudget::default() };
     let state = InstanceState {
         service: Arc::clone(service),
         call_deadline: deadline,
@@ -220,6 +238,8 @@ pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> 
         return CallError::Refused(code.clone());
     }
     if error.is::<PoolConcurrencyLimitError>() {
+        // Idle instances with several memories can exhaust a small pool although permits are left.
+        state.service.runtime_resources.instance_pools.evict_all();
         return CallError::NoCapacity;
     }
     if state.memory_budget.was_memory_growth_denied {
@@ -228,16 +248,15 @@ pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> 
     if let Some(I32Exit(status)) = error.downcast_ref() {
         return CallError::Trapped(format!("the guest called exit with status {status}"));
     }
-    // Put the cause first, because the context is a long backtrace.
-    let (cause, context) = (error.root_cause().to_string(), error.to_string());
-    let text = if cause == context { cause } else { format!("{cause}; {context}") };
-    CallError::Trapped(truncate_text(&text, limit::TRAP_TEXT_BYTES_MAX))
+    CallError::from_trap(error)
 }
 
 /// Limits the total linear memory of an instance, across all of its memories.
+#[derive(Default)]
 struct MemoryBudget {
     limit_bytes: usize,
     used_bytes: usize,
+    used_bytes_after_first_call: Option<usize>,
     was_memory_growth_denied: bool,
 }
 
@@ -272,7 +291,7 @@ impl WasiView for InstanceState {
         let (service, host) = (&self.service, HostState::get_or_init(&mut self.host_state));
         let ctx = host.wasi_ctx.get_or_insert_with(|| {
             let mut wasi = WasiCtx::builder();
-            wasi.envs(&service.env);
+            wasi.envs(&service.env).args(&host.program_arguments);
             match host.program_streams.take() {
                 Some(streams) => {
                     let ProgramStreams { program, stdin, stdout, stderr } = *streams;
@@ -280,8 +299,10 @@ impl WasiView for InstanceState {
                     wasi.stdin(stdin).stdout(stdout).stderr(stderr);
                 }
                 None => {
-                    wasi.stdout(GuestOutput::new(LogStream::Stdout, &service.logs))
-                        .stderr(GuestOutput::new(LogStream::Stderr, &service.logs));
+                    let outputs = [LogStream::Stdout, LogStream::Stderr];
+                    let outputs = outputs.map(|stream| GuestOutput::new(stream, &service.logs));
+                    let [stdout, stderr] = host.log_outputs.insert(outputs).clone();
+                    wasi.stdout(stdout).stderr(stderr);
                 }
             }
             // Creating sockets is allowed; each address is checked separately.
@@ -311,7 +332,8 @@ impl WasiHttpView for InstanceState {
 /// Returns the timeout for a guest's outgoing call: three quarters of its remaining time. This leaves the
 /// guest time to handle a timeout, and terminates cycles of calls between workloads.
 pub(crate) fn outbound_timeout(state: &InstanceState) -> Duration {
-    state.time_until_next_deadline() * 3 / 4
+    // A program that runs as a service has no deadline of its own.
+    state.time_until_next_deadline().min(state.service.limits.call_time) * 3 / 4
 }
 
 impl InstanceState {
@@ -322,6 +344,10 @@ impl InstanceState {
             return;
         }
         let left = outbound_timeout(self);
+        if let Some(access) = &mut self.outbound_http().http_access {
+            access.timeout_max = left;
+            return;
+        }
         let service = self.service();
         let granted = service.providers.http.clone().map(|client| OutboundHttpAccess {
             client,

@@ -1,11 +1,12 @@
-//! Calls to exported functions. Each call runs in a fresh instance, which is dropped afterwards.
+//! Calls to exported functions. Each call has an instance to itself.
 
-use super::{Service, direct_call};
+use super::{Service, completion, direct_call};
 use crate::codec::{self, CodecError, Reader, encode_length};
 use crate::component::exports::{ExportedFunction, FunctionId, TypedCallSignature};
 use crate::component::wave;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
+use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
@@ -68,15 +69,14 @@ impl Service {
         let deadline = shared.call_deadline(timeout);
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
         let starts_inline = shared.call_thread_policy.should_start_on_caller_thread();
-        let use_fast_path = starts_inline && shared.has_no_imports;
+        let use_fast_path = starts_inline && shared.has_no_imports && shared.reuse_settings().is_none();
         if use_fast_path
             && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)
         {
             return result.inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
-        let guest =
-            Box::pin(call_in_fresh_instance(Arc::clone(shared), permit, function, arguments, deadline));
+        let guest = Box::pin(run_call(Arc::clone(shared), permit, function, arguments, deadline));
         // A call that tried the fast path has already used its time slice on this thread.
         let ended = if starts_inline && !use_fast_path {
             run::run_starting_on_caller_thread(shared, deadline, guest).await
@@ -88,29 +88,29 @@ impl Service {
     }
 }
 
-/// Runs one call in a fresh instance. The instance permit is bound to a local variable before the wasmtime
-/// store is created, so that the permit outlives the store.
-async fn call_in_fresh_instance(
+async fn run_call(
     shared: Arc<ServiceState>,
     permit: InstancePermit,
     function: FunctionId,
     arguments: CallArguments<'static>,
     deadline: Instant,
 ) -> Result<CallOutput, CallError> {
-    let _permit = permit;
     let (_, function) = shared.export_table.get_callable_function(function)?;
-    let mut store = state::new_wasmtime_store(&shared, deadline);
-    let result = instantiate_and_call(&shared, &mut store, function, arguments).await;
-    result.map_err(|error| state::classify_error(store.data(), &error))
+    let mut lease = InstanceLease::new(&shared, permit, deadline);
+    let result = instantiate_and_call(&mut lease, function, arguments).await;
+    let output = result.map_err(|error| state::classify_error(lease.guest.store.data(), &error))?;
+    completion::prevent_reuse_if_tasks_remain(&mut lease).await;
+    lease.release(CallEnd::Returned);
+    Ok(output)
 }
 
 async fn instantiate_and_call(
-    shared: &ServiceState,
-    store: &mut Store<InstanceState>,
+    lease: &mut InstanceLease<'_>,
     function: &ExportedFunction,
     arguments: CallArguments<'static>,
 ) -> wasmtime::Result<CallOutput> {
-    let instance = shared.instance_pre.instantiate_async(&mut *store).await?;
+    let instance = lease.instance().await?;
+    let store = &mut lease.guest.store;
     let typed = match (arguments, function.typed_call_signature) {
         (CallArguments::String(v), TypedCallSignature::StringToString) => {
             call_typed::<_, String>(store, instance, function, v.into_owned()).await?

@@ -5,16 +5,16 @@ use crate::instance::state::InstanceState;
 use wasmtime::component::InstancePre;
 use wasmtime::{Result, Store};
 use wasmtime_wasi::{p2, p3};
-use wasmtime_wasi_http::p2::bindings::ProxyPre;
-use wasmtime_wasi_http::p3::bindings::ServicePre;
+use wasmtime_wasi_http::p2::bindings::ProxyIndices;
+use wasmtime_wasi_http::p3::bindings::ServiceIndices;
 
 /// The entry point of a component that handles HTTP requests.
 #[derive(Clone)]
 pub(crate) enum HttpHandler {
     /// The component exports `wasi:http/incoming-handler@0.2`.
-    P2(ProxyPre<InstanceState>),
+    P2(ProxyIndices),
     /// The component exports `wasi:http/handler@0.3`.
-    P3(ServicePre<InstanceState>),
+    P3(ServiceIndices),
 }
 
 /// The entry point of a component that runs to completion.
@@ -33,8 +33,8 @@ impl HttpHandler {
     ) -> Result<Option<Self>> {
         Ok(Some(match table.http_handler_wasi_version {
             None => return Ok(None),
-            Some(WasiVersion::P2) => Self::P2(ProxyPre::new(pre.clone())?),
-            Some(WasiVersion::P3) => Self::P3(ServicePre::new(pre.clone())?),
+            Some(WasiVersion::P2) => Self::P2(ProxyIndices::new(pre)?),
+            Some(WasiVersion::P3) => Self::P3(ServiceIndices::new(pre)?),
         }))
     }
 }

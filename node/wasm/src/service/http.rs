@@ -1,4 +1,4 @@
-//! Serves HTTP requests through `wasi:http/incoming-handler`, each in a fresh instance.
+//! Serves HTTP requests through `wasi:http/incoming-handler`. Each request has an instance to itself.
 //!
 //! The guest may respond before it has read the request, and may keep running after the response has started.
 //! Bodies stream in both directions through a buffer of two chunks, so a slow reader applies backpressure to
@@ -9,17 +9,17 @@
 mod p3;
 
 use super::Service;
-use super::completion::{HttpInstance, TerminationState};
+use super::completion::{self, HttpInstance, TerminationState};
 use super::entry::HttpHandler;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::handover::{PendingResponse, is_bodiless};
+use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run::{self, GuestFuture};
 use crate::instance::shared::ServiceState;
-use crate::instance::state;
 use crate::stdio::log::ServiceLog;
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
 use orbweave_model::limit::BODY_BYTES_MAX;
@@ -33,6 +33,7 @@ use tokio::task::JoinHandle;
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{sleep_until, timeout, timeout_at};
 use wasmtime_wasi_http::WasiHttpView;
+use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
@@ -99,13 +100,7 @@ impl Service {
             pending_response: handover,
             termination: Arc::clone(&ending),
         };
-        let guest = Box::pin(handle_request_in_fresh_instance(
-            Arc::clone(shared),
-            proxy.clone(),
-            permit,
-            exchange,
-            body_deadline,
-        ));
+        let guest = Box::pin(handle_request(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
         let mut driven =
             Box::pin(run_until_deadline(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
@@ -159,43 +154,65 @@ struct HttpExchange {
     termination: Arc<TerminationState>,
 }
 
-async fn handle_request_in_fresh_instance(
+async fn handle_request(
     shared: Arc<ServiceState>,
-    proxy: HttpHandler,
+    handler: HttpHandler,
     permit: InstancePermit,
     exchange: HttpExchange,
     deadline: Instant,
 ) {
-    let _permit = permit;
-    let HttpExchange { request, response_sender: respond, pending_response: handover, termination: ending } =
-        exchange;
-    let mut instance = HttpInstance::new(state::new_wasmtime_store(&shared, deadline), ending);
-    let store = &mut instance.store;
-    store.data_mut().set_pending_response(handover.clone());
+    let HttpExchange { mut request, response_sender, pending_response: handover, termination } = exchange;
+    let mut lease = InstanceLease::new(&shared, permit, deadline);
+    if let Some(bodies) = lease.guest.store.data_mut().call_bodies() {
+        request = request.map(|body| bodies.limit_to_call(body));
+    }
     let handed_over = handover.clone();
-    let respond = move |head| {
-        handed_over.mark_response_set();
+    let respond = move |head: ResponseResult| {
+        handed_over.mark_response_set(match &head {
+            _ if response_sender.is_closed() => CallEnd::Interrupted,
+            Ok(response) if response.status() != StatusCode::INTERNAL_SERVER_ERROR => CallEnd::Returned,
+            _ => CallEnd::ReportedError,
+        });
         // The receiver is gone if the caller cancelled the request.
-        let _ = respond.send(head);
+        let _ = response_sender.send(head);
     };
-    let served = handover
-        .run_guest_buffering_body(pin!(async {
-            let proxy = match proxy {
-                HttpHandler::P2(proxy) => proxy,
+    let instance = HttpInstance::new(&mut lease, &termination, &handover);
+    let served = {
+        let lease = &mut *instance.lease;
+        let guest = pin!(async move {
+            match &handler {
+                HttpHandler::P2(indices) => serve_p2_request(lease, indices, request, respond).await,
                 // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
-                HttpHandler::P3(service) => {
-                    return Box::pin(p3::serve_request(store, &service, request, respond)).await;
-                }
-            };
-            let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
-            let scheme = if https { Scheme::Https } else { Scheme::Http };
-            let request = store.data_mut().http().new_incoming_request(scheme, request)?;
-            let out = store.data_mut().http().new_response_outparam_from_callback(respond)?;
-            let instance = proxy.instantiate_async(&mut *store).await?;
-            instance.wasi_http_incoming_handler().call_handle(store, request, out).await
-        }))
-        .await;
-    instance.finish(served, handover.response_deadline().is_none());
+                HttpHandler::P3(indices) => Box::pin(p3::serve_request(lease, indices, request, respond)).await,
+            }
+        });
+        handover.run_guest_buffering_body(guest).await
+    };
+    let end = instance.finish(served);
+    lease.release(end);
+}
+
+/// Handles a request through WASI 0.2, and calls `respond` as soon as the response head is available.
+async fn serve_p2_request(
+    lease: &mut InstanceLease<'_>,
+    indices: &ProxyIndices,
+    request: Request<RequestBody>,
+    respond: impl FnOnce(ResponseResult) + Send + Sync + 'static,
+) -> wasmtime::Result<()> {
+    let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
+    let scheme = if https { Scheme::Https } else { Scheme::Http };
+    let mut http = lease.guest.store.data_mut().http();
+    let request = http.new_incoming_request(scheme, request)?;
+    let out = http.new_response_outparam_from_callback(respond)?;
+    let instance = lease.instance().await?;
+    let store = &mut lease.guest.store;
+    let proxy = match &mut lease.guest.p2_handler {
+        Some(proxy) => proxy,
+        empty => empty.insert(indices.load(&mut *store, &instance)?),
+    };
+    proxy.wasi_http_incoming_handler().call_handle(store, request, out).await?;
+    completion::prevent_reuse_if_tasks_remain(lease).await;
+    Ok(())
 }
 
 type RequestBody = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
@@ -337,6 +354,14 @@ impl Body {
             None => "the guest dropped the response body without outgoing-body.finish".to_owned(),
         };
         BodyError(self.termination.recorded_failure_or_trap(&reason))
+    }
+}
+
+impl Drop for Body {
+    fn drop(&mut self) {
+        if self.inner.is_some() && self.guest_task.is_some() {
+            self.termination.mark_abandoned();
+        }
     }
 }
 

@@ -1,13 +1,14 @@
-//! Delivers messages to a component, each in a fresh instance.
+//! Delivers messages to a component. Each message has an instance to itself.
 
-use super::Service;
+use super::{Service, completion};
 use crate::component::exports::{ExportTable, WasiVersion};
 use crate::error::{CallError, truncate_text};
-use crate::host::messaging::consumer::generated::MessagingPre;
+use crate::host::messaging::consumer::generated::MessagingIndices;
 use crate::host::messaging::p3;
-use crate::host::messaging::p3::generated::HandlerServicePre;
+use crate::host::messaging::p3::generated::HandlerServiceIndices;
 use crate::host::messaging::p3::generated::wasmcloud::messaging::types::HandleMessageError;
 use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
+use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
@@ -16,16 +17,16 @@ use crate::providers::messaging::Message;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use wasmtime::Result;
 use wasmtime::component::InstancePre;
-use wasmtime::{Result, Store};
 
 /// A component's message handler, in the interface version that it was built for.
 #[derive(Clone)]
 pub(crate) enum MessageHandler {
     /// The component exports `wasmcloud:messaging/handler@0.2`.
-    P2(MessagingPre<InstanceState>),
+    P2(MessagingIndices),
     /// The component exports `wasmcloud:messaging/handler@0.3`.
-    P3(HandlerServicePre<InstanceState>),
+    P3(HandlerServiceIndices),
 }
 
 /// The result of delivering a message to a component.
@@ -56,41 +57,37 @@ impl Service {
         };
         let deadline = shared.call_deadline(within);
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
-        let guest = Box::pin(deliver_in_fresh_instance(
-            Arc::clone(shared),
-            handler.clone(),
-            permit,
-            (id, message),
-            deadline,
-        ));
+        let guest = Box::pin(run_handler(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
         let result = run::run_to_completion(shared, deadline, guest).await;
         let outcome = result.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
         outcome.inspect_err(|error| shared.log_failure(error))
     }
 }
 
-async fn deliver_in_fresh_instance(
+async fn run_handler(
     shared: Arc<ServiceState>,
     handler: MessageHandler,
     permit: InstancePermit,
     (id, message): (String, Message),
     deadline: Instant,
 ) -> std::result::Result<(), CallError> {
-    let _permit = permit;
-    let mut store = state::new_wasmtime_store(&shared, deadline);
-    store.data_mut().set_message_id(id);
+    let mut lease = InstanceLease::new(&shared, permit, deadline);
+    lease.guest.store.data_mut().set_message_id(id);
+    let outcome = handler.handle(&mut lease, message).await;
+    let outcome = outcome.map_err(|error| state::classify_error(lease.guest.store.data(), &error))?;
+    let is_handled = matches!(outcome, DeliveryOutcome::Handled);
+    lease.release(if is_handled { CallEnd::Returned } else { CallEnd::ReportedError });
     let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);
-    match handler.handle(&mut store, message).await {
-        Ok(DeliveryOutcome::Handled) => Ok(()),
-        Ok(DeliveryOutcome::Retry(reason)) => Err(CallError::Refused(truncate(reason))),
-        Ok(DeliveryOutcome::Rejected(reason)) => {
+    match outcome {
+        DeliveryOutcome::Handled => Ok(()),
+        DeliveryOutcome::Retry(reason) => Err(CallError::Refused(truncate(reason))),
+        DeliveryOutcome::Rejected(reason) => {
             shared.logs.log_host_message(format!(
                 "a message was rejected and will not be redelivered: {}",
                 truncate(reason)
             ));
             Ok(())
         }
-        Err(error) => Err(state::classify_error(store.data(), &error)),
     }
 }
 
@@ -101,21 +98,24 @@ impl MessageHandler {
     ) -> Result<Option<Self>> {
         Ok(Some(match table.message_handler_wasi_version {
             None => return Ok(None),
-            Some(WasiVersion::P2) => Self::P2(MessagingPre::new(pre.clone())?),
-            Some(WasiVersion::P3) => Self::P3(HandlerServicePre::new(pre.clone())?),
+            Some(WasiVersion::P2) => Self::P2(MessagingIndices::new(pre)?),
+            Some(WasiVersion::P3) => Self::P3(HandlerServiceIndices::new(pre)?),
         }))
     }
 
-    async fn handle(&self, store: &mut Store<InstanceState>, message: Message) -> Result<DeliveryOutcome> {
+    async fn handle(&self, lease: &mut InstanceLease<'_>, message: Message) -> Result<DeliveryOutcome> {
+        let instance = lease.instance().await?;
+        let store = &mut lease.guest.store;
         match self {
-            Self::P2(handler) => {
-                let instance = handler.instantiate_async(&mut *store).await?;
+            Self::P2(indices) => {
+                let instance = indices.load(&mut *store, &instance)?;
                 let handler = instance.wasmcloud_messaging_handler();
                 let handled = handler.call_handle_message(store, &message.into()).await?;
+                completion::prevent_reuse_if_tasks_remain(lease).await;
                 Ok(handled.map_or_else(DeliveryOutcome::Retry, |()| DeliveryOutcome::Handled))
             }
-            Self::P3(handler) => {
-                let instance = handler.instantiate_async(&mut *store).await?;
+            Self::P3(indices) => {
+                let instance = indices.load(&mut *store, &instance)?;
                 let handled = store.run_concurrent(async move |store| {
                     let message = p3::to_guest_message(store, message)?;
                     let handler = instance.wasmcloud_messaging_handler();

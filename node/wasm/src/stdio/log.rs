@@ -137,6 +137,7 @@ fn host_message_chunk(mut text: String) -> LogChunk {
 
 /// The standard output or standard error of one instance. All handles that the guest opens share one line
 /// buffer.
+#[derive(Clone)]
 pub(crate) struct GuestOutput {
     line_buffer: Arc<LineBuffer>,
 }
@@ -168,9 +169,21 @@ impl GuestOutput {
             }),
         }
     }
+
+    /// Logs the current line although it has no terminator, so that it does not continue in the next call.
+    pub(crate) fn end_line(&self) {
+        self.line_buffer.end_line();
+    }
 }
 
 impl LineBuffer {
+    fn end_line(&self) {
+        let mut partial = lock(&self.partial_line);
+        if !partial.bytes.is_empty() || partial.line_id.is_some() {
+            self.flush_partial_line(&mut partial, false);
+        }
+    }
+
     fn write(&self, bytes: &[u8]) {
         let mut partial = lock(&self.partial_line);
         for segment in bytes.split_inclusive(|&b| b == b'\n') {
@@ -227,10 +240,7 @@ fn incomplete_utf8_len(bytes: &[u8]) -> usize {
 
 impl Drop for LineBuffer {
     fn drop(&mut self) {
-        let mut partial = std::mem::take(self.partial_line.get_mut().unwrap_or_else(PoisonError::into_inner));
-        if !partial.bytes.is_empty() || partial.line_id.is_some() {
-            self.flush_partial_line(&mut partial, false);
-        }
+        self.end_line();
     }
 }
 

@@ -1,4 +1,4 @@
-//! Serves requests through `wasi:http/handler@0.3`, each in a fresh instance as for WASI 0.2.
+//! Serves requests through `wasi:http/handler@0.3`. As for WASI 0.2, each request has an instance to itself.
 //!
 //! The guest's tasks, and the streams between guest and host, run on the store's event loop. The loop runs
 //! until the response has been read and the guest has no tasks left.
@@ -6,6 +6,7 @@
 mod body;
 
 use super::{RequestBody, ResponseResult, content_length};
+use crate::instance::lease::InstanceLease;
 use crate::instance::state::{GuestHttpErrorCode, InstanceState};
 use body::SharedBody;
 use http::uri::{Authority, Scheme};
@@ -13,20 +14,25 @@ use http::{Request, header};
 use http_body_util::BodyExt;
 use std::future::poll_fn;
 use tokio::sync::oneshot;
+use wasmtime::AsContextMut;
 use wasmtime::component::Accessor;
-use wasmtime::{AsContextMut, Store};
-use wasmtime_wasi_http::p3::bindings::{Service, ServicePre};
+use wasmtime_wasi_http::p3::bindings::{Service, ServiceIndices};
 use wasmtime_wasi_http::{FieldMap, WasiHttpView, p3};
 
 /// Handles a request, and calls `respond` as soon as the response head is available.
 pub(super) async fn serve_request(
-    store: &mut Store<InstanceState>,
-    service: &ServicePre<InstanceState>,
+    lease: &mut InstanceLease<'_>,
+    indices: &ServiceIndices,
     request: Request<RequestBody>,
     respond: impl FnOnce(ResponseResult) + Send,
 ) -> wasmtime::Result<()> {
-    let service = service.instantiate_async(&mut *store).await?;
-    store.run_concurrent(async |store| call_request_handler(store, &service, request, respond).await).await?
+    let instance = lease.instance().await?;
+    let store = &mut lease.guest.store;
+    let service: &Service = match &mut lease.guest.p3_handler {
+        Some(service) => service,
+        empty => empty.insert(indices.load(&mut *store, &instance)?),
+    };
+    store.run_concurrent(async |store| call_request_handler(store, service, request, respond).await).await?
 }
 
 async fn call_request_handler(
