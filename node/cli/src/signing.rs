@@ -1,5 +1,7 @@
 //! Signs releases for `sign` and `deploy`, and loads the signing keys.
 
+pub(crate) mod parts;
+
 use crate::args::SignArgs;
 use crate::{interfaces, output};
 use orbweave_dir::{KeyFile, StateDir, read_key_file};
@@ -8,6 +10,7 @@ use orbweave_input::component::Component;
 use orbweave_input::manifest::FileSource;
 use orbweave_model::{Hash, MeshId, Wall, limit};
 use orbweave_trust::{ReleaseStatement, SecretKey};
+use parts::PartList;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -98,9 +101,55 @@ pub fn sign_release(
     mesh: Option<MeshId>,
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
-    let interfaces = interfaces::of(bytes).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
+    sign_workload_release(key, (bytes, &[]), (name, version), validity, mesh, path)
+}
+
+/// Like [`sign_release`], but the release also lists the hashes of the parts that were `replaced` in the
+/// workload.
+pub(crate) fn sign_workload_release(
+    key: &SecretKey,
+    (bytes, replaced): (&[u8], &[Hash]),
+    (name, version): (&str, &str),
+    validity: Duration,
+    mesh: Option<MeshId>,
+    path: &Path,
+) -> Result<Vec<u8>, Failure> {
     let now = Wall(output::now_ms());
-    let statement = ReleaseStatement {
+    let mut statement = ReleaseStatement {
+        not_before: now - RELEASE_BACKDATE_DURATION,
+        expires: now + validity,
+        // The timestamp increases from release to release without a stored counter.
+        sequence: now.0,
+        ..undated_statement(key, bytes, name, version, mesh, path)?
+    };
+    let parts = PartList::of_component(bytes, replaced).map_err(|failure| failure.about(path.display()))?;
+    statement.exports.extend(parts.entries());
+    sign_statement(&statement, key, path)
+}
+
+/// Signs the release of a part. It is undated, so the same part always gives the same composed component.
+/// Nodes treat it as expired, so the part cannot be deployed alone with it.
+pub(crate) fn sign_part(
+    key: &SecretKey,
+    bytes: &[u8],
+    name: &str,
+    version: &str,
+    mesh: MeshId,
+    path: &Path,
+) -> Result<Vec<u8>, Failure> {
+    sign_statement(&undated_statement(key, bytes, name, version, Some(mesh), path)?, key, path)
+}
+
+fn undated_statement(
+    key: &SecretKey,
+    bytes: &[u8],
+    name: &str,
+    version: &str,
+    mesh: Option<MeshId>,
+    path: &Path,
+) -> Result<ReleaseStatement, Failure> {
+    let interfaces = interfaces::of(bytes).map_err(|e| Failure::new(format!("{}: {e}", path.display())))?;
+    Ok(ReleaseStatement {
         name: name.to_owned(),
         version: version.to_owned(),
         blake3: Hash::of(bytes),
@@ -109,12 +158,14 @@ pub fn sign_release(
         imports: interfaces.imports,
         exports: interfaces.exports,
         publisher: key.public(),
-        not_before: now - RELEASE_BACKDATE_DURATION,
-        expires: now + validity,
-        // The timestamp increases from release to release without a stored counter.
-        sequence: now.0,
+        not_before: Wall(0),
+        expires: Wall(1),
+        sequence: 0,
         mesh,
-    };
+    })
+}
+
+fn sign_statement(statement: &ReleaseStatement, key: &SecretKey, path: &Path) -> Result<Vec<u8>, Failure> {
     statement
         .check()
         .map_err(|e| Failure::new(format!("cannot create a release of {}: {e}", path.display())))?;

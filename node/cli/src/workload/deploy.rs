@@ -1,6 +1,7 @@
 //! `deploy` and `delete`: submit a new generation of a workload, signed by its operator.
 
 mod delete;
+pub(crate) mod parts;
 pub(crate) mod references;
 mod releases;
 pub mod shared;
@@ -15,7 +16,7 @@ use crate::client::workloads::{
     fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
 use crate::output::{self, Format};
-use crate::signing;
+use crate::signing::{self, parts::PartList};
 use crate::store::voters;
 use bytes::Bytes;
 use orbweave_api::Client;
@@ -180,11 +181,23 @@ async fn prepare_workload(
     client: &Client,
     dir: &StateDir,
     args: &SourceArgs,
-    file: ManifestFile,
+    mut file: ManifestFile,
 ) -> Result<PreparedWorkload, Failure> {
+    let (path, plain_http) = (file.component(), args.registries.plain());
+    let mut component = Component::read(&path, &plain_http).await?;
+    let mut presigned = args.release.clone().or_else(|| file.release());
+    if parts::has_parts(&file) {
+        let key = signing::load_publisher_key(dir, args.key.as_deref())?;
+        // That release covers only the main component, so the composed one needs its own.
+        let main_release = presigned.take();
+        let about = format!("{}: spec.compose of {}", args.file.display(), file.manifest.metadata.name);
+        let composed = parts::compose(client, &file, (component, main_release.as_deref()), &key, &plain_http);
+        component = composed.await.map_err(|failure| failure.about(about))?;
+    }
+    let (interfaces, extensions) = (&component.interfaces, file.extensions_mut());
+    extensions.is_program = interfaces.is_command() && interfaces.exports.len() == 1;
+    extensions.has_newer_imports = unmet::has_newer_imports(interfaces);
     let name = &file.manifest.metadata.name;
-    let path = file.component();
-    let component = Component::read(&path, &args.registries.plain()).await?;
     let (current, current_options) =
         (fetch_spec(client, name).await?, fetch_workload_options(client, name).await?);
     if let Some(store) = SharedStoreName::from_owner_workload(name)
@@ -212,7 +225,14 @@ async fn prepare_workload(
     let bytes = component.bytes;
     let status: Status = client.get("/v1/status").await?;
     unmet::other_version(&status.version).iter().for_each(|text| output::note(text));
-    let presigned = args.release.clone().or_else(|| file.release());
+    let before = match current {
+        Some(_) => fetch_workload_details(client, name).await?.and_then(|details| details.rollout),
+        None => None,
+    };
+    let state = before.as_ref().map(|before| before.state);
+    let running = current.as_ref().map(|current| rollout::running_spec(current, state));
+    let running_parts = running.map(|spec| PartList::of_release(&spec.release)).unwrap_or_default();
+    parts::review_changes(client, name, &running_parts, &bytes).await?;
     let (release, publisher) = match presigned {
         Some(path) => {
             let release = read_release(&path)?;
@@ -224,11 +244,10 @@ async fn prepare_workload(
             let version = &file.manifest.spec.version.0;
             let sign = || {
                 let validity = signing::DEPLOY_RELEASE_VALIDITY;
-                signing::sign_release(
+                signing::sign_workload_release(
                     &key,
-                    &bytes,
-                    name.as_str(),
-                    version,
+                    (&bytes, &running_parts.replaced),
+                    (name.as_str(), version),
                     validity,
                     Some(status.mesh),
                     &path,
@@ -249,10 +268,8 @@ async fn prepare_workload(
         *exclusive =
             voters::choose_exclusive_voters(client, name, exclusive.lease_ms, current.as_ref()).await?;
     }
-    let (run_key, mut state) = (spec.run_key(), None);
+    let run_key = spec.run_key();
     if let (Some(rollout), Some(current)) = (&mut spec.rollout, &current) {
-        let before = fetch_workload_details(client, name).await?.and_then(|d| d.rollout);
-        state = before.as_ref().map(|before| before.state);
         rollout::inherit_rollout_state(rollout, run_key, current, before.as_ref());
     }
     let mut options = file.workload_options();
@@ -284,9 +301,20 @@ struct DeployedApplication<'a> {
 
 /// Signs the releases, uploads the components, and submits the workloads.
 pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<(), Failure> {
+    run_adjusted(client, dir, args, |_| {}).await
+}
+
+/// Like [`run`], but lets `adjust` change each workload before it is submitted.
+pub async fn run_adjusted(
+    client: &Client,
+    dir: &StateDir,
+    args: DeployArgs,
+    adjust: impl FnMut(&mut PreparedWorkload),
+) -> Result<(), Failure> {
     // Load the key first, because nothing can be submitted without it.
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
-    let source = prepare_manifest(client, dir, &args.source).await?;
+    let mut source = prepare_manifest(client, dir, &args.source).await?;
+    source.workloads.iter_mut().for_each(adjust);
     let owners = shared::prepare_shared_stores(client, &source.workloads, &source.dropped).await?;
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {

@@ -8,6 +8,8 @@
 
 mod adapt;
 mod assets;
+#[doc(hidden)]
+pub mod compose;
 mod empty_io;
 mod file;
 pub mod fit;
