@@ -5,6 +5,7 @@ use super::front::ClientAccessArgs;
 use super::line::with_extension_flags;
 use super::network::NetworkArgs;
 use super::node::{Forget, NodeArgs};
+use super::plugin::PluginArg;
 use clap::builder::{EnumValueParser, PossibleValue};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, FromArgMatches, ValueEnum};
@@ -33,6 +34,9 @@ pub(crate) struct NodeFlags {
     /// How long to keep unused components and job data on disk [default: 1h]
     #[arg(long, value_name = "DURATION")]
     pub reclaim_after: Option<DelayArg>,
+    /// Offer an interface that a native process serves over wRPC on this Unix socket; may be repeated
+    #[arg(long = "plugin", value_name = "INTERFACE=SOCKET")]
+    pub plugins: Vec<PluginArg>,
     /// After SIGTERM or `down`, fail the readiness check and keep serving for this long, so that load balancers can
     /// react; this flag is not saved [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = super::start::parse_shutdown_delay)]
@@ -48,6 +52,7 @@ impl NodeFlags {
         let mut args = [self.network.to_args(), self.front.to_args()].concat();
         args.extend(self.replace_voters_after.map(|delay| format!("--replace-voters-after={delay}")));
         args.extend(self.reclaim_after.map(|delay| format!("--reclaim-after={delay}")));
+        args.extend(self.plugins.iter().map(|plugin| format!("--plugin={plugin}")));
         args.extend(self.shutdown_delay.map(|delay| format!("--shutdown-delay={delay}")));
         let forgotten = self.forgotten.iter().filter_map(ValueEnum::to_possible_value);
         args.extend(forgotten.map(|flag| format!("--forget={}", flag.get_name())));
@@ -86,6 +91,8 @@ pub(crate) enum ForgettableNodeFlag {
     ReplaceVotersAfter,
     /// Delay before unused data is removed
     ReclaimAfter,
+    /// Plugins
+    Plugin,
 }
 
 /// A value of `--forget`, which names either a flag of the released [`NodeArgs`] or a flag that was added
@@ -220,7 +227,7 @@ mod tests {
     #[test]
     fn every_node_flag_has_a_variable_reaches_the_background_process_and_can_be_forgotten() {
         let peer = format!("{}@10.0.0.1:8081", NodeId([7; 32]));
-        let samples = ["2", "10.0.0.1", "10.0.0.1:80", "90s", "1Gi", "20W", "a=/b", "a=b", "a:b", &peer];
+        let samples = ["2", "10.0.0.1", "10.0.0.1:80", "90s", "1Gi", "20W", "a=/b", "a=b", "a:b", "a:b/c=/d", &peer];
         let root = build_command();
         let not_node_flags = ["detach", "detached", "fresh-store", "name", "new-key", "ticket-file"];
         for command in ["up", "join"].map(|name| root.find_subcommand(name).unwrap()) {
@@ -302,7 +309,7 @@ mod tests {
     fn an_error_names_the_variable() {
         for (variables, expected) in [
             (&[("ORBWEAVE_HTTP_ADDRESS", "80")][..], "ORBWEAVE_HTTP_ADDRESS is invalid: invalid value '80'"),
-            (&[("ORBWEAVE_FORGET", "al")], "reclaim-after, all"),
+            (&[("ORBWEAVE_FORGET", "al")], "reclaim-after, plugin, all"),
             (&[("ORBWEAVE_NO_MDNS", "maybe")], "ORBWEAVE_NO_MDNS is invalid: expected true or false"),
             (&[("ORBWEAVE_NO_RELAY", "1"), ("ORBWEAVE_RELAY_LIMIT", "1Mi")], "the variable for --no-relay"),
         ] {

@@ -13,14 +13,21 @@ use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
 use orbweave_input::manifest::{ManifestError, contacts};
+use orbweave_model::uses::PluginInterface;
 use orbweave_model::{Resources, limit};
 use orbweave_net::PeerAddress;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
 
 /// Maximum number of peers read from the `peers` file.
 const SAVED_PEERS_MAX: usize = 64;
 /// Maximum number of `--sni-cert` certificates, all of which are searched in each TLS handshake.
 const SNI_CERTIFICATES_MAX: usize = 256;
+/// Maximum number of plugins on a node. Each call to one uses a file descriptor.
+const NODE_PLUGINS_MAX: usize = 16;
+/// Maximum number of labels that a node adds to advertise its features.
+const FEATURE_LABELS_MAX: usize = 5;
 /// Default value of `--port`, the first of the node's four consecutive ports.
 const DEFAULT_PORT: u16 = 8080;
 /// Default for the maximum number of replicas on a node.
@@ -127,6 +134,7 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     setup.policy.allowed = settings.allowed_networks.clone().unwrap_or_default();
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
+    setup.plugins = collect_plugins(settings, options.labels.len() + setup.folders.len())?;
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
     setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
@@ -135,6 +143,29 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     network::check_distinct_addresses(&ports)?;
     setup.network = network::build_network_options(settings, &ports)?;
     Ok(setup)
+}
+
+/// Returns the socket of each plugin. Each plugin needs a label, in addition to `other_labels`.
+fn collect_plugins(
+    settings: &Settings,
+    other_labels: usize,
+) -> Result<BTreeMap<PluginInterface, PathBuf>, Failure> {
+    let mut sockets = BTreeMap::new();
+    for plugin in settings.plugins.iter().flatten() {
+        if sockets.insert(plugin.interface.clone(), plugin.socket.clone()).is_some() {
+            return Err(Failure::new(format!("--plugin names {} twice", plugin.interface))
+                .fix("specify one socket for each interface"));
+        }
+    }
+    let (given, total_max) = (sockets.len(), limit::LABELS_MAX - FEATURE_LABELS_MAX);
+    if given > NODE_PLUGINS_MAX.min(total_max.saturating_sub(other_labels)) {
+        return Err(Failure::new(format!(
+            "too many plugins: {given}; the limit is {NODE_PLUGINS_MAX}, and {total_max} for labels, allowed \
+             folders and plugins together"
+        ))
+        .fix("remove a --plugin, --label or --allow-folder"));
+    }
+    Ok(sockets)
 }
 
 fn build_front_options(settings: &Settings, options: &UpOptions) -> Result<ListenerOptions, Failure> {

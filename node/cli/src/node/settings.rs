@@ -3,6 +3,7 @@
 
 use crate::args::front::{ListenAddress, SniCertificate};
 use crate::args::node::{BASE_PORT_MAX, INSTANCES_MAX, to_absolute_path};
+use crate::args::plugin::PluginArg;
 use crate::args::{
     CompileMemory, CompileTime, DelayArg, FolderArg, Forget, ForgettableNodeFlag, InterfaceArg, NodeArgs,
     NodeFlags, PeerArg, RelayRateLimit, ZoneArg,
@@ -139,6 +140,9 @@ pub(crate) struct Settings {
     /// How long unused components and job data stay on disk.
     #[serde(deserialize_with = "field::parsed_option")]
     pub reclaim_after: Option<DelayArg>,
+    /// Interfaces that native processes serve, with their sockets.
+    #[serde(deserialize_with = "field::parsed_list")]
+    pub plugins: Option<Vec<PluginArg>>,
 }
 
 fn deserialize_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
@@ -223,6 +227,7 @@ impl Settings {
                 ForgettableNodeFlag::RedirectToHttps => self.redirect_to_https = None,
                 ForgettableNodeFlag::ReplaceVotersAfter => self.replace_voters_after = None,
                 ForgettableNodeFlag::ReclaimAfter => self.reclaim_after = None,
+                ForgettableNodeFlag::Plugin => self.plugins = None,
             }
         }
         let (network, front) = (&flags.network, &flags.front);
@@ -243,6 +248,7 @@ impl Settings {
             redirect_to_https: front.redirect_to_https.then_some(true).or(self.redirect_to_https),
             replace_voters_after: flags.replace_voters_after.or(self.replace_voters_after),
             reclaim_after: flags.reclaim_after.or(self.reclaim_after),
+            plugins: Some(flags.plugins.clone()).filter(|all| !all.is_empty()).or(self.plugins),
             ..self
         }
     }
@@ -389,6 +395,8 @@ impl Settings {
         line("redirectToHttps", self.redirect_to_https.map(|on| on.to_string()));
         line("replaceVotersAfter", self.replace_voters_after.map(quote_value));
         line("reclaimAfter", self.reclaim_after.map(quote_value));
+        let quote_plugin = |plugin: &PluginArg| quote_path(Path::new(&plugin.to_string()));
+        line("plugins", self.plugins.as_ref().map(|all| list(all.iter().map(quote_plugin).collect())));
         text
     }
 }
@@ -437,6 +445,7 @@ mod tests {
                        httpAddress: \"[::]:80\"\nhttpsAddress: 0.0.0.0:443\nmeshAddress: 10.0.0.1:7000\n\
                        adminAddress: 0.0.0.0:9100\nmetricsTokenFile: /etc/token\n\
                        sniCerts: ['/etc/a.pem', '/etc/it''s.pem=/etc/b.key']\nredirectToHttps: true\n\
+                       plugins: ['a:b/c=/run/it''s.sock']\n\
                        scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]

@@ -4,17 +4,18 @@ use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
 use orbweave_model::uses::{
     ContainerUse, Destination, EXTENSIONS_LABEL, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER,
-    PLUGIN_LABEL_PREFIX, PROVIDES, SHARED_STORES_LABEL,
+    PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL,
 };
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// Returns the labels that this node advertises: the operator's labels plus internal ones. The internal
-/// labels indicate support for providers, guest files, named directories, shared stores, and jobs that read a
-/// named directory.
+/// labels indicate support for providers, guest files, named directories, shared stores, jobs that read a named
+/// directory, and plugins.
 pub fn advertised_labels<'f>(
     labels: &Labels,
     has_files: bool,
     dirs: impl Iterator<Item = &'f String>,
+    plugins: impl Iterator<Item = &'f PluginInterface>,
 ) -> Labels {
     let free_slots = limit::LABELS_MAX.saturating_sub(labels.len());
     let mut dirs = dirs.peekable();
@@ -25,6 +26,7 @@ pub fn advertised_labels<'f>(
         .chain([SHARED_STORES_LABEL.to_owned()])
         .chain(folder_input)
         .chain([EXTENSIONS_LABEL.to_owned()])
+        .chain(plugins.map(PluginInterface::label))
         .take(free_slots);
     labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
 }
@@ -56,7 +58,7 @@ pub fn allowed_resources_view(node: &Node, workload: &WorkloadName) -> Option<Us
     });
     let files =
         uses.files.iter().map(|(path, used)| (path.clone(), FileView { scratch_bytes: used.bytes_max }));
-    Some(UsesView {
+    let view = UsesView {
         config: uses.config.clone(),
         http: texts(&uses.http),
         tcp: texts(&uses.tcp),
@@ -64,5 +66,7 @@ pub fn allowed_resources_view(node: &Node, workload: &WorkloadName) -> Option<Us
         blobstore: containers.collect(),
         files: files.collect(),
         secrets: uses.secrets.iter().map(|(name, used)| (name.clone(), texts(&used.hosts))).collect(),
-    })
+    };
+    // Some settings, such as plugins, are not part of the view.
+    (view != UsesView::default()).then_some(view)
 }

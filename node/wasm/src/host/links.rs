@@ -1,5 +1,5 @@
-//! Imports that are linked to other workloads. The arguments of each call are encoded ([`codec`]) and sent
-//! out of the guest, and the response is decoded as the call's result.
+//! Imports that are linked to other workloads or to plugins. The arguments of each call are encoded ([`codec`])
+//! and sent out of the guest, and the response is decoded as the call's result.
 
 use crate::codec;
 use crate::component::wit;
@@ -15,6 +15,8 @@ use wasmtime::{Engine, Error, Result};
 
 /// Minimum time that must remain before the deadline for a call to a linked workload to be attempted.
 const LINKED_CALL_TIMEOUT_MIN: Duration = Duration::from_millis(1);
+/// The case of an error type that reports a failed call.
+const UNAVAILABLE_CASE: &str = "unavailable";
 
 /// A future for the result of a call to a linked workload: the encoded results, or an error message.
 pub type Answered = Pin<Box<dyn Future<Output = std::result::Result<Vec<u8>, String>> + Send>>;
@@ -24,6 +26,30 @@ pub trait Answer: Send + Sync {
     /// Calls a function with encoded parameters. `function` is the full name without the interface version.
     /// The caller waits at most `within`.
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered;
+
+    /// Like [`Answer::call`], for handlers that need more than the function's name.
+    #[doc(hidden)]
+    fn call_import(&self, function: Arc<ImportedFunction>, params: Vec<u8>, within: Duration) -> Answered {
+        self.call(function.full_name(), params, within)
+    }
+}
+
+/// A function of a linked interface.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct ImportedFunction {
+    /// The interface's name as the component imports it, including any version.
+    pub import: String,
+    /// The function's name within the interface.
+    pub name: String,
+    /// Whether the function returns a value.
+    pub has_results: bool,
+}
+
+impl ImportedFunction {
+    fn full_name(&self) -> String {
+        format!("{}.{}", strip_version(&self.import), self.name)
+    }
 }
 
 /// An interface that a component imports, and the handler for its calls.
@@ -89,18 +115,20 @@ fn link_interface(
         };
         if !ty.params().map(|(_, ty)| ty).chain(ty.results()).all(|ty| wit::is_serializable(&ty)) {
             return Err(Error::msg(format!(
-                "{function} passes a resource or stream, which cannot be sent over a link"
+                "{function} passes a resource or stream, which cannot be sent over a link or to a plugin"
             )));
         }
-        let handler = Arc::clone(&link.answer);
+        let (handler, has_results) = (Arc::clone(&link.answer), ty.results().len() > 0);
+        let function =
+            Arc::new(ImportedFunction { import: import.to_owned(), name: name.to_owned(), has_results });
         if ty.async_() {
             // The guest's other tasks keep running during the call.
-            let handler = Arc::new(TaskSpawningHandler(handler));
             linker.func_new_concurrent(name, move |store, ty, params, results| {
                 let (handler, function) = (Arc::clone(&handler), function.clone());
                 let timeout = store.with(|mut store| outbound_timeout(store.get()));
                 Box::pin(async move {
-                    call_linked_function(&*handler, function, &ty, params, results, timeout).await
+                    let send = |bytes| call_in_task(handler, Arc::clone(&function), bytes, timeout);
+                    call_linked_function(send, &function, &ty, params, results, timeout).await
                 })
             })?;
         } else {
@@ -108,7 +136,8 @@ fn link_interface(
                 let (handler, function) = (Arc::clone(&handler), function.clone());
                 let timeout = outbound_timeout(store.data());
                 Box::new(async move {
-                    call_linked_function(&*handler, function, &ty, params, results, timeout).await
+                    let send = |bytes| handler.call_import(Arc::clone(&function), bytes, timeout);
+                    call_linked_function(send, &function, &ty, params, results, timeout).await
                 })
             })?;
         }
@@ -116,30 +145,29 @@ fn link_interface(
     Ok(())
 }
 
-/// A wrapper that runs each call to a linked workload in a separate task. An async import is polled inside
-/// its guest's event loop, and the callee may be another guest. Without the separate task the two event loops
-/// would be nested, which makes wasmtime panic.
-struct TaskSpawningHandler(Arc<dyn Answer>);
-
-impl Answer for TaskSpawningHandler {
-    fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
-        let answer = Arc::clone(&self.0);
-        Box::pin(async move {
-            // Dropping this future aborts the task.
-            let mut tasks = JoinSet::new();
-            tasks.spawn(async move { answer.call(function, params, within).await });
-            match tasks.join_next().await {
-                Some(Ok(answer)) => answer,
-                Some(Err(error)) => Err(error.to_string()),
-                None => Err("the call was not started".to_owned()),
-            }
-        })
-    }
+/// Runs a call in a separate task. An async import is polled inside its guest's event loop, and the callee may be
+/// another guest. Without the separate task the two event loops would be nested, which makes wasmtime panic.
+fn call_in_task(
+    handler: Arc<dyn Answer>,
+    function: Arc<ImportedFunction>,
+    params: Vec<u8>,
+    within: Duration,
+) -> Answered {
+    Box::pin(async move {
+        // Dropping this future aborts the task.
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { handler.call_import(function, params, within).await });
+        match tasks.join_next().await {
+            Some(Ok(answer)) => answer,
+            Some(Err(error)) => Err(error.to_string()),
+            None => Err("the call was not started".to_owned()),
+        }
+    })
 }
 
 async fn call_linked_function(
-    handler: &dyn Answer,
-    function: String,
+    send: impl FnOnce(Vec<u8>) -> Answered,
+    function: &ImportedFunction,
     ty: &ComponentFunc,
     params: &[Val],
     results: &mut [Val],
@@ -153,24 +181,36 @@ async fn call_linked_function(
     let response = if timeout < LINKED_CALL_TIMEOUT_MIN {
         Err("no time is left before the deadline".to_owned())
     } else {
-        handler.call(function.clone(), bytes, timeout).await
+        send(bytes).await
     };
-    match response {
-        Ok(bytes) => {
-            let values = codec::decode(&bytes, &types)?;
-            results.iter_mut().zip(values).for_each(|(result, value)| *result = value);
-            Ok(())
+    let decode = |bytes: Vec<u8>| {
+        codec::decode(&bytes, &types).map_err(|error| format!("cannot decode the response: {error}"))
+    };
+    let values = response.and_then(decode).or_else(|reason| {
+        let reason = format!("the call to {} failed: {reason}", function.full_name());
+        failure_value(&types, &reason).map(|value| vec![value]).ok_or_else(|| Error::msg(reason))
+    })?;
+    results.iter_mut().zip(values).for_each(|(result, value)| *result = value);
+    Ok(())
+}
+
+/// Returns the result with which a function reports a failed call, or `None` if it has none and must trap. That is
+/// the error of a `result`, if the error is a string or has the case [`UNAVAILABLE_CASE`].
+fn failure_value(results: &[Type], reason: &str) -> Option<Val> {
+    let [Type::Result(result)] = results else { return None };
+    let reason = Val::String(reason.to_owned());
+    let error = match result.err()? {
+        Type::String => reason,
+        Type::Enum(cases) => Val::Enum(cases.names().find(|name| *name == UNAVAILABLE_CASE)?.to_owned()),
+        Type::Variant(variant) => {
+            let payload = match variant.cases().find(|case| case.name == UNAVAILABLE_CASE)?.ty {
+                None => None,
+                Some(Type::String) => Some(Box::new(reason)),
+                Some(_) => return None,
+            };
+            Val::Variant(UNAVAILABLE_CASE.to_owned(), payload)
         }
-        Err(reason) => {
-            let reason = format!("the call to {function} failed: {reason}");
-            match (&types[..], results) {
-                // A function that returns `result<_, string>` receives the error. Any other function traps.
-                ([Type::Result(ty)], [result]) if ty.err() == Some(Type::String) => {
-                    *result = Val::Result(Err(Some(Box::new(Val::String(reason)))));
-                    Ok(())
-                }
-                _ => Err(Error::msg(reason)),
-            }
-        }
-    }
+        _ => return None,
+    };
+    Some(Val::Result(Err(Some(Box::new(error)))))
 }
