@@ -1,12 +1,13 @@
 //! `job`: runs components to completion, and shows their status and output.
 
+mod files;
 pub(crate) mod input;
 pub(crate) mod json;
 pub(crate) mod submit;
 pub(crate) mod task_output;
 
 use crate::args::line::ExtensionFlags;
-use crate::args::{JobCancelArgs, JobCommand, JobGetArgs, JobLogsArgs, ListArgs};
+use crate::args::{JobCancelArgs, JobCommand, JobExtensionCommand, JobGetArgs, JobLogsArgs, ListArgs};
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::job_not_found_error;
 use crate::output::{self, Format, TextColour, cell, format_table};
@@ -17,10 +18,12 @@ use orbweave_api::job::{JobState, JobView, LotView};
 use orbweave_api::types::{NodeState, NodeView, Status};
 use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_core::job::ticket::{JobOptions, JobSpec};
+use orbweave_core::schedules::open_ticket;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::{Backoff, Hlc, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use task_output::print_task_outputs;
@@ -50,16 +53,32 @@ pub async fn run(
     }
 }
 
-/// Waits for a job to finish, and prints its result.
+/// Runs a `job` subcommand that was added after the first release.
+pub(crate) async fn run_extension(client: &Client, command: JobExtensionCommand) -> Result<(), Failure> {
+    let JobExtensionCommand::Files(args) = command;
+    let job = fetch_job(client, &args.name).await?;
+    ensure_task_exists(&job, args.task)?;
+    let files = files::fetch(client, &job, args.task, args.save_to.as_deref()).await?;
+    if args.save_to.is_none() || args.output.format == Format::Json {
+        files::print(&files, args.output.format)?;
+    }
+    ensure_output_is_complete(&job, args.task)
+}
+
+/// Waits for a job to finish, and prints its result. Saves its files if `save_to` is given.
 pub(crate) async fn wait_and_print_job_result(
     client: &Client,
     name: &WorkloadName,
     format: Format,
+    save_to: Option<&Path>,
 ) -> Result<(), Failure> {
     let job = wait_until_finished(client, name).await?;
     match format {
         Format::Json => json::print_job_json(client, &job).await?,
         Format::Text => print_task_outputs(client, &job, None).await?,
+    }
+    if save_to.is_some() {
+        files::fetch(client, &job, None, save_to).await?;
     }
     ensure_job_succeeded(&job)
 }
@@ -70,7 +89,7 @@ pub(crate) async fn fetch_job_ticket(
     name: &WorkloadName,
 ) -> Result<(Record, Arc<JobSpec>), Failure> {
     let ticket = client.get_bytes(&format!("/v1/jobs/{name}/ticket")).await?;
-    let ticket = Record::open(&ticket, status.mesh, &orbweave_trust::Strict).map_err(Failure::new)?;
+    let ticket = open_ticket(&ticket, status.mesh, &orbweave_trust::Strict).map_err(Failure::new)?;
     let spec = JobSpec::of(&ticket).map_err(Failure::new)?;
     Ok((ticket, spec))
 }
@@ -278,21 +297,31 @@ async fn show_job(client: &Client, args: JobGetArgs) -> Result<(), Failure> {
 
 async fn print_job_output(client: &Client, args: JobLogsArgs) -> Result<(), Failure> {
     let job = fetch_job(client, &args.name).await?;
-    if let Some(task) = args.task.filter(|task| *task >= job.tasks) {
+    ensure_task_exists(&job, args.task)?;
+    match args.output.format {
+        Format::Json => json::print_task_json_lines(client, &job, args.task).await?,
+        Format::Text => print_task_outputs(client, &job, args.task).await?,
+    }
+    ensure_output_is_complete(&job, args.task)
+}
+
+fn ensure_task_exists(job: &JobView, task: Option<u32>) -> Result<(), Failure> {
+    if let Some(task) = task.filter(|task| *task >= job.tasks) {
         return Err(Failure::new(format!(
             "{} has no task {task}: its tasks are numbered 0 to {}",
             job.name,
             job.tasks - 1
         )));
     }
-    match args.output.format {
-        Format::Json => json::print_task_json_lines(client, &job, args.task).await?,
-        Format::Text => print_task_outputs(client, &job, args.task).await?,
-    }
-    // Fail on incomplete output, so that a file it was redirected to can be trusted to be complete.
+    Ok(())
+}
+
+/// Fails if the output of the task `only`, or of any task, is missing, so that saved output can be trusted to be
+/// complete.
+fn ensure_output_is_complete(job: &JobView, only: Option<u32>) -> Result<(), Failure> {
     let mut ran = job.ends.iter().filter(|batch| batch.receipt.is_some());
     let (name, lacks_quorum) = (&job.name, job.answering as usize <= job.stewards.len() / 2);
-    let missing = match args.task {
+    let missing = match only {
         Some(task) if ran.any(|batch| (batch.tasks.0..batch.tasks.1).contains(&task)) => return Ok(()),
         Some(task) => format!("task {task} of {name}"),
         None if job.tasks_ran == job.tasks => return Ok(()),

@@ -9,11 +9,13 @@ mod open;
 pub(crate) mod replica;
 pub(crate) mod scratch;
 mod space;
+mod task;
 
 pub(crate) use assets::PackedAssets;
 pub use assets::{AssetsError, pack_files};
 pub(crate) use replica::ReplicaFiles;
 pub use space::FileSpace;
+pub use task::TaskFiles;
 
 use std::sync::Arc;
 

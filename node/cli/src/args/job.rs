@@ -111,7 +111,7 @@ pub struct JobRunArgs {
 }
 
 /// The flags of `orbweave job run` that were added after [`JobRunArgs`] was released.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct JobRunFlags {
     /// Run one task on a node that has this folder (`up --allow-folder`), once for each object whose name starts
     /// with PREFIX, with the object as standard input; only the output is transferred
@@ -123,6 +123,37 @@ pub(crate) struct JobRunFlags {
     /// Expected output per task, for planning across contacts [default: the last measurement, or 4Ki]
     #[arg(long, value_name = "SIZE", value_parser = parse_expected_output, conflicts_with = "file")]
     pub expect_output: Option<u64>,
+    /// Give each task an empty directory at this path, such as /out, and return the files that it writes there, up
+    /// to --max-output
+    #[arg(long, value_name = "PATH", conflicts_with = "file")]
+    pub output_dir: Option<String>,
+    /// Save the returned files in this local directory [default: the job's name]
+    #[arg(long, value_name = "DIR", conflicts_with = "detach")]
+    pub save_to: Option<PathBuf>,
+}
+
+/// Subcommands of `orbweave job` that were added after [`JobCommand`] was released.
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobExtensionCommand {
+    /// List or save the files that a job's tasks wrote to their output directory
+    Files(JobFilesArgs),
+}
+
+/// Arguments of `orbweave job files`.
+#[derive(Debug, Args)]
+pub(crate) struct JobFilesArgs {
+    /// Job name
+    pub name: WorkloadName,
+    /// Select only the files of the task with this index
+    #[arg(long, value_name = "N")]
+    pub task: Option<u32>,
+    /// Save the files in this directory, with a subdirectory per task if the job has several; existing files are
+    /// never replaced
+    #[arg(long, value_name = "DIR")]
+    pub save_to: Option<PathBuf>,
+    /// Output format
+    #[command(flatten)]
+    pub output: OutputArg,
 }
 
 impl JobRunArgs {
@@ -206,7 +237,7 @@ fn parse_expected_output(text: &str) -> Result<u64, String> {
     }
 }
 
-fn parse_env_var(text: &str) -> Result<(String, String), String> {
+pub(super) fn parse_env_var(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("write NAME=VALUE".to_owned()),

@@ -59,11 +59,37 @@ pub fn read(files: &[PathBuf], lines: Option<&Path>, tasks: u32) -> Result<Sourc
     };
     let text = text.map_err(|e| input_read_error(path, &e))?;
     let text = to_utf8_if_bom(text).map_err(|e| ManifestError { file: Some(path.to_owned()), ..e })?;
-    let lines: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+    let (lines, notes) = split_lines(text);
+    let name = if path == Path::new("-") { Path::new("standard input") } else { path };
+    notes.iter().for_each(|note| output::note(&format!("{}: {note}", name.display())));
     if lines.is_empty() {
         return Err(Failure::new(format!("{} has no lines, so there are no tasks", path.display())));
     }
     Ok(Source::Lines(lines))
+}
+
+/// Splits text into lines, which keep their endings. Also returns notes about lines that may surprise the user.
+///
+/// A line's index is its task's number, so blank lines are kept, and CR ends lines only in text without any LF.
+fn split_lines(mut text: Vec<u8>) -> (Vec<Vec<u8>>, Vec<String>) {
+    let mut notes = Vec::new();
+    let has_lone_cr = text.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
+    if has_lone_cr && text.contains(&b'\n') {
+        notes.push("line ends are mixed: only LF ends a line, and each CR stays in its task's input".to_owned());
+    } else if has_lone_cr {
+        text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+        notes.push("the line ends are carriage returns (CR); tasks read them as line feeds (LF)".to_owned());
+    }
+    let lines: Vec<Vec<u8>> = text.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
+    let mut blank = lines.iter().enumerate().filter(|(_, line)| line.trim_ascii().is_empty());
+    if let Some((first, _)) = blank.next() {
+        let more = match blank.count() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        notes.push(format!("blank lines also become tasks (line {}{more}): remove them to skip them", first + 1));
+    }
+    (lines, notes)
 }
 
 /// Converts text that starts with a byte-order mark to UTF-8 without the mark. Other input is unchanged,
@@ -275,6 +301,22 @@ mod tests {
     fn lines_without_a_mark_keep_every_byte() {
         let lines = [b"a\0\xfc\r\n".to_vec(), b"\xff\xfe\n".to_vec(), b"b\rc".to_vec()];
         assert_eq!(read_lines(&lines.concat()).unwrap(), lines);
+    }
+
+    #[test]
+    fn carriage_returns_end_lines_only_without_line_feeds_and_blank_lines_are_reported() {
+        let cases: [(&str, &[&str], &str); 5] = [
+            ("a\rb\r", &["a\n", "b\n"], "carriage returns"),
+            ("a\rb\nc", &["a\rb\n", "c"], "mixed"),
+            ("a\r\n\r\n \nb", &["a\r\n", "\r\n", " \n", "b"], "(line 2 and 1 more)"),
+            ("a\r\nb\r\n", &["a\r\n", "b\r\n"], ""),
+            ("a\r", &["a\r"], ""),
+        ];
+        for (text, expected, note) in cases {
+            let (lines, notes) = split_lines(text.into());
+            assert_eq!(lines, expected.iter().map(|line| line.as_bytes()).collect::<Vec<_>>());
+            assert!(notes.concat().contains(note) && notes.is_empty() == note.is_empty(), "{notes:?}");
+        }
     }
 
     #[test]

@@ -1,9 +1,11 @@
 //! `job run`: submits the jobs described by flags or by a manifest.
 
+pub(crate) mod template;
+
 use super::input::{self, UploadedInputs};
 use super::task_output::print_task_outputs;
 use super::{
-    ensure_job_succeeded, fetch_job, fetch_job_ticket, find_job, json, require_coordinator_quorum,
+    ensure_job_succeeded, fetch_job, fetch_job_ticket, files, find_job, json, require_coordinator_quorum,
     submit_job_ticket, unreachable_coordinators, wait_and_print_job_result, wait_until_finished,
 };
 use crate::args::{JobRunArgs, JobRunFlags};
@@ -22,11 +24,12 @@ use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::component::unmet::{self, Role};
 use orbweave_input::component::{Component, fit};
 use orbweave_input::manifest::jobs::Job;
-use orbweave_model::uses::input_folder_labels;
+use orbweave_model::uses::{EXTENSIONS_LABEL, input_folder_labels};
 use orbweave_model::{NodeId, Resources, Wall, WorkloadName, limit};
 use orbweave_scheduler::rank;
 use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Number of random hexadecimal digits appended to the component's name to form a job name.
@@ -75,7 +78,17 @@ pub async fn run(
     };
     unmet::other_version(&submitter.node_status.version).iter().for_each(|text| output::note(text));
     let format = args.output.format;
-    if let Some(job) = args.job() {
+    let save_to = submitter.flags.save_to.as_ref();
+    let no_files_error = |fix: &str| {
+        Failure::new("--save-to is set, but no output directory is declared").fix(fix).code(EXIT_USAGE)
+    };
+    if let Some(mut job) = args.job() {
+        let output_dir = submitter.flags.output_dir.as_deref();
+        match output_dir {
+            Some(dir) => job.mount_output_dir(dir).map_err(|why| Failure::new(why).code(EXIT_USAGE))?,
+            None if save_to.is_some() => return Err(no_files_error("add --output-dir PATH, such as /out")),
+            None => {}
+        }
         let program = match args.component {
             Some(_) => None,
             None => {
@@ -89,15 +102,22 @@ pub async fn run(
                 )
             }
         };
-        let name = submitter.submit(args.name, &job, program).await?;
+        let name = submitter.submit(args.name, &job, program, output_dir).await?;
+        let save_to = output_dir.map(|_| save_to.cloned().unwrap_or_else(|| name.as_str().into()));
         return match (args.detach, format) {
-            (false, _) => wait_and_print_job_result(client, &name, format).await,
+            (false, _) => wait_and_print_job_result(client, &name, format, save_to.as_deref()).await,
             (true, Format::Text) => output::print(&format!("{name}\n")),
             (true, Format::Json) => output::print_json(&fetch_job(client, &name).await?),
         };
     }
     let path = args.file.unwrap_or_default();
-    let (jobs, base_dir) = manifests::read_jobs(&path, args.expand_env)?;
+    let (jobs, output_dirs, base_dir) = manifests::read_jobs_and_output_dirs(&path, args.expand_env)?;
+    if save_to.is_some() && output_dirs.is_empty() {
+        return Err(no_files_error("add `outputDir: /out` to a job of the manifest"));
+    }
+    let prefix = format!("{}-", args.name.as_ref().unwrap_or(&jobs.metadata.name));
+    let output_dir =
+        |name: &WorkloadName| output_dirs.get(name.as_str().strip_prefix(&prefix)?).map(String::as_str);
     let jobs = jobs.in_order(args.name).map_err(|mut e| {
         e.file = Some(path);
         e
@@ -113,7 +133,7 @@ pub async fn run(
         programs.insert(job.component.clone(), program);
     }
     for ((name, job), program) in jobs.iter().zip(packed) {
-        submitter.submit(Some(name.clone()), job, Some(program)).await?;
+        submitter.submit(Some(name.clone()), job, Some(program), output_dir(name)).await?;
         if args.detach && format == Format::Text {
             output::print(&format!("{name}\n"))?;
         }
@@ -142,6 +162,10 @@ pub async fn run(
             }
         }
     }
+    for job in views.iter().filter(|job| output_dir(&job.name).is_some()) {
+        let dir: PathBuf = save_to.cloned().unwrap_or_default().join(job.name.as_str());
+        files::fetch(client, job, None, Some(&dir)).await?;
+    }
     views.iter().try_for_each(ensure_job_succeeded)
 }
 
@@ -161,6 +185,10 @@ impl JobSubmitter<'_> {
             ))
             .fix("build the component as a command, or deploy it as a service with `orbweave deploy`"));
         }
+        if self.flags.output_dir.is_some() && !component.interfaces.imports("wasi:filesystem/preopens") {
+            let problem = format!("{} cannot write files: it does not import wasi:filesystem", path.display());
+            return Err(Failure::new(problem).fix("remove --output-dir"));
+        }
         unmet::check_granted(&component, Role::Job, &fit::granted(&job.uses))
             .and_then(|()| fit::idle_uses(&component.interfaces, &job.uses))
             .map_err(|failure| failure.about(path.display()))?;
@@ -177,8 +205,9 @@ impl JobSubmitter<'_> {
         name: Option<WorkloadName>,
         job: &Job,
         program: Option<Component>,
+        output_dir: Option<&str>,
     ) -> Result<WorkloadName, Failure> {
-        let (client, status, has_explicit_name) = (self.client, &self.node_status, name.is_some());
+        let has_explicit_name = name.is_some();
         if let Some(name) = &name
             && self.job_exists(name).await?
         {
@@ -188,8 +217,21 @@ impl JobSubmitter<'_> {
             Some(program) => program,
             None => self.load_job_component(job, None).await?,
         };
-        let component = job_name_prefix(&program.name);
-        let name = name.map_or_else(|| generate_job_name(&component), Ok)?;
+        let name = name.map_or_else(|| generate_job_name(&job_name_prefix(&program.name)), Ok)?;
+        let described = self.describe(&name, has_explicit_name, job, &program, output_dir).await?;
+        self.send(name, has_explicit_name, described).await
+    }
+
+    /// Uploads a job's component and input, and returns the content of its ticket.
+    async fn describe(
+        &self,
+        name: &WorkloadName,
+        has_explicit_name: bool,
+        job: &Job,
+        program: &Component,
+        output_dir: Option<&str>,
+    ) -> Result<(JobSpec, JobOptions), Failure> {
+        let (client, status, component) = (self.client, &self.node_status, job_name_prefix(&program.name));
         let source = match &job.from {
             Some(from) => Some(self.resolve_source_job(from).await?),
             None => None,
@@ -222,6 +264,9 @@ impl JobSubmitter<'_> {
                     .fix("remove a condition from --requires")
             })?;
         }
+        if output_dir.is_some() {
+            requires.and(EXTENSIONS_LABEL).map_err(fit::too_many_conditions)?;
+        }
         let spec = JobSpec {
             release: signed.into(),
             args: job.args.clone(),
@@ -240,7 +285,7 @@ impl JobSubmitter<'_> {
             task_ms: job.time.millis(),
             deadline: Wall(output::now_ms()) + job.deadline.0,
             retries: job.retries,
-            stewards: select_coordinators(&name, (!has_explicit_name).then_some(status.node), &self.nodes),
+            stewards: select_coordinators(name, (!has_explicit_name).then_some(status.node), &self.nodes),
             cancelled: false,
             source: source.map(|(source, _)| source),
         };
@@ -250,10 +295,22 @@ impl JobSubmitter<'_> {
         let mut options = JobOptions::default();
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
+        options.uses.iter_mut().for_each(|uses| uses.output_dir = output_dir.map(str::to_owned));
         options.expected_task_ms = self.flags.expect_time.map(|time| time.millis());
         options.expected_output_bytes = self.flags.expect_output;
         options.input_folder.clone_from(&self.flags.input_folder);
-        submit_job_ticket(client, &self.operator_key, status, &name, (&spec, &options)).await?;
+        Ok((spec, options))
+    }
+
+    /// Signs and submits a job's ticket, and returns the job's name.
+    async fn send(
+        &self,
+        name: WorkloadName,
+        has_explicit_name: bool,
+        (spec, options): (JobSpec, JobOptions),
+    ) -> Result<WorkloadName, Failure> {
+        let (client, tasks) = (self.client, spec.tasks);
+        submit_job_ticket(client, &self.operator_key, &self.node_status, &name, (&spec, &options)).await?;
         // Another client may have submitted the same name concurrently. Its deadline would differ from ours.
         let accepted = if has_explicit_name { find_job(client, &name).await.ok().flatten() } else { None };
         if accepted.is_some_and(|job| job.deadline_ms != spec.deadline.0) {

@@ -43,13 +43,38 @@ pub async fn read_batch_output(
     receipt: &ReceiptView,
     mut on_part: impl FnMut(u32, Part<'_>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    let on_item = |task: u32, item: BatchItem<'_>| match item {
+        BatchItem::Part(part) => on_part(task, part),
+        BatchItem::Files(_) => Ok(()),
+    };
+    read_batch_items(client, job, batch, receipt, on_item).await
+}
+
+/// An item in the output of a batch.
+pub enum BatchItem<'a> {
+    /// A chunk of a task's standard streams, or the task's end.
+    Part(Part<'a>),
+    /// A chunk of the archive of a task's files.
+    Files(&'a [u8]),
+}
+
+/// Like [`read_batch_output`], but includes the tasks' files.
+pub async fn read_batch_items(
+    client: &Client,
+    job: &JobView,
+    batch: &LotView,
+    receipt: &ReceiptView,
+    mut on_item: impl FnMut(u32, BatchItem<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut chunks = client.get_pieces(&format!("/v1/jobs/{}/outputs/{}", job.name, batch.lot)).await?;
     let (mut reader, mut hasher, mut task) = (Reader::default(), blake3::Hasher::new(), batch.tasks.0);
     while let Some(chunk) = chunks.next().await? {
         hasher.update(&chunk);
         let mut rest = &chunk[..];
         loop {
-            let (length, part) = reader.feed(rest).map_err(Failure::new)?;
+            let mut files = None;
+            let (length, part) = reader.feed_with_files(rest, &mut files).map_err(Failure::new)?;
+            files.into_iter().try_for_each(|chunk| on_item(task, BatchItem::Files(chunk)))?;
             rest = &rest[length..];
             let Some(part) = part else {
                 if rest.is_empty() {
@@ -58,7 +83,7 @@ pub async fn read_batch_output(
                 continue;
             };
             let is_end = matches!(part, Part::End(_));
-            on_part(task, part)?;
+            on_item(task, BatchItem::Part(part))?;
             task = task.saturating_add(u32::from(is_end));
         }
     }
@@ -67,7 +92,7 @@ pub async fn read_batch_output(
     if Hash(*hasher.finalize().as_bytes()) != receipt.output || task != batch.tasks.1 {
         let tasks = format_task_range(batch.tasks);
         return Err(Failure::new(format!(
-            "the printed output of {tasks} does not match the checksum signed by the node that produced the \
+            "the output of {tasks} does not match the checksum signed by the node that produced the \
              output"
         ))
         .fix("do not rely on this output: query another node, with --dir or --admin"));

@@ -139,7 +139,9 @@ impl JobOptions {
             return (PACK_BYTES_MAX, PACK_BYTES_MAX);
         };
         let each = each.min(OUTPUTS_BYTES_MAX);
-        let all = each.saturating_mul(2).saturating_mul(tasks).saturating_add(PACK_BYTES_MAX);
+        let has_files = self.uses.as_ref().is_some_and(|uses| uses.output_dir.is_some());
+        let outputs = 2 + u64::from(has_files);
+        let all = each.saturating_mul(outputs).saturating_mul(tasks).saturating_add(PACK_BYTES_MAX);
         (each, all.min(OUTPUTS_BYTES_MAX))
     }
 }

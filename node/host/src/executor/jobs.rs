@@ -1,5 +1,6 @@
 //! The job executor: fetches a batch's component and input, runs its tasks, and stores their output.
 
+mod files;
 mod folder;
 mod input;
 mod output;
@@ -11,6 +12,7 @@ use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::secrets::{self, SecretsHandle};
 use bytes::Bytes;
+use files::ReturnedFiles;
 use folder::InputFolder;
 use futures::StreamExt;
 use input::TaskInput;
@@ -24,9 +26,9 @@ use orbweave_model::WorkloadName;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
 use orbweave_wasm::{
-    CallError, HostBindings, InstanceLimits, Output, OutputError, Program, Runtime, Service, Stdio, Written,
+    CallError, HostBindings, InstanceLimits, Output, OutputError, Program, Runtime, Service, Stdio, TaskFiles,
 };
-use output::{BatchOutputFile, OutputLimitExceeded};
+use output::{BatchOutputFile, OutputLimitExceeded, TaskData};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -261,20 +263,21 @@ impl RunningBatch<'_> {
     }
 
     /// Runs a task once, and returns its outcome and output streams. An incomplete output is discarded.
-    async fn run_attempt(
-        &self,
-        number: u32,
-        input: &TaskInput,
-    ) -> Result<(TaskOutput, [Written; 2]), String> {
+    async fn run_attempt(&self, number: u32, input: &TaskInput) -> Result<(TaskOutput, TaskData), String> {
         let batch = self.batch;
+        let files_error = |error: std::io::Error| format!("cannot store the files of task {number}: {error}");
+        let task_files = match batch.uses.output_dir {
+            Some(_) => Some(self.service.create_task_files().await.map_err(files_error)?),
+            None => None,
+        };
         let output =
             || Output::in_folder(&self.spill_dir, batch.output_bytes_max, OUTPUT_IN_MEMORY_BYTES_MAX);
         let (stdout, stderr) = (output(), output());
         let (result, object) = if let Some(folder) = &self.input_folder {
-            self.run_per_object(number, folder, [&stdout, &stderr]).await
+            self.run_per_object(number, folder, [&stdout, &stderr], task_files.as_ref()).await
         } else {
             let (stdin, read_failure) = input.open(&self.context.net);
-            let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
+            let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone()).with_files(task_files.clone());
             let result = self.service.run_with(self.program(number), stdio, batch.task_time).await;
             if let Some(why) = read_failure.get() {
                 return Err(format!("cannot read all input of task {number}: {why}"));
@@ -296,9 +299,19 @@ impl RunningBatch<'_> {
         if let (Some(folder), Some(object)) = (&self.input_folder, object) {
             failure = failure.map(|why| folder.failure_at(&object, &why));
         }
+        let mut files = None;
+        if let (None, Some(task_files), Some(dir)) = (&failure, task_files, batch.uses.output_dir.clone()) {
+            let bytes_max = batch.output_bytes_max;
+            let collect = tokio::task::spawn_blocking(move || ReturnedFiles::collect(task_files, &dir, bytes_max));
+            match collect.await.map_err(|e| e.to_string())?.map_err(files_error)? {
+                Ok(collected) => files = Some(collected),
+                Err(why) => failure = Some(why),
+            }
+        }
         let status = result.ok().filter(|_| failure.is_none());
         let end = TaskOutput { status, failure, ..TaskOutput::default() };
-        Ok((end, [stdout, stderr].map(|output| output.finish().unwrap_or_default())))
+        let streams = [stdout, stderr].map(|output| output.finish().unwrap_or_default());
+        Ok((end, TaskData { streams, files }))
     }
 
     /// Runs the program once per object of the folder, until a run fails. The runs share the task's outputs
@@ -308,6 +321,7 @@ impl RunningBatch<'_> {
         number: u32,
         folder: &InputFolder,
         [stdout, stderr]: [&Output; 2],
+        task_files: Option<&TaskFiles>,
     ) -> (Result<i32, String>, Option<String>) {
         let (batch, started) = (self.batch, Instant::now());
         let time_left = || batch.task_time.saturating_sub(started.elapsed());
@@ -323,7 +337,7 @@ impl RunningBatch<'_> {
                 let (stdin, read_failure) = opened.map_err(|_| timed_out())??;
                 let mut program = self.program(number);
                 program.env.push((OBJECT_NAME_ENV_VAR.to_owned(), name.clone()));
-                let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone());
+                let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone()).with_files(task_files.cloned());
                 let result = self.service.run_with(program, stdio, time_left()).await;
                 match (read_failure.get(), result) {
                     (Some(why), _) => Err(format!("cannot read all of it: {why}")),
@@ -356,7 +370,7 @@ impl RunningBatch<'_> {
         &self,
         number: u32,
         end: TaskOutput,
-        outputs: [Written; 2],
+        outputs: TaskData,
     ) -> Result<bool, String> {
         let (pack, total_max) = (Arc::clone(&self.combined_output_file), self.batch.outputs_bytes_max);
         let append = move || {
@@ -365,7 +379,7 @@ impl RunningBatch<'_> {
             let Err(OutputLimitExceeded) = added else { return Ok(end.succeeded()) };
             let failure = Some(batch_output_limit_message(total_max));
             let end = TaskOutput { failure, runs: end.runs, ..TaskOutput::default() };
-            pack.append_task_output(number, &end, Default::default()).map(|_| false)
+            pack.append_task_output(number, &end, TaskData::default()).map(|_| false)
         };
         // A large output is copied from file to file, which blocks.
         let added: std::io::Result<bool> =

@@ -8,6 +8,7 @@ pub mod jobs;
 pub mod leases;
 mod links;
 pub mod messaging;
+mod program;
 pub mod reclaim;
 
 pub use compiling::CompileOptions;
@@ -25,6 +26,7 @@ use orbweave_api::log::LogEntry;
 use orbweave_api::types;
 use orbweave_core::io::Start;
 use orbweave_core::{ExecutorEvent, Input};
+use orbweave_input::manifest::extensions::program::take_arguments;
 use orbweave_model::uses::Uses;
 use orbweave_model::{Hash, InstanceId, NodeId};
 use orbweave_net::Net;
@@ -33,6 +35,7 @@ use orbweave_trust::Release;
 use orbweave_wasm::{
     Data, HostBindings, InstanceLimits, Loaded, LogChunkSink, LogStream, Providers, Runtime, Service,
 };
+use program::ProgramSlots;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,6 +75,7 @@ pub struct Executor {
     instance_tasks: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
     exclusive_instances: ExclusiveInstances,
     guest_messaging: Messages,
+    program_slots: ProgramSlots,
 }
 
 /// The shared resources and grants that an instance is started with.
@@ -90,6 +94,7 @@ impl Executor {
             instance_tasks: BTreeMap::new(),
             exclusive_instances: exclusive,
             guest_messaging: messages,
+            program_slots: ProgramSlots::default(),
         }
     }
 
@@ -114,9 +119,13 @@ impl Executor {
     }
 
     /// Starts an instance of a locally stored component, with access to the resources in `uses`.
-    pub fn start(&mut self, start: Start, uses: Arc<Uses>) {
+    pub fn start(&mut self, mut start: Start, uses: Arc<Uses>) {
         self.instance_tasks.retain(|_, (task, _)| !task.is_finished());
         let instance = start.instance;
+        let slot = (&start.workload, start.slot);
+        let program = take_arguments(&mut start.env).map(|arguments| {
+            arguments.map(|arguments| self.program_slots.create_instance(slot, instance, arguments))
+        });
         let (runtime, handle) = (Arc::clone(&self.runtime), self.context.clone());
         let running = self.exclusive_instances.clone();
         // Grant before compiling, because a later record may have changed the grants by the time compilation
@@ -127,24 +136,27 @@ impl Executor {
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
             let (workload, path) = (start.workload.clone(), start.health.clone());
-            let reason = match start_instance(&runtime, &handle, start, &stopped, &resources).await {
-                Ok(service) => {
-                    report_event(&handle, instance, ExecutorEvent::Running).await;
-                    let Some(path) = path else { return };
-                    let reason = health::monitor_until_failure(&service, &workload, &path).await;
-                    handle.local_replicas.unregister_replica(instance);
-                    reason
+            let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
+            let reason = match (start_instance(&runtime, &handle, start, &stopped, &resources).await, program) {
+                (Ok(service), Ok(Some(program))) => {
+                    program.run(&service, &handle.providers, report_running()).await
                 }
-                Err(reason) => reason,
+                (Ok(service), Ok(None)) => {
+                    report_running().await;
+                    let Some(path) = path else { return };
+                    health::monitor_until_failure(&service, &workload, &path).await
+                }
+                (Err(reason), _) | (_, Err(reason)) => reason,
             };
+            handle.local_replicas.unregister_replica(instance);
             running.stop(instance);
             report_event(&handle, instance, ExecutorEvent::Failed { reason }).await;
         });
         self.instance_tasks.insert(instance, (task.abort_handle(), stop));
     }
 
-    /// Stops an instance. Calls in progress run to completion, except those of exclusive work, which are
-    /// aborted because another node may start running that work immediately.
+    /// Stops an instance. A program stops immediately. Calls in progress run to completion, except those of
+    /// exclusive work, which are aborted because another node may start running that work immediately.
     pub fn stop(&mut self, instance: InstanceId) {
         if let Some((task, stop)) = self.instance_tasks.remove(&instance) {
             stop.store(true, Ordering::SeqCst);
@@ -239,13 +251,15 @@ async fn start_instance(
         let (inbox, workload) = (handle.actor.inbox().clone(), start.workload.clone());
         Arc::new(SlotStoreHandle { inbox, workload, slot: start.slot }) as Arc<dyn Data>
     });
-    let links = links::create_links(&handle.ingress, &start.links);
+    let mut links = links::create_links(&handle.ingress, &start.links);
+    links.extend(handle.providers.plugin_links(start.workload.as_str(), uses));
     let mut bindings = HostBindings::default();
     (bindings.links, bindings.data) = (&links, data);
     // The node authorizes topics for each message, because the permissions can change while the instance
     // runs.
     bindings.messaging = Some(messages.for_workload(&start.workload));
     bindings.providers = providers.clone();
+    bindings.stubs_unknown_imports = uses.stubs_unknown_imports == Some(true);
     let pins = secrets::acquire_replica_secrets(&handle.secrets, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)

@@ -1,7 +1,7 @@
 //! Checks that a component is compatible with its manifest.
 
 use super::Component;
-use super::interfaces::Interfaces;
+use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
 use super::unmet::{self, Role};
 use crate::manifest::{ManifestFile, Messages, Uses};
 use orbweave_failure::Failure;
@@ -27,6 +27,7 @@ pub fn check(
     let (spec, interfaces) = (&file.manifest.spec, &component.interfaces);
     let (manifest, path) = (manifest.display(), file.component());
     let path = path.display();
+    let is_program = file.extensions().is_program;
     let http_field = match spec {
         spec if spec.route.is_some() => Some("spec.route"),
         spec => spec.health.as_ref().map(|_| "spec.health"),
@@ -34,14 +35,20 @@ pub fn check(
     if let Some(field) = http_field
         && let Some((why, fix)) = interfaces.unroutable()
     {
+        let fix = if is_program { "remove that field: the program then runs as a service without it" } else { fix };
         return Err(Failure::new(format!("{manifest}: {field} is set for {path}, but {why}")).fix(fix));
     }
-    if interfaces.is_command() && interfaces.exports.len() == 1 {
+    if !is_program && !file.extensions().args.is_empty() {
         return Err(Failure::new(format!(
-            "{manifest}: spec.component names {path}, which is a command that runs to completion and \
-             handles no requests"
+            "{manifest}: spec.args is set, but {path} is not a program: it must export only wasi:cli/run"
         ))
-        .fix(format!("run the component with `orbweave job run {path}`")));
+        .fix("pass the values in `env` or `uses.config` instead"));
+    }
+    if is_program && file.extensions().reuse.limits().is_some() {
+        return Err(Failure::new(format!(
+            "{manifest}: spec.reuse is set, but {path} is a program, which runs in a single instance"
+        ))
+        .fix("remove that field"));
     }
     if let Some(link) = spec.links.first().filter(|_| spec.partition.is_fenced()) {
         let other = &link.workload;
@@ -68,14 +75,26 @@ pub fn check(
         ))
         .fix(format!("the component imports {}", interfaces.imports_in_words())));
     }
+    let is_linked = |name: &&String| spec.links.iter().any(|link| link.import.0.split('@').next() == Some(name.as_str()));
+    if let Some(import) = plugins.iter().find(is_linked) {
+        return Err(Failure::new(format!("{manifest}: both spec.links and spec.uses.plugins name {import}"))
+            .fix("remove it from one of them"));
+    }
     let links: Vec<&str> =
         spec.links.iter().map(|link| &link.import.0).chain(plugins).map(String::as_str).collect();
     // Only exclusive work can be unfenced.
     let exclusive = is_exclusive || spec.partition.is_fenced() || spec.partition.unfenced;
     let mut granted = granted(&spec.uses);
     granted.extend((!spec.messages.is_empty()).then_some(Lacking::Topics));
-    unmet::check_granted(component, Role::Service { links: &links, exclusive }, &granted)
-        .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
+    let role = Role::Service { links: &links, exclusive };
+    if file.extensions().stub_unknown_imports {
+        for note in unmet::describe_stubs(component, role, &granted)? {
+            crate::words::note(&format!("{}: {note}", file.manifest.metadata.name));
+        }
+    } else {
+        unmet::check_granted(component, role, &granted)
+            .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
+    }
     if exclusive && spec.uses.keyvalue.contains_key("default") {
         return Err(Failure::new(format!(
             "{manifest}: spec.uses.keyvalue names the store `default`, which is reserved for an exclusive \
@@ -137,11 +156,11 @@ pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
         }
     }
     let granted: [(&str, bool, &[&str]); 7] = [
-        ("secrets", uses.secrets.values().all(|secret| !secret.hosts.is_empty()), &["wasi:config/store"]),
-        ("config", uses.config.is_empty(), &["wasi:config/store"]),
+        ("secrets", uses.secrets.values().all(|secret| !secret.hosts.is_empty()), CONFIG_INTERFACES),
+        ("config", uses.config.is_empty(), CONFIG_INTERFACES),
         ("http", uses.http.is_empty(), &["wasi:http/outgoing-handler", "wasi:http/client"]),
         ("tcp", uses.tcp.is_empty(), &["wasi:sockets/tcp", "wasi:sockets/types"]),
-        ("keyvalue", uses.keyvalue.is_empty(), &["wasi:keyvalue/store"]),
+        ("keyvalue", uses.keyvalue.is_empty(), KEYVALUE_INTERFACES),
         ("blobstore", uses.blobstore.is_empty(), &["wasi:blobstore/blobstore"]),
         ("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
     ];

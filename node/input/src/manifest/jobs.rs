@@ -1,12 +1,16 @@
 //! Jobs manifests, which describe several jobs that can read each other's output.
 
+use super::de;
 use super::error::ManifestError;
 use super::field::{self, EnvValue};
+use super::files::FileSource;
 use super::quantity::{Cpu, Memory, Span};
+use super::tree::YamlNode;
 use super::types::ApiVersion;
 use super::uses::Uses;
 use crate::location::source;
-use orbweave_core::job::ticket::{LOT_MAX, LOTS_MAX, OUTPUTS_BYTES_MAX};
+use orbweave_core::job::ticket::{LOT_MAX, LOTS_MAX, OUTPUTS_BYTES_MAX, PACK_BYTES_MAX};
+use orbweave_model::uses::{FILES_MAX, is_guest_path, lies_in};
 use orbweave_model::{Selector, WorkloadName, limit};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -18,6 +22,9 @@ use std::time::Duration;
 
 /// Maximum number of retries of a failed task.
 pub const RETRIES_MAX: u32 = 100;
+/// Scratch space that an output directory has beyond the output limit. A task that writes too much then fails
+/// with a reason, even if it ignores write errors.
+const OUTPUT_DIR_SLACK_BYTES: u64 = 64 << 20;
 
 /// A group of jobs that are submitted together.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
@@ -121,6 +128,42 @@ pub struct Job {
     pub retries: u32,
 }
 
+/// The fields of a job that [`Job`] lacks.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct JobExtensions {
+    /// An absolute path in the guest, such as `/out`. The files that a task writes there are returned.
+    #[serde(default)]
+    output_dir: Option<String>,
+}
+
+/// The output directory of each job that has one, by the job's key in its manifest.
+#[doc(hidden)]
+pub type OutputDirs = BTreeMap<String, String>;
+
+/// Deserializes jobs with `parse`, and mounts the directories that their `outputDir` fields name.
+pub(super) fn parse_with_output_dirs(
+    tree: &mut YamlNode,
+    parse: fn(&YamlNode) -> Result<Jobs, ManifestError>,
+) -> Result<(Jobs, OutputDirs), ManifestError> {
+    let mut declared = BTreeMap::new();
+    let entries = tree.get_mut("spec").and_then(|spec| spec.get_mut("jobs"));
+    for (name, job) in entries.into_iter().flat_map(YamlNode::entries_mut) {
+        let (field, position) = (format!("spec.jobs.{name}"), job.position);
+        let extensions: JobExtensions = de::deserialize_node(&job.split_off(&["outputDir"]))
+            .map_err(|error| error.with_field_prefix(&field, position))?;
+        declared.extend(extensions.output_dir.map(|dir| (name.to_owned(), (dir, field, position))));
+    }
+    let (mut jobs, mut dirs) = (parse(tree)?, OutputDirs::new());
+    for (name, job) in &mut jobs.spec.jobs {
+        let Some((name, (dir, field, position))) = declared.remove_entry(name.as_str()) else { continue };
+        job.mount_output_dir(&dir)
+            .map_err(|why| ManifestError::new(why).with_field_prefix(&format!("{field}.outputDir"), position))?;
+        dirs.insert(name, dir);
+    }
+    Ok((jobs, dirs))
+}
+
 /// The maximum number of bytes that a task may write to each of its outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MaxOutput(pub u64);
@@ -215,6 +258,26 @@ impl Job {
             lines: self.lines.as_ref().map(|path| dir.join(path)),
             ..self.clone()
         }
+    }
+
+    /// Adds a scratch directory at the guest path `dir`, large enough for the files that a task may return.
+    #[doc(hidden)]
+    pub fn mount_output_dir(&mut self, dir: &str) -> Result<(), String> {
+        let files = &mut self.uses.files;
+        if !is_guest_path(dir) {
+            return Err("the output directory is a path in the guest: write an absolute path, such as /out, \
+                        without `..` or a trailing slash"
+                .to_owned());
+        }
+        if let Some(path) = files.keys().find(|path| lies_in(path, dir)) {
+            return Err(format!("`uses.files` mounts {path} in the output directory: remove or move that entry"));
+        }
+        if files.len() >= FILES_MAX {
+            return Err(format!("the output directory is one of at most {FILES_MAX} mounts: shorten `uses.files`"));
+        }
+        let bytes = self.max_output.map_or(PACK_BYTES_MAX, |max| max.0).saturating_add(OUTPUT_DIR_SLACK_BYTES);
+        files.insert(dir.to_owned(), FileSource::Scratch(Memory(bytes)));
+        Ok(())
     }
 
     /// Returns an error message if the job sets fields that cannot be used together.

@@ -1,6 +1,7 @@
 //! The output of a batch: a pack of its tasks' outputs. The pack grows on disk as tasks finish, and is then
 //! streamed into the blob store, so that only a few chunks are in memory at a time.
 
+use super::files::ReturnedFiles;
 use crate::disk::check_free_space;
 use bytes::Bytes;
 use futures::stream;
@@ -36,6 +37,13 @@ pub struct BatchOutputFile {
     bytes_max: u64,
 }
 
+/// The standard output, standard error and files of one task.
+#[derive(Default)]
+pub struct TaskData {
+    pub streams: [Written; 2],
+    pub files: Option<ReturnedFiles>,
+}
+
 /// Error indicating that a batch's tasks exceeded their total output limit.
 pub struct OutputLimitExceeded;
 
@@ -57,21 +65,27 @@ impl BatchOutputFile {
         &mut self,
         task: u32,
         end: &TaskOutput,
-        outputs: [Written; 2],
+        outputs: TaskData,
     ) -> io::Result<Result<(), OutputLimitExceeded>> {
-        let [mut stdout, mut stderr] = outputs;
-        let (start, written) = (self.written_bytes, stdout.len().saturating_add(stderr.len()));
+        let TaskData { streams: [mut stdout, mut stderr], files } = outputs;
+        let archive_bytes = files.as_ref().map_or(0, ReturnedFiles::archive_bytes);
+        let start = self.written_bytes;
+        let written = stdout.len().saturating_add(stderr.len()).saturating_add(archive_bytes);
         if written > 0 && start.saturating_add(written) > self.bytes_max {
             return Ok(Err(OutputLimitExceeded));
         }
-        let frame = Frame::new(end, stdout.len(), stderr.len());
+        if archive_bytes > BATCH_OUTPUT_IN_MEMORY_BYTES_MAX as u64 {
+            check_free_space(&self.spill_dir, archive_bytes).map_err(io::Error::other)?;
+        }
+        let frame = Frame::with_files(end, stdout.len(), stderr.len(), archive_bytes);
         self.file.seek(SeekFrom::Start(start))?;
         self.file.write_all(&frame.before)?;
         io::copy(&mut stdout, &mut self.file)?;
         self.file.write_all(&frame.between)?;
         io::copy(&mut stderr, &mut self.file)?;
         self.file.write_all(&frame.after)?;
-        self.written_bytes = start + frame.bytes(stdout.len(), stderr.len());
+        files.iter().try_for_each(|files| files.write_archive(&mut self.file))?;
+        self.written_bytes = start + frame.bytes(stdout.len(), stderr.len()) + archive_bytes;
         self.range_by_task.insert(task, start..self.written_bytes);
         Ok(Ok(()))
     }
