@@ -12,3 +12,4 @@ pub(crate) mod logging;
 pub(crate) mod messaging;
 pub(crate) mod response_body;
 pub(crate) mod sockets;
+pub(crate) mod stubs;

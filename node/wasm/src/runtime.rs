@@ -4,7 +4,7 @@ use crate::cache::CacheDirs;
 use crate::compile::loaded::Loaded;
 use crate::compile::loader::{CodeLoader, LoadRequest, run_blocking};
 use crate::component::exports::ExportTable;
-use crate::component::imports;
+use crate::component::{imports, release_candidate};
 use crate::component::outline::ComponentSummary;
 use crate::config::{InstanceLimits, RuntimeConfig};
 use crate::cpu::fair::FairThreadPool;
@@ -13,7 +13,7 @@ use crate::error::{LoadError, RuntimeError, StartError};
 use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
 use crate::host::engines::{EngineWithLinker, WasmtimeEngines};
-use crate::host::{linker, links};
+use crate::host::{linker, links, stubs};
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
 use crate::limit;
@@ -73,6 +73,7 @@ impl Runtime {
             concurrent_instances_max: instances,
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
+                instance_pools: Default::default(),
                 socket_permits: sockets::new_socket_semaphore(),
                 guest_thread_pool: FairThreadPool::start(cores).map_err(RuntimeError::Thread)?,
                 epoch_ticker: EpochTicker::start(&hosts.non_concurrent_engine().engine)
@@ -99,7 +100,13 @@ impl Runtime {
         if let Some(packed) = assets.clone() {
             code = run_blocking(hash, move || Hash::of(packed.bytes_without_assets())).await?;
         }
-        let wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::bytes_without_assets);
+        let mut wasm = assets.as_ref().map_or(component.bytes(), PackedAssets::bytes_without_assets);
+        let renamed;
+        if !outline.release_candidate_hyphens.is_empty() {
+            let bytes = release_candidate::rename(wasm, &outline.release_candidate_hyphens);
+            (code, renamed) = run_blocking(hash, move || (Hash::of(&bytes), bytes)).await?;
+            wasm = &renamed;
+        }
         let request = LoadRequest { cache_key: code_cache_key(&code, host), component_hash: hash, wasm };
         let engine = host.engine.clone();
         let ((component, bytes), from_cache) =
@@ -117,10 +124,14 @@ impl Runtime {
         })
     }
 
-    /// Waits until no guest is running. This method polls, because acquiring all instance permits would block
-    /// calls that are still waiting for a permit.
+    /// Waits until no guest is running, and releases idle instances. This method polls, because acquiring all
+    /// instance permits would block calls that are still waiting for a permit.
     pub async fn finish(&self) {
-        while self.resources.instance_permits.available_permits() < self.concurrent_instances_max as usize {
+        loop {
+            self.resources.instance_pools.evict_all();
+            if self.resources.instance_permits.available_permits() >= self.concurrent_instances_max as usize {
+                return;
+            }
             tokio::time::sleep(GUEST_EXIT_POLL_INTERVAL).await;
         }
     }
@@ -169,7 +180,8 @@ impl Runtime {
     ) -> Result<Service, StartError> {
         let component = loaded.release_name.clone();
         let missing = linker::describe_missing_imports(&loaded.component_summary.imports, &bindings);
-        let HostBindings { links, data, messaging, providers } = bindings;
+        let stubbed = linker::stubbed_imports(&loaded.component_summary.imports, &bindings);
+        let HostBindings { links, data, messaging, providers, .. } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
                 component,
@@ -188,6 +200,9 @@ impl Runtime {
         let mut linker = Cow::Borrowed(&host.linker);
         if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
             crate::host::keyvalue::link_spin_get_many(linker.to_mut()).map_err(link)?;
+        }
+        if !stubbed.is_empty() {
+            stubs::link_stubs(linker.to_mut(), &loaded.component, &host.engine, &stubbed).map_err(link)?;
         }
         if !links.is_empty() {
             linker = Cow::Owned(

@@ -15,6 +15,14 @@ pub struct Interfaces {
 /// The names of the exports through which a component can handle HTTP requests, formatted for error messages.
 const HTTP_HANDLER_EXPORT_NAMES: &str = "wasi:http/incoming-handler@0.2.x or wasi:http/handler@0.3.x";
 
+/// The interfaces through which a component reads `uses.config` and secrets.
+pub(crate) const CONFIG_INTERFACES: &[&str] =
+    &["wasi:config/store", "wasi:config/runtime", "fermyon:spin/variables", "spin:variables/variables"];
+
+/// The interfaces through which a component opens the stores of `uses.keyvalue`.
+pub(crate) const KEYVALUE_INTERFACES: &[&str] =
+    &["wasi:keyvalue/store", "fermyon:spin/key-value", "spin:key-value/key-value"];
+
 /// The magic bytes at the start of every module and component.
 const WASM_MAGIC: &[u8] = b"\0asm";
 
@@ -50,13 +58,6 @@ impl Interfaces {
         let why = format!(
             "it cannot handle HTTP requests: it does not export {HTTP_HANDLER_EXPORT_NAMES}; it exports {exports}"
         );
-        if self.is_command() && self.exports.len() == 1 {
-            return Some((
-                why,
-                "the component runs to completion: run it with `orbweave job run`, or build a component \
-                 that handles HTTP",
-            ));
-        }
         Some((why, "remove that field and use `orbweave call`, or build a component that handles HTTP"))
     }
 }

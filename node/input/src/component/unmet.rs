@@ -1,6 +1,7 @@
 //! Detects imports that nothing would satisfy, before a component is signed, uploaded or compiled.
 
 use super::Component;
+use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
 use orbweave_failure::Failure;
 use orbweave_wasm::{Lacking, UnmetImport, unmet_imports};
 use std::collections::BTreeMap;
@@ -29,14 +30,9 @@ pub fn check(component: &Component, role: Role<'_>) -> Result<(), Failure> {
 
 /// Like [`check`], but treats the capabilities in `granted` as available.
 pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking]) -> Result<(), Failure> {
-    let unmet = unmet_imports(&component.bytes).map_err(Failure::new)?;
-    let is_satisfied = |import: &UnmetImport| match role {
-        _ if granted.contains(&import.lacks) => true,
-        Role::Service { links, exclusive } => import.is_answered(links.iter().copied(), exclusive),
-        Role::Job => false,
-    };
+    let unmet = unsatisfied_imports(component, role, granted)?;
     let mut reasons = BTreeMap::<String, Vec<&str>>::new();
-    for import in unmet.iter().filter(|import| !is_satisfied(import)) {
+    for import in &unmet {
         reasons.entry(explain_unmet_import(import, role)).or_default().push(&import.name);
     }
     if reasons.is_empty() {
@@ -44,10 +40,60 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
     }
     let descriptions =
         reasons.iter().map(|(reason, names)| format!("{} ({reason})", format_import_names(names)));
-    Err(Failure::new(format!(
+    let failure = Failure::new(format!(
         "the component cannot start because it imports {}",
         descriptions.collect::<Vec<_>>().join("; ")
-    )))
+    ));
+    if matches!(role, Role::Service { .. }) && unmet.iter().any(UnmetImport::is_unknown) {
+        return Err(failure.fix("if the component never calls these, set `stubUnknownImports: true`"));
+    }
+    Err(failure)
+}
+
+/// Returns notes on the imports that [`check_granted`] would reject, for a service with `stubUnknownImports`.
+#[doc(hidden)]
+pub fn describe_stubs(
+    component: &Component,
+    role: Role<'_>,
+    granted: &[Lacking],
+) -> Result<Vec<String>, Failure> {
+    let unmet = unsatisfied_imports(component, role, granted)?;
+    let describe = |is_unknown: bool, effect: &str| {
+        let imports = unmet.iter().filter(|import| import.is_unknown() == is_unknown);
+        let names: Vec<String> = imports.map(|import| import.name.escape_debug().to_string()).collect();
+        (!names.is_empty()).then(|| format!("{effect}: {}", names.join(", ")))
+    };
+    let stubs = describe(true, "these imports are stubs that fail when called");
+    let denied = describe(false, "the manifest grants nothing to these imports");
+    Ok(stubs.into_iter().chain(denied).collect())
+}
+
+fn unsatisfied_imports(
+    component: &Component,
+    role: Role<'_>,
+    granted: &[Lacking],
+) -> Result<Vec<UnmetImport>, Failure> {
+    let mut unmet = unmet_imports(&component.bytes).map_err(Failure::new)?;
+    unmet.retain(|import| match role {
+        _ if granted.contains(&import.lacks) => false,
+        Role::Service { links, exclusive } => !import.is_answered(links.iter().copied(), exclusive),
+        Role::Job => true,
+    });
+    Ok(unmet)
+}
+
+/// Returns whether the component has an import that only nodes with the extensions label serve.
+#[doc(hidden)]
+pub fn has_newer_imports(interfaces: &Interfaces) -> bool {
+    let is_newer = |name: &String| {
+        let interface = name.split('@').next().unwrap_or_default();
+        // The first entry of each list is served by all releases.
+        CONFIG_INTERFACES[1..].contains(&interface)
+            || KEYVALUE_INTERFACES[1..].contains(&interface)
+            || name.ends_with("@0.3.0-rc-2026-03-15")
+            || (name.starts_with("wasi:") && !name.contains('@'))
+    };
+    interfaces.imports.iter().chain(&interfaces.exports).any(is_newer)
 }
 
 /// Returns a warning if the node's version differs from this program's version. Imports are checked against

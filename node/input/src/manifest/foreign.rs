@@ -1,5 +1,7 @@
 //! Recognizes manifests of other platforms, and suggests the equivalent Orbweave fields.
 
+pub(crate) mod source;
+
 use super::error::ManifestError;
 use super::tree::{self, YamlNode, YamlValue};
 
@@ -12,6 +14,7 @@ struct ForeignManifestFormat {
     migration_advice: &'static str,
 }
 
+const CONVERT_HELP: &str = "convert it with `orbweave convert FILE > orbweave.yaml`";
 const SERVICE_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1";
 const CONTAINER_MIGRATION_HELP: &str = "write `kind: Service` of orbweave.dev/v1alpha1 for a WebAssembly component; \
                          container images do not run here";
@@ -21,13 +24,13 @@ const WADM_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
     field_equivalents: &[
         ("spec.components.name", "the key in `spec.components`"),
         ("spec.components.properties.image", "`component`"),
-        ("spec.components.properties.config", "`env`"),
-        ("spec.components.traits.properties.instances", "`replicas`"),
-        ("spec.components.traits.properties.replicas", "`replicas`"),
+        ("spec.components.properties.config", "`uses.config`"),
+        ("spec.components.traits.properties.instances", "`limits.concurrency`"),
+        ("spec.components.traits.properties.replicas", "`limits.concurrency`"),
         ("spec.components.traits.properties.spread", "`placement`"),
         ("spec.components.traits.properties.target", "`links`, or `route` for HTTP"),
     ],
-    migration_advice: "write `kind: Application` of orbweave.dev/v1alpha1, without the providers",
+    migration_advice: CONVERT_HELP,
 };
 
 const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
@@ -37,7 +40,7 @@ const WASMCLOUD_WORKLOAD_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
         ("spec.template.spec.hostSelector", "`spec.placement.requires`"),
         ("spec.template.spec.hostInterfaces.config.host", "`spec.route.host`"),
     ],
-    migration_advice: "write `kind: Service` of orbweave.dev/v1alpha1, or `kind: Application` for several components",
+    migration_advice: CONVERT_HELP,
 };
 
 const SPINKUBE_FORMAT: ForeignManifestFormat = ForeignManifestFormat {
@@ -93,12 +96,7 @@ const WEB_PAGE_HELP: &str =
 
 /// Known non-YAML formats, as (prefix of the first line, description, migration advice).
 const NON_YAML_FORMATS: &[(&str, &str, &str)] = &[
-    (
-        "spin_manifest_version",
-        "a Spin application",
-        "in Orbweave, a component's `source` is `spec.component`, its `environment` is `spec.env`, and its \
-         trigger's `route` is `spec.route.path`",
-    ),
+    ("spin_manifest_version", "a Spin application", CONVERT_HELP),
     ("job \"", "a Nomad job", NOMAD_HELP),
     ("variable \"", "a Nomad job", NOMAD_HELP),
     ("FROM ", "a Dockerfile", DOCKERFILE_HELP),
@@ -195,10 +193,10 @@ mod tests {
                     - {type: spreadscaler, properties: {instances: 2}}\n";
         assert_eq!(
             detection_message(wadm),
-            "manifest: this is a wasmCloud wadm application, not an Orbweave manifest; write `kind: \
-             Application` of orbweave.dev/v1alpha1, without the providers; in Orbweave, \
+            "manifest: this is a wasmCloud wadm application, not an Orbweave manifest; convert it with \
+             `orbweave convert FILE > orbweave.yaml`; in Orbweave, \
              `spec.components.name` is the key in `spec.components`, `spec.components.properties.image` is \
-             `component`, `spec.components.traits.properties.instances` is `replicas`"
+             `component`, `spec.components.traits.properties.instances` is `limits.concurrency`"
         );
         for (text, name) in [
             (

@@ -1,7 +1,8 @@
 //! Lists the imports that the host provides, and explains how to satisfy the others.
 
-use super::interfaces::{blobstore, config, keyvalue, logging, messaging};
+use super::interfaces::{blobstore, config, keyvalue, logging, messaging, spin};
 use super::outline::{ComponentSummary, Import, ImportKind, ImportsError};
+use super::release_candidate::RELEASE_CANDIDATE;
 use crate::error::truncate_text;
 use std::fmt;
 
@@ -98,10 +99,10 @@ struct FixedVersionInterfaces {
     required_capability: Option<Lacking>,
 }
 
-static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 6] = [
+static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 11] = [
     FixedVersionInterfaces {
         interfaces: &[logging::LOGGING_INTERFACE],
-        versions: &[logging::LOGGING_VERSION],
+        versions: logging::LOGGING_VERSIONS,
         required_capability: None,
     },
     FixedVersionInterfaces {
@@ -128,6 +129,31 @@ static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 6] = [
         interfaces: &[messaging::MESH_MESSAGES_INTERFACE.0],
         versions: messaging::MESH_MESSAGES_INTERFACE.1,
         required_capability: Some(Lacking::Topics),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[config::CONFIG_RUNTIME.0],
+        versions: &[config::CONFIG_RUNTIME.1],
+        required_capability: Some(Lacking::Config),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[spin::VARIABLES_2.0],
+        versions: &[spin::VARIABLES_2.1],
+        required_capability: Some(Lacking::Config),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[spin::VARIABLES_3.0],
+        versions: &[spin::VARIABLES_3.1],
+        required_capability: Some(Lacking::Config),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[spin::KEY_VALUE_2.0],
+        versions: &[spin::KEY_VALUE_2.1],
+        required_capability: Some(Lacking::Data),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[spin::KEY_VALUE_3.0],
+        versions: &[spin::KEY_VALUE_3.1],
+        required_capability: Some(Lacking::Data),
     },
 ];
 
@@ -185,7 +211,18 @@ pub(crate) fn needs_concurrency(import: &str) -> bool {
     series.any(|series| series.interfaces.contains(&interface))
 }
 
+/// Returns whether `import` is an interface of the WASI 0.3 release candidate that the host provides.
+pub(crate) fn is_provided_release_candidate(import: &str) -> bool {
+    import.split_once('@').is_some_and(|(_, version)| version == RELEASE_CANDIDATE) && needs_concurrency(import)
+}
+
 impl UnmetImport {
+    /// Returns whether nodes have no implementation of the import. Otherwise it only lacks a grant.
+    #[doc(hidden)]
+    pub fn is_unknown(&self) -> bool {
+        matches!(self.lacks, Lacking::Link | Lacking::Version(_) | Lacking::Host | Lacking::Interface)
+    }
+
     pub(crate) fn from_import(import: &Import) -> Option<Self> {
         let (interface, version) = import.name.split_once('@').unwrap_or((&import.name, ""));
         let series = || PROVIDED_WASI_SERIES.iter().filter(|series| series.interfaces.contains(&interface));
@@ -196,7 +233,8 @@ impl UnmetImport {
             if exact.versions.contains(&version) {
                 exact.required_capability.clone()?
             } else {
-                Lacking::Version(exact.versions.join(" and "))
+                let versions = exact.versions.iter().copied().filter(|version| !version.is_empty());
+                Lacking::Version(versions.collect::<Vec<_>>().join(" and "))
             }
         } else if series().next().is_some() {
             Lacking::Version(series().map(|series| series.display_name).collect::<Vec<_>>().join(" and "))
@@ -221,8 +259,10 @@ impl UnmetImport {
 }
 
 impl WasiReleaseSeries {
-    /// Returns whether `version` is a release in this series. Drafts do not match.
+    /// Returns whether `version` is a release in this series. Drafts do not match, except for the last release
+    /// candidate of 0.3.0.
     fn contains_version(&self, version: &str) -> bool {
+        let version = if version == RELEASE_CANDIDATE { "0.3.0" } else { version };
         let patch = version.strip_prefix(self.version_prefix);
         patch.is_some_and(|patch| !patch.is_empty() && patch.bytes().all(|b| b.is_ascii_digit()))
     }

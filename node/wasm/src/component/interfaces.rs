@@ -5,8 +5,8 @@ pub(crate) mod blobstore {
     pub(crate) const BLOBSTORE_INTERFACES: &[&str] =
         &["wasi:blobstore/blobstore", "wasi:blobstore/container", "wasi:blobstore/types"];
 
-    /// Supported versions of `wasi:blobstore`.
-    pub(crate) const BLOBSTORE_VERSIONS: &[&str] = &["0.2.0-draft"];
+    /// Supported versions of `wasi:blobstore`. An empty one stands for an import without a version.
+    pub(crate) const BLOBSTORE_VERSIONS: &[&str] = &["0.2.0-draft", ""];
 }
 
 pub(crate) mod config {
@@ -15,6 +15,9 @@ pub(crate) mod config {
 
     /// Supported versions of `wasi:config`.
     pub(crate) const CONFIG_VERSIONS: &[&str] = &["0.2.0-draft", "0.2.0-draft-2024-09-27", "0.2.0-rc.1"];
+
+    /// Name and version under which wasmCloud 1 provides the same functions.
+    pub(crate) const CONFIG_RUNTIME: (&str, &str) = ("wasi:config/runtime", "0.2.0-draft");
 }
 
 pub(crate) mod keyvalue {
@@ -30,8 +33,8 @@ pub(crate) mod logging {
     /// Name of the `wasi:logging` interface, without a version.
     pub(crate) const LOGGING_INTERFACE: &str = "wasi:logging/logging";
 
-    /// The only supported version of `wasi:logging`.
-    pub(crate) const LOGGING_VERSION: &str = "0.1.0-draft";
+    /// Supported versions of `wasi:logging`. An empty one stands for an import without a version.
+    pub(crate) const LOGGING_VERSIONS: &[&str] = &["0.1.0-draft", ""];
 }
 
 pub(crate) mod messaging {
@@ -41,4 +44,17 @@ pub(crate) mod messaging {
         ("wasmcloud:messaging/consumer", &["0.2.0", "0.3.0"]);
 
     pub(crate) const MESH_MESSAGES_INTERFACE: (&str, &[&str]) = ("orbweave:mesh/messages", &["0.1.0"]);
+}
+
+/// Names and versions of Spin's interfaces. The functions of version 3 are async.
+pub(crate) mod spin {
+    pub(crate) const KEY_VALUE_2: (&str, &str) = ("fermyon:spin/key-value", "2.0.0");
+    pub(crate) const KEY_VALUE_3: (&str, &str) = ("spin:key-value/key-value", "3.0.0");
+    pub(crate) const VARIABLES_2: (&str, &str) = ("fermyon:spin/variables", "2.0.0");
+    pub(crate) const VARIABLES_3: (&str, &str) = ("spin:variables/variables", "3.0.0");
+}
+
+/// Returns the name under which a component imports `interface`. An empty `version` is left out.
+pub(crate) fn import_name(interface: &str, version: &str) -> String {
+    if version.is_empty() { interface.to_owned() } else { format!("{interface}@{version}") }
 }

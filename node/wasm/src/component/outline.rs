@@ -5,6 +5,7 @@
 //! compiler.
 
 use super::imports::needs_concurrency;
+use super::release_candidate;
 use crate::limit;
 use std::ops::Range;
 use wasmparser::{
@@ -27,6 +28,8 @@ pub(crate) struct ComponentSummary {
     pub needs_concurrency: bool,
     /// Location of the embedded assets, if there are any.
     pub assets: Option<AssetsLocation>,
+    /// Offsets of the bytes that [`release_candidate::rename`] must replace.
+    pub release_candidate_hyphens: Vec<usize>,
 }
 
 /// The location of embedded assets within a component's bytes.
@@ -141,7 +144,7 @@ impl ComponentSummary {
                 }
                 payload => {
                     if let Some(types) = &mut types {
-                        self.record_imports_and_types(payload, types)?;
+                        self.record_imports_and_types(file, payload, types)?;
                     }
                 }
             }
@@ -152,6 +155,7 @@ impl ComponentSummary {
     /// that occupies a type index.
     fn record_imports_and_types(
         &mut self,
+        file: &[u8],
         payload: Payload<'_>,
         types: &mut Vec<InterfaceProperties>,
     ) -> Result<(), ImportsError> {
@@ -165,7 +169,10 @@ impl ComponentSummary {
             }
             Payload::ComponentExportSection(section) => {
                 for export in section {
-                    if export?.kind == ComponentExternalKind::Type {
+                    let export = export?;
+                    let hyphen = release_candidate::hyphen_of_export(file, export.name.name);
+                    self.release_candidate_hyphens.extend(hyphen);
+                    if export.kind == ComponentExternalKind::Type {
                         types.push(UNKNOWN_TYPE_PROPERTIES);
                     }
                 }
@@ -173,6 +180,7 @@ impl ComponentSummary {
             Payload::ComponentImportSection(section) => {
                 for import in section {
                     let ComponentImport { name, ty } = import?;
+                    self.release_candidate_hyphens.extend(release_candidate::hyphen_of_import(file, name.name));
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
                             types.push(UNKNOWN_TYPE_PROPERTIES);

@@ -28,6 +28,9 @@ pub struct HostBindings<'a> {
     pub messaging: Option<Arc<dyn Messaging>>,
     /// The resources outside the mesh that the component may use.
     pub providers: Providers,
+    /// Whether unknown imports are linked to stubs, instead of preventing the start.
+    #[doc(hidden)]
+    pub stubs_unknown_imports: bool,
 }
 
 impl<'a> From<Surroundings<'a>> for HostBindings<'a> {

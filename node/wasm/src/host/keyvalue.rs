@@ -1,10 +1,11 @@
-//! Implements both supported drafts of `wasi:keyvalue`, on top of the stores that the node provides
-//! ([`Stores`]) and the slot store of exclusive work ([`Data`](crate::Data)).
+//! Implements both supported drafts of `wasi:keyvalue` and Spin's key-value interfaces, on top of the stores
+//! that the node provides ([`Stores`]) and the slot store of exclusive work ([`Data`](crate::Data)).
 //!
 //! [`Stores`]: crate::Stores
 
 mod draft;
 mod draft2;
+mod spin;
 
 pub(crate) use draft2::{imports_spin_get_many, link_spin_get_many};
 
@@ -40,7 +41,8 @@ type StoreResult<T> = std::result::Result<T, Error>;
 
 /// Links the key-value interfaces. A component's permission to import them is checked separately, before it
 /// starts.
-pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
+pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>, concurrent: bool) -> Result<()> {
+    spin::add_to_linker(linker, concurrent)?;
     draft::add_to_linker(linker)?;
     draft2::add_to_linker(linker)
 }

@@ -6,6 +6,7 @@ use crate::component::imports::{Lacking, UnmetImport};
 use crate::component::outline::Import;
 use crate::instance::state::InstanceState;
 use crate::limit;
+use std::collections::BTreeSet;
 use wasmtime::component::Linker;
 use wasmtime::{Engine, Result};
 use wasmtime_wasi::{p2, p3};
@@ -33,9 +34,9 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
     response_body::add_to_linker(l)?;
     sockets::link_socket_functions_with_limits(l, concurrent)?;
     filesystem::add_to_linker(l, concurrent)?;
-    config::add_to_linker(l)?;
+    config::add_to_linker(l, concurrent)?;
     logging::add_to_linker(l)?;
-    keyvalue::add_to_linker(l)?;
+    keyvalue::add_to_linker(l, concurrent)?;
     blobstore::add_to_linker(l)?;
     messaging::add_to_linker(l, concurrent)?;
     Ok(linker)
@@ -52,13 +53,27 @@ fn is_capability_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool 
     }
 }
 
-/// Describes each import that is neither granted nor linked, with advice on how to fix it.
-pub(crate) fn describe_missing_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
+/// Returns the imports that are neither granted nor linked.
+fn unmet_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<UnmetImport> {
     let linked = || bindings.links.iter().map(|link| link.import.as_str());
     let unmet = imports.iter().filter_map(UnmetImport::from_import);
-    let mut missing: Vec<_> = unmet
+    unmet
         .filter(|import| !is_capability_provided(&import.lacks, bindings))
         .filter(|import| !import.is_answered(linked(), bindings.data.is_some()))
+        .collect()
+}
+
+/// Returns the names of the imports that are linked to stubs.
+pub(crate) fn stubbed_imports(imports: &[Import], bindings: &HostBindings<'_>) -> BTreeSet<String> {
+    let unmet = if bindings.stubs_unknown_imports { unmet_imports(imports, bindings) } else { Vec::new() };
+    unmet.into_iter().filter(UnmetImport::is_unknown).map(|import| import.name).collect()
+}
+
+/// Describes each import that is not granted, linked or stubbed, with advice on how to fix it.
+pub(crate) fn describe_missing_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<String> {
+    let mut missing: Vec<_> = unmet_imports(imports, bindings)
+        .into_iter()
+        .filter(|import| !(bindings.stubs_unknown_imports && import.is_unknown()))
         .map(|import| import.to_string())
         .collect();
     let omitted = missing.len().saturating_sub(limit::MISSING_IMPORTS_NAMED);

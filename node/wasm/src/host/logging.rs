@@ -1,6 +1,7 @@
 //! Implements `wasi:logging`, which writes to the service's log or to a program's standard error.
 
-use crate::component::interfaces::logging::{LOGGING_INTERFACE, LOGGING_VERSION};
+use crate::component::interfaces::import_name;
+use crate::component::interfaces::logging::{LOGGING_INTERFACE, LOGGING_VERSIONS};
 use crate::instance::state::InstanceState;
 use crate::stdio::log::{GuestOutput, LogStream};
 use bytes::Bytes;
@@ -42,12 +43,15 @@ impl LogLevel {
 
 /// Adds `wasi:logging` to `linker`. Every component may import it.
 pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
-    let mut logging = linker.instance(&format!("{LOGGING_INTERFACE}@{LOGGING_VERSION}"))?;
-    logging.func_wrap("log", |store, (level, context, message): (LogLevel, String, String)| {
-        let prefix = if context.is_empty() { String::new() } else { format!("{context}: ") };
-        write_log_line(store.data(), format!("{} {prefix}{message}\n", level.as_str()).into());
-        Ok(())
-    })
+    for version in LOGGING_VERSIONS {
+        let mut logging = linker.instance(&import_name(LOGGING_INTERFACE, version))?;
+        logging.func_wrap("log", |store, (level, context, message): (LogLevel, String, String)| {
+            let prefix = if context.is_empty() { String::new() } else { format!("{context}: ") };
+            write_log_line(store.data(), format!("{} {prefix}{message}\n", level.as_str()).into());
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 fn write_log_line(state: &InstanceState, line: Bytes) {

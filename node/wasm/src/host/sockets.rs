@@ -10,6 +10,7 @@
 
 mod lookup;
 
+use crate::instance::leftovers::Leftover;
 use crate::instance::state::InstanceState;
 use crate::limit;
 use crate::providers::network::SocketPlace;
@@ -30,8 +31,14 @@ pub(crate) fn link_socket_functions_with_limits(
     concurrent: bool,
 ) -> Result<()> {
     linker.allow_shadowing(true);
-    tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;
-    udp_create_socket::add_to_linker::<_, WasiSockets>(linker, InstanceState::context_for_new_socket)?;
+    // In WASI 0.3, a stream keeps the file descriptor open after its socket has been dropped.
+    let context: fn(&mut InstanceState) -> WasiSocketsCtxView<'_> = if concurrent {
+        InstanceState::context_for_new_socket
+    } else {
+        InstanceState::context_after_releasing_closed_sockets
+    };
+    tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, context)?;
+    udp_create_socket::add_to_linker::<_, WasiSockets>(linker, context)?;
     if concurrent {
         // In WASI 0.3, the constructors share an interface with all other socket functions.
         let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
@@ -67,6 +74,15 @@ fn to_guest_result<S>(
 }
 
 impl InstanceState {
+    /// Like [`Self::context_for_new_socket`], but first releases the permits of dropped WASI 0.2 sockets.
+    fn context_after_releasing_closed_sockets(&mut self) -> WasiSocketsCtxView<'_> {
+        use wasmtime_wasi::p2::{TcpSocket, UdpSocket};
+        let resources = self.resource_table().iter_mut();
+        let open = resources.filter(|resource| resource.is::<TcpSocket>() || resource.is::<UdpSocket>()).count();
+        self.socket_permits().0.truncate(open);
+        self.context_for_new_socket()
+    }
+
     /// Acquires a permit for a new socket, and returns the WASI context in which to create the socket. If no
     /// permit is available, the returned context denies socket creation.
     pub(crate) fn context_for_new_socket(&mut self) -> WasiSocketsCtxView<'_> {
@@ -82,7 +98,10 @@ impl InstanceState {
         };
         match permit {
             Some(permit) => self.socket_permits().0.push(permit),
-            None => *self.ctx().ctx.sockets() = WasiSocketsCtx::default(),
+            None => {
+                *self.ctx().ctx.sockets() = WasiSocketsCtx::default();
+                self.prevent_reuse(Leftover::Socket);
+            }
         }
         self.sockets()
     }

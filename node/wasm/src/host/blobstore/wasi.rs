@@ -45,7 +45,14 @@ type HostResult<T> = Result<GuestResult<T>>;
 pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
     types::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
     container::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
-    blobstore::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)
+    blobstore::add_to_linker::<InstanceState, HasSelf<InstanceState>>(linker, |state| state)?;
+    // Early wasmCloud components import the same interfaces without a version.
+    let mut interface = linker.instance("wasi:blobstore/types")?;
+    types::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)?;
+    let mut interface = linker.instance("wasi:blobstore/container")?;
+    container::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)?;
+    let mut interface = linker.instance("wasi:blobstore/blobstore")?;
+    blobstore::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)
 }
 
 impl OpenContainer {
