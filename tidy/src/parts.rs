@@ -82,6 +82,11 @@ pub const PARTS: &[Part] = &[
         state: Some("Submitter"),
         uses: &["common", "job", "protocol", "context", "job_view"],
     },
+    Part {
+        name: "schedules",
+        state: Some("Schedules"),
+        uses: &["common", "job", "protocol", "context", "job_view"],
+    },
     Part { name: "upstream", state: Some("SourceJobOutputs"), uses: &["job", "context"] },
     Part {
         name: "jobs",

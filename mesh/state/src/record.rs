@@ -69,6 +69,10 @@ impl RecordKind {
     /// Signed by an operator key; never expires.
     #[doc(hidden)]
     pub const CONTACT_PLAN: Self = Self(16);
+    /// The record kind for a coordinator's status of the schedule named by the record's key. Signed by the
+    /// coordinator; expires with its node record.
+    #[doc(hidden)]
+    pub const SCHEDULE_STATUS: Self = Self(17);
 
     /// Returns how far records of this kind are replicated. Unknown kinds stay within the zone, where their
     /// author has a node record.
@@ -181,6 +185,8 @@ struct VerifiedRecord {
     digest: Hash,
     envelope_bytes: Arc<[u8]>,
     body_range: std::ops::Range<usize>,
+    /// The body of a derived record, which is not a part of its bytes.
+    derived_body: Option<Box<[u8]>>,
     id_hash: OnceLock<u64>,
     /// The decoded body, cached by `Record::read`.
     decoded_body: OnceLock<Arc<dyn Any + Send + Sync>>,
@@ -209,6 +215,22 @@ impl Record {
             Some(record) => Ok(record),
             None => UnverifiedRecord::decode(bytes, digest)?.verify(mesh, opener),
         }
+    }
+
+    /// Creates a record that its author authorised by signing another one. `bytes` is the proof from which any
+    /// node derives the same record, and the caller must have verified it. Such a record cannot be replicated.
+    #[doc(hidden)]
+    pub fn derived(id: RecordId, timestamp: Hlc, bytes: &[u8], body: Vec<u8>) -> Self {
+        Self(Arc::new(VerifiedRecord {
+            id,
+            timestamp,
+            digest: Hash::of(bytes),
+            envelope_bytes: Arc::from(bytes),
+            body_range: 0..0,
+            derived_body: Some(body.into()),
+            id_hash: OnceLock::new(),
+            decoded_body: OnceLock::new(),
+        }))
     }
 
     /// Returns the body of a previously verified envelope, without verifying it again.
@@ -259,7 +281,7 @@ impl Record {
 
     /// Returns the record's body.
     pub fn body(&self) -> &[u8] {
-        &self.0.envelope_bytes[self.0.body_range.clone()]
+        self.0.derived_body.as_deref().unwrap_or(&self.0.envelope_bytes[self.0.body_range.clone()])
     }
 
     /// Decodes the body with `reader`, whose result must depend only on the body. The first result is cached
@@ -346,6 +368,7 @@ impl<'a> UnverifiedRecord<'a> {
             digest,
             envelope_bytes: Arc::from(bytes),
             body_range: body,
+            derived_body: None,
             id_hash: identity,
             decoded_body: read,
         };

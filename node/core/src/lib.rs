@@ -49,6 +49,7 @@
 //! | `submitter` | sends a new job to its coordinators |
 //! | `upstream` | collects the outputs that a job reads from another |
 //! | `jobs` | coordinates jobs |
+//! | `schedules` | starts one job for each tick of a schedule |
 //! | `worker` | runs batches of a job's tasks |
 //! | `contacts` | predicts passes, and chooses the satellite for a batch |
 //! | `relay` | carries batches to and from satellites |
@@ -102,6 +103,8 @@ mod registers;
 mod relay;
 mod replica;
 pub mod report;
+#[doc(hidden)]
+pub mod schedules;
 pub mod secrets;
 pub mod sky;
 mod submitter;

@@ -25,6 +25,7 @@ mod relay;
 mod renewal;
 mod restoring;
 mod revoking;
+mod schedules;
 mod secrets;
 mod start;
 mod submissions;
@@ -55,6 +56,7 @@ use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
 use crate::relay::Relay;
+use crate::schedules::Schedules;
 use crate::sync::RecordSync;
 use crate::voters::{RemoteVoterTracker, VoterManager};
 use crate::worker::Worker;
@@ -111,6 +113,7 @@ pub struct Node {
     contacts: Contacts,
     own_contact_plan: contact_plans::OwnContactPlan,
     relay: Relay,
+    schedules: Schedules,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
@@ -333,6 +336,7 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
+        self.tick_schedules();
         self.contacts.expire(self.ctx.wall_time());
         self.voter_manager.tick(self.ctx.now.mono);
         self.maintain_links_to_remote_voters();

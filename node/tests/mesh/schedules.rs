@@ -1,1 +1,53 @@
-//! TODO
+//! Tests schedules on real node processes. The simulator tests long runs and the policies.
+
+use crate::support::{Mesh, acquire_permit, component_path, secs, wait_for};
+use orbweave_node::api::job::{JobState, JobView};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tick_runs_without_the_node_that_received_the_schedule() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::start(&[("a", &[]), ("b", &[]), ("c", &[])]).await;
+    let (program, input) = (component_path("hash-input"), mesh.root.path().join("input"));
+    std::fs::write(&input, "scheduled").unwrap();
+    let set = ["schedule", "set", "digest", program.to_str().unwrap(), "--input", input.to_str().unwrap()];
+    for (flags, problem) in [
+        (&["--cron", "0 0 30 2 *"][..], "matches no date"),
+        (&["--cron", "* * * * * *"], "cron expression is invalid"),
+        (&["--cron", "@daily", "--time-zone", "Mars/Olympus"], "is unknown"),
+    ] {
+        let error = mesh.nodes[0].run(&[&set[..], flags].concat()).await.failed();
+        assert!(error.contains(problem), "{error}");
+    }
+    let flags = ["--cron", "* * * * *", "--time-zone", "Asia/Kathmandu", "--missed", "latest", "-o", "json"];
+    let created: Value = mesh.nodes[0].run(&[&set[..], &flags].concat()).await.json();
+    assert_eq!(created["coordinators"].as_array().unwrap().len(), 3, "{created}");
+    mesh.nodes[0].kill();
+
+    let list = async |node: &crate::support::Node| node.run(&["schedule", "ls", "-o", "json"]).await.json::<Value>();
+    let job = wait_for("a job of the schedule succeeds", secs(200), async || {
+        let schedule: Value = mesh.nodes[1].get("/v1/schedules/digest").await;
+        let path = format!("/v1/jobs/{}", schedule["lastJob"].as_str()?);
+        mesh.nodes[2].client.get::<JobView>(&path).await.ok().filter(|job| job.state == JobState::Succeeded)
+    })
+    .await;
+    let digest = data_encoding::HEXLOWER.encode(&Sha256::digest("scheduled"));
+    assert_eq!(mesh.nodes[2].run(&["job", "logs", job.name.as_str()]).await.ok(), format!("{digest}\n"));
+    wait_for("doctor reports the lost coordinator", secs(60), async || {
+        let findings = mesh.nodes[1].run_raw(&["doctor"]).await.stdout;
+        String::from_utf8_lossy(&findings).contains("a, a coordinator of the schedule digest").then_some(())
+    })
+    .await;
+    assert_eq!(list(&mesh.nodes[1]).await[0]["timing"]["timeZone"], "Asia/Kathmandu");
+
+    mesh.nodes[0].up().await;
+    mesh.wait_until_connected(secs(60)).await;
+    wait_for("the schedule is removed", secs(60), async || {
+        mesh.nodes[0].run_raw(&["schedule", "rm", "digest"]).await.status.success().then_some(())
+    })
+    .await;
+    assert_eq!(list(&mesh.nodes[0]).await, serde_json::json!([]));
+    let error = mesh.nodes[0].run(&["schedule", "rm", "digest"]).await.failed();
+    assert!(error.contains("there is no schedule named digest"), "{error}");
+}

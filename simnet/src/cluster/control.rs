@@ -287,6 +287,12 @@ impl Cluster {
         self.submit_record(i, ticket)
     }
 
+    /// Stores a blob on a host, as an upload does.
+    #[doc(hidden)]
+    pub fn store_blob(&mut self, i: usize, hash: orbweave_model::Hash) {
+        self.hosts[i].stored_blobs.insert(hash);
+    }
+
     /// Submits a signed record to a host. Returns the command id.
     pub fn submit_record(&mut self, i: usize, record: Vec<u8>) -> u64 {
         self.last_command_id += 1;

@@ -57,6 +57,9 @@ impl Cluster {
             *cache = Lookup::default();
         }
         let open = || {
+            if Record::peek_kind(bytes).is_none() {
+                return orbweave_core::schedules::open_ticket(bytes, self.world.mesh, &Strict).ok();
+            }
             let record = Record::open(bytes, self.world.mesh, &*self.signature_cache).ok()?;
             is_signed_by(bytes, self.world.mesh, &record.id().author).then_some(record)
         };

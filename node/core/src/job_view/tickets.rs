@@ -6,6 +6,8 @@ use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
 use crate::job_view::JOB_RETENTION;
 use crate::job_view::JobsView;
 use crate::protocol::assignment::{BatchOrder, BatchRef};
+use crate::protocol::calendar::Calendar;
+use crate::protocol::job_schedule::{Tick, open_ticket};
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
 use orbweave_state::record::{Record, RecordError, RecordKind};
@@ -37,6 +39,8 @@ pub(crate) enum TicketError {
     DelegationExpired,
     #[error("the signer of the job ticket is not authorized to run jobs in this mesh")]
     NotAnOperator,
+    #[error("the job's time is not a tick of its schedule, or has not come yet on this node's clock")]
+    NotDue,
     #[error("the ticket does not name this node as a coordinator")]
     NotACoordinator,
     #[error(
@@ -56,14 +60,21 @@ pub(crate) enum TicketError {
 }
 
 impl JobsView<'_> {
-    /// Parses a ticket, and checks that its author is or was an operator.
+    /// Parses a ticket, and checks that its author is or was an operator. If the ticket derives from a schedule,
+    /// also checks that its time is a tick of that schedule, and has come.
     pub fn verify_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
         let examined = self.parse_ticket_without_authorization(ctx, bytes)?;
-        if self.authority.was_entrusted(&examined.1.id().author, Roles::OPERATE) {
-            Ok(examined)
-        } else {
-            Err(TicketError::NotAnOperator)
+        if !self.authority.was_entrusted(&examined.1.id().author, Roles::OPERATE) {
+            return Err(TicketError::NotAnOperator);
         }
+        if let Some(tick) = Tick::open(bytes, ctx.mesh, &*ctx.signature_verifier) {
+            let plan = tick.schedule.plan.as_ref();
+            let calendar = plan.and_then(|plan| Calendar::new(&plan.cron, &plan.time_zone).ok());
+            if tick.time > ctx.latest_plausible_timestamp() || !calendar.is_some_and(|c| c.is_tick(tick.time)) {
+                return Err(TicketError::NotDue);
+            }
+        }
+        Ok(examined)
     }
 
     /// Parses and validates a ticket, without checking its author's permissions.
@@ -72,7 +83,7 @@ impl JobsView<'_> {
         ctx: &Context,
         bytes: &[u8],
     ) -> Result<ParsedTicket, TicketError> {
-        let ticket = Record::open(bytes, ctx.mesh, &*ctx.signature_verifier)?;
+        let ticket = open_ticket(bytes, ctx.mesh, &*ctx.signature_verifier)?;
         let id = ticket.id();
         if id.kind != RecordKind::JOB {
             return Err(TicketError::NotAJob);

@@ -6,6 +6,8 @@ mod coordinator;
 mod leader;
 mod source;
 
+pub(crate) use coordinator::JobCoordinator;
+
 use crate::contacts::{Contacts, Unfinished};
 use crate::context::Context;
 use crate::io::CommandId;
@@ -24,7 +26,7 @@ const UNCHECKED_SUBMISSIONS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     submitter: Submitter,
-    coordinated_jobs: BTreeMap<WorkloadName, coordinator::JobCoordinator>,
+    coordinated_jobs: BTreeMap<WorkloadName, JobCoordinator>,
     /// The names of finished jobs that were evicted to free capacity, each with the time until which it stays
     /// reserved.
     evicted_job_tombstones: BTreeMap<WorkloadName, Wall>,
@@ -51,8 +53,13 @@ impl Jobs {
     /// submits.
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
         let submitted = self.submitter.blob_hashes();
-        let coordinated = self.coordinated_jobs.values().flat_map(coordinator::JobCoordinator::blob_hashes);
+        let coordinated = self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes);
         coordinated.chain(submitted).chain(self.pending_conclusions_by_output.keys().copied())
+    }
+
+    /// Returns the jobs that this node coordinates.
+    pub fn coordinated(&self) -> impl Iterator<Item = (&WorkloadName, &JobCoordinator)> {
+        self.coordinated_jobs.iter()
     }
 
     /// Submits a job ticket on behalf of a user, unless the job cannot meet its deadline.

@@ -26,6 +26,7 @@ impl Node {
             live.extend(self.components_of_invalid_releases(desired).into_iter().map(|(hash, _)| hash));
         }
         live.extend(self.jobs.blob_hashes());
+        live.extend(self.schedules.blob_hashes());
         live.extend(self.relay.blob_hashes());
         live.extend(self.job_worker.blob_hashes_in_use(&self.ctx));
         live

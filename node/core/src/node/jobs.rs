@@ -5,7 +5,7 @@ use crate::catalogue::Catalogue;
 use crate::contacts::Contacts;
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::job::message::JobMessage;
+use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::JobReport;
 use crate::job_view::{JobsView, MeshQueries};
 use crate::jobs::Jobs;
@@ -14,11 +14,13 @@ use crate::node::Node;
 use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
 use crate::relay::Relay;
+use crate::schedules::Schedules;
 use crate::standing::Standing;
 use crate::worker::Worker;
 use crate::zones::Zones;
 use orbweave_model::{Hash, Mono, NodeId, Resources, Selector, Wall, WorkloadName};
 use orbweave_state::membership::{MemberState, Membership};
+use orbweave_state::store::Store;
 use orbweave_trust::{Authority, Certificate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +31,30 @@ pub(super) struct JobSubsystems<'a> {
     pub worker: &'a mut Worker,
     pub contacts: &'a mut Contacts,
     pub relay: &'a mut Relay,
+    pub schedules: &'a mut Schedules,
+}
+
+/// Borrows the fields of a node that jobs read. Unlike a method, this leaves the other fields free to change.
+macro_rules! state_for_jobs {
+    ($node:expr) => {
+        NodeStateForJobs {
+            now: $node.ctx.now.mono,
+            is_disk_writable: $node.ctx.disk.is_writable(),
+            is_leaving: $node.is_leaving,
+            state_lost_at: $node.leases.loss_detected_at(),
+            own_node_info: &$node.own_node_info,
+            authority: &$node.authority,
+            nodes: &$node.nodes,
+            replica_agent: &$node.replica_agent,
+            membership: &$node.membership,
+            catalogue: &$node.catalogue,
+            certificates: &$node.certificates,
+            links: &$node.links,
+            zones: &$node.zones,
+            store: $node.records.store(),
+            job_worker: None,
+        }
+    };
 }
 
 impl Node {
@@ -51,37 +77,34 @@ impl Node {
         act(worker, ctx, &refs.view())
     }
 
+    pub(super) fn state_for_jobs(&self) -> NodeStateForJobs<'_> {
+        state_for_jobs!(self)
+    }
+
     pub(super) fn borrow_job_subsystems(
         &mut self,
     ) -> (JobSubsystems<'_>, &mut Context, NodeStateForJobs<'_>) {
-        let refs = NodeStateForJobs {
-            now: self.ctx.now.mono,
-            is_disk_writable: self.ctx.disk.is_writable(),
-            is_leaving: self.is_leaving,
-            state_lost_at: self.leases.loss_detected_at(),
-            own_node_info: &self.own_node_info,
-            authority: &self.authority,
-            nodes: &self.nodes,
-            replica_agent: &self.replica_agent,
-            membership: &self.membership,
-            catalogue: &self.catalogue,
-            certificates: &self.certificates,
-            links: &self.links,
-            zones: &self.zones,
-            job_worker: None,
-        };
+        let refs = state_for_jobs!(self);
         let subsystems = JobSubsystems {
             jobs: &mut self.jobs,
             worker: &mut self.job_worker,
             contacts: &mut self.contacts,
             relay: &mut self.relay,
+            schedules: &mut self.schedules,
         };
         (subsystems, &mut self.ctx, refs)
     }
 
     pub(crate) fn on_job_message(&mut self, from: NodeId, message: JobMessage) {
+        if matches!(&message, JobMessage::Take(ticket) if self.refuse_tick(from, ticket)) {
+            return;
+        }
         match message {
             JobMessage::Forgot => self.resend_job_tickets(from),
+            JobMessage::Run(job, batch, Some(ticket), _) if self.is_withdrawn_tick(&ticket) => {
+                let why = "the job's schedule was changed or removed before its tick".to_owned();
+                self.ctx.send(from, JobMessage::Ran(job, batch, Ran::Unable(why)));
+            }
             JobMessage::Run(job, batch, ticket, input) => self.with_worker(|worker, ctx, view| {
                 worker.on_run_request(ctx, view, from, (job, batch), ticket, input);
             }),
@@ -120,6 +143,9 @@ impl Node {
 
     /// Passes the result of a blob fetch to the worker and the job coordinator.
     pub(crate) fn on_job_blob_fetched(&mut self, hash: Hash, outcome: &Result<(), String>) {
+        if outcome.is_ok() {
+            self.schedules.on_blob_fetched(hash);
+        }
         self.relay.on_blob_fetched(&self.ctx, hash, outcome.is_ok());
         self.with_worker(|worker, ctx, view| worker.on_blob_fetch_finished(ctx, view, hash, outcome.is_ok()));
         self.with_jobs(|jobs, ctx, view| jobs.on_blob_fetched(ctx, view, hash, outcome));
@@ -159,11 +185,16 @@ pub(super) struct NodeStateForJobs<'a> {
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     links: &'a Links,
     zones: &'a Zones,
+    pub store: &'a Store,
     /// The job worker, or `None` if these references are passed to the worker itself.
     job_worker: Option<&'a Worker>,
 }
 
 impl NodeStateForJobs<'_> {
+    pub fn zone(&self) -> &str {
+        &self.own_node_info.zone
+    }
+
     pub fn view(&self) -> JobsView<'_> {
         JobsView {
             authority: self.authority,

@@ -249,6 +249,7 @@ impl Node {
                 if let Ok(node) = id.key.parse::<NodeId>() {
                     self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
                 }
+                self.schedules.on_records_changed(&self.ctx, self.records.store(), &id.key);
             }
             RecordKind::CONTACT_PLAN => {
                 if let Ok(node) = id.key.parse::<NodeId>() {

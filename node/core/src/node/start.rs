@@ -143,6 +143,7 @@ impl Node {
             own_contact_plan: OwnContactPlan::new(&info),
             contacts: Default::default(),
             relay: Default::default(),
+            schedules: Default::default(),
             own_node_info: info,
             wire_version: config.speaks,
             gossip_enabled: config.gossip,

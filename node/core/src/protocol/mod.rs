@@ -5,6 +5,7 @@
 pub mod allotment;
 pub(crate) mod assignment;
 pub(crate) mod body;
+pub(crate) mod calendar;
 pub mod claim;
 pub(crate) mod contact_profile;
 pub mod cordon;
@@ -12,6 +13,7 @@ pub mod entry;
 pub mod event;
 pub mod exclusive;
 pub mod io;
+pub(crate) mod job_schedule;
 pub mod letter;
 pub mod link_plan;
 pub mod message;

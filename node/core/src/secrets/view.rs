@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
 use crate::protocol::body::NodeRecordBody;
+use crate::protocol::job_schedule::{Tick, open_ticket};
 use orbweave_model::{Labels, NodeId, PublicKey, Selector, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
@@ -143,7 +144,14 @@ impl<'a> Secrets<'a> {
     /// Returns the node selector of the job named in a request's ticket, if the job may still run and uses
     /// the requested secret.
     fn node_selector_of_requesting_job(self, request: &Request) -> Option<Selector> {
-        let ticket = self.verify_record(request.ticket.as_ref()?, RecordKind::JOB)?;
+        let bytes = request.ticket.as_ref()?;
+        let ticket = self.verify_record(bytes, RecordKind::JOB)?;
+        // Any member can derive the ticket of a tick, also for a schedule that has been removed.
+        if let Some(tick) = Tick::open(bytes, self.ctx.mesh, &*self.ctx.signature_verifier)
+            && (tick.time > self.ctx.latest_plausible_timestamp() || tick.is_withdrawn(self.store))
+        {
+            return None;
+        }
         let (spec, uses) = (JobSpec::of(&ticket).ok()?, JobOptions::of(&ticket).ok()?.uses?);
         let is_valid = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)
             && !spec.cancelled
@@ -153,7 +161,7 @@ impl<'a> Secrets<'a> {
     }
 
     fn verify_record(self, bytes: &[u8], kind: RecordKind) -> Option<Record> {
-        let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.signature_verifier).ok()?;
+        let record = open_ticket(bytes, self.ctx.mesh, &*self.ctx.signature_verifier).ok()?;
         (record.id().kind == kind && !self.authority.is_revoked(&record.id().author)).then_some(record)
     }
 }

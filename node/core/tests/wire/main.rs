@@ -7,6 +7,7 @@
 mod jobs_and_slot_stores;
 mod messages;
 mod registers;
+mod schedules;
 mod uses;
 mod workload;
 

@@ -1,0 +1,83 @@
+//! Connects schedules to the records and the jobs of the node.
+
+use crate::job::message::JobMessage;
+use crate::jobs::{JobCoordinator, Jobs};
+use crate::node::Node;
+use crate::protocol::job_schedule::{Tick, job_of_tick};
+use crate::schedules::{Change, ChangeError, LocalJob, ScheduleReport, SchedulesView, Term};
+use orbweave_model::{Hash, NodeId, WorkloadName};
+
+impl Node {
+    /// Describes all schedules, including removed ones.
+    #[doc(hidden)]
+    pub fn schedule_reports(&self) -> Vec<ScheduleReport> {
+        self.with_schedules_view(|view| self.schedules.reports(&self.ctx, view))
+    }
+
+    /// Returns the term with which an operator should sign a change of a schedule.
+    #[doc(hidden)]
+    pub fn next_schedule_term(&self, name: &WorkloadName, change: Change) -> Result<Term, ChangeError> {
+        self.with_schedules_view(|view| self.schedules.next_term(&self.ctx, view, name, change))
+    }
+
+    /// Runs the periodic work of schedules. Called once a second.
+    pub(super) fn tick_schedules(&mut self) {
+        if self.schedules.is_idle() {
+            return;
+        }
+        let retired = self.schedules.take_retired_blobs();
+        if !retired.is_empty() {
+            let referenced = self.referenced_blobs();
+            retired.difference(&referenced).for_each(|hash| self.ctx.set_blob_shared(*hash, false));
+        }
+        let has_caught_up = self.has_caught_up();
+        let (subsystems, ctx, refs) = self.borrow_job_subsystems();
+        let local_jobs = |prefix: &str| local_jobs(subsystems.jobs, prefix);
+        let (store, zone) = (refs.store, refs.zone());
+        let view = SchedulesView { jobs: &refs.view(), store, zone, has_caught_up, local_jobs: &local_jobs };
+        subsystems.schedules.tick(ctx, &view);
+        self.publish_draft_records();
+    }
+
+    /// Refuses a request to coordinate the job of a tick, if its schedule forbids that. Returns whether it did.
+    pub(super) fn refuse_tick(&mut self, from: NodeId, ticket: &[u8]) -> bool {
+        let ctx = &self.ctx;
+        let Some(tick) = Tick::open(ticket, ctx.mesh, &*ctx.signature_verifier) else { return false };
+        let refusal = self.with_schedules_view(|view| self.schedules.admission_refusal(ctx, view, &tick));
+        let Some(why) = refusal else { return false };
+        if let Some(job) = job_of_tick(&tick.schedule.name, tick.time) {
+            self.ctx.send(from, JobMessage::Taken(job, Hash::of(ticket), Some(why)));
+        }
+        true
+    }
+
+    /// Returns whether a ticket is for a tick of a schedule that was changed or removed before that tick.
+    pub(super) fn is_withdrawn_tick(&self, ticket: &[u8]) -> bool {
+        let tick = Tick::open(ticket, self.ctx.mesh, &*self.ctx.signature_verifier);
+        tick.is_some_and(|tick| tick.is_withdrawn(self.records.store()))
+    }
+
+    fn with_schedules_view<T>(&self, act: impl FnOnce(&SchedulesView<'_>) -> T) -> T {
+        let refs = self.state_for_jobs();
+        act(&SchedulesView {
+            jobs: &refs.view(),
+            store: refs.store,
+            zone: refs.zone(),
+            has_caught_up: self.has_caught_up(),
+            local_jobs: &|prefix| local_jobs(&self.jobs, prefix),
+        })
+    }
+}
+
+fn local_jobs(jobs: &Jobs, prefix: &str) -> Vec<LocalJob> {
+    let matching = jobs.coordinated().filter(|(name, _)| name.as_str().starts_with(prefix));
+    let describe = |(name, job): (&WorkloadName, &JobCoordinator)| LocalJob {
+        name: name.clone(),
+        ticket: job.ticket.clone(),
+        is_durable: job.is_durable,
+        is_accepted: job.is_accepted_by_majority,
+        // The flag `is_finished` is cleared while a returning coordinator catches up.
+        is_finished: job.registers_by_batch.len() >= job.spec.lots() as usize,
+    };
+    matching.map(describe).collect()
+}

@@ -1,0 +1,208 @@
+//! Starts one job for each tick of a schedule.
+//!
+//! An operator signs the schedule, which names up to three coordinators. At a tick, each of them derives the same
+//! ticket and admits it. The job's own protocol then merges the copies, and runs the job only if a majority has
+//! it.
+//!
+//! A coordinator admits jobs only of the newest version that it has, and publishes that version in a
+//! [`ScheduleStatus`], with the latest tick that it admitted before. New coordinators wait for such a status from
+//! a majority of the previous ones, and start after those ticks. Two sets of coordinators thus never share a tick.
+
+mod admission;
+mod report;
+mod succession;
+mod ticking;
+
+pub use crate::protocol::calendar::{Calendar, CalendarError};
+pub use crate::protocol::job_schedule::{
+    Plan, SCHEDULE_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, Schedule, ScheduleStatus, Term, job_of_tick, open_ticket,
+    ticket_of_tick,
+};
+pub use report::{Problem, ScheduleReport};
+pub use succession::{Change, ChangeError};
+
+use crate::common::Quorum;
+use crate::context::Context;
+use crate::job::ticket::Pack;
+use crate::job_view::JobsView;
+use crate::protocol::job_schedule::tick_of_job;
+use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_state::store::Store;
+use orbweave_trust::Release;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum number of schedules in a mesh, not counting removed ones.
+pub const SCHEDULES_MAX: usize = 256;
+/// Time after a tick within which its job counts as punctual. After that, the tick is missed.
+const PUNCTUAL_WITHIN: Duration = Duration::from_secs(60);
+
+/// The schedules that are in effect, and this node's part in them.
+#[derive(Debug, Default)]
+pub(crate) struct Schedules {
+    by_name: BTreeMap<WorkloadName, Current>,
+    /// Blobs of earlier versions that are still shared with members.
+    retired_blobs: BTreeSet<Hash>,
+}
+
+/// The version of a schedule that is in effect.
+#[derive(Debug)]
+struct Current {
+    record: Record,
+    schedule: Arc<Schedule>,
+    /// The hash of the record's body, which stays the same if another operator signs it again.
+    version: Hash,
+    /// `None` if the schedule is removed.
+    calendar: Option<Result<Calendar, CalendarError>>,
+    /// The ticks around the present. `None` until they are first computed.
+    window: Option<Window>,
+    /// The component and the input, if this node stores them.
+    blobs: Vec<Pack>,
+    missing_blobs: BTreeSet<Hash>,
+    next_blob_check_at: Mono,
+    /// The status that this process last published. It may not be durable yet.
+    own_status: Option<ScheduleStatus>,
+    /// The time since which a majority of the coordinators has been alive.
+    quorum_since: Option<Mono>,
+}
+
+/// The ticks before and after one moment.
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    computed_at: Wall,
+    latest: Option<Wall>,
+    next: Option<Wall>,
+}
+
+/// The state of the node that schedules depend on.
+pub(crate) struct SchedulesView<'a> {
+    pub jobs: &'a JobsView<'a>,
+    pub store: &'a Store,
+    pub zone: &'a str,
+    /// Whether this node has exchanged records with a peer since it started, or has stopped waiting for one.
+    pub has_caught_up: bool,
+    /// Lists the jobs that this node coordinates and whose names start with the given text.
+    pub local_jobs: &'a dyn Fn(&str) -> Vec<LocalJob>,
+}
+
+/// A job that this node coordinates.
+pub(crate) struct LocalJob {
+    pub name: WorkloadName,
+    pub ticket: Record,
+    pub is_durable: bool,
+    /// Whether a majority of the coordinators is known to have the job.
+    pub is_accepted: bool,
+    pub is_finished: bool,
+}
+
+impl Schedules {
+    /// Selects the version that is in effect among the records with this key.
+    pub fn on_records_changed(&mut self, ctx: &Context, store: &Store, key: &str) {
+        let best = Schedule::newest(store, key);
+        let known = self.by_name.iter().find(|(_, current)| current.record.id().key == key);
+        if known.map(|(_, known)| known.record.digest()) == best.as_ref().map(|(record, _)| record.digest()) {
+            return;
+        }
+        let previous = known.map(|(name, _)| name.clone()).and_then(|name| self.by_name.remove(&name));
+        self.retired_blobs.extend(previous.iter().flat_map(|previous| &previous.blobs).map(|pack| pack.hash));
+        if let Some((record, schedule)) = best {
+            let own_status = previous.and_then(|previous| previous.own_status);
+            let current = Current { own_status, ..Current::new(ctx, record.clone(), schedule) };
+            self.by_name.insert(current.schedule.name.clone(), current);
+        }
+    }
+
+    /// Returns whether there is no schedule, and nothing is left to do for an earlier one.
+    pub fn is_idle(&self) -> bool {
+        self.by_name.is_empty() && self.retired_blobs.is_empty()
+    }
+
+    /// Returns the hashes of the components and inputs that this node stores for schedules.
+    pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
+        self.by_name.values().flat_map(|current| &current.blobs).map(|pack| pack.hash)
+    }
+
+    /// Returns the blobs that schedules needed until recently.
+    pub fn take_retired_blobs(&mut self) -> BTreeSet<Hash> {
+        std::mem::take(&mut self.retired_blobs)
+    }
+
+    /// Notes that a blob is now stored on this node.
+    pub fn on_blob_fetched(&mut self, hash: Hash) {
+        for current in self.by_name.values_mut() {
+            current.missing_blobs.remove(&hash);
+        }
+    }
+}
+
+impl Current {
+    fn new(ctx: &Context, record: Record, schedule: Arc<Schedule>) -> Self {
+        let stores_blobs = schedule.term.origin == ctx.me || schedule.term.coordinators.contains(&ctx.me);
+        let mut blobs = Vec::new();
+        if let Some(plan) = schedule.plan.as_ref().filter(|_| stores_blobs) {
+            let release = Release::read(&plan.job.release, &*ctx.signature_verifier).ok();
+            blobs.extend(release.map(|release| Pack { hash: release.blake3, size: release.size }));
+            blobs.extend(&plan.job.inputs);
+        }
+        Self {
+            version: Hash::of(record.body()),
+            calendar: schedule.plan.as_ref().map(|plan| Calendar::new(&plan.cron, &plan.time_zone)),
+            window: None,
+            missing_blobs: blobs.iter().map(|pack| pack.hash).collect(),
+            blobs,
+            next_blob_check_at: Mono(0),
+            own_status: None,
+            quorum_since: None,
+            record,
+            schedule,
+        }
+    }
+
+    /// Returns the time after which the ticks belong to this version, or `None` while previous coordinators may
+    /// still start jobs.
+    fn active_after(&self, statuses: &Statuses) -> Option<Wall> {
+        let term = &self.schedule.term;
+        let status_of = |node: &NodeId| statuses.get(node).filter(|status| status.version == self.version);
+        // The statuses of the predecessors expire, so the coordinators keep the result.
+        if let Some(known) = term.coordinators.iter().filter_map(|node| status_of(node)?.active_after).min() {
+            return Some(known.max(term.starts_after));
+        }
+        term.predecessors.iter().try_fold(term.starts_after, |after, set| {
+            let fences: Vec<Wall> = set.iter().filter_map(status_of).map(|status| status.fence).collect();
+            (fences.len() >= Quorum(set).majority_size()).then(|| fences.into_iter().fold(after, Wall::max))
+        })
+    }
+
+    /// Returns this node's newest status, which may be about another version.
+    fn newest_own_status(&self, ctx: &Context, statuses: &Statuses) -> Option<ScheduleStatus> {
+        self.own_status.clone().or_else(|| statuses.get(&ctx.me).map(|status| ScheduleStatus::clone(status)))
+    }
+}
+
+/// The statuses of one schedule, by their authors.
+type Statuses = BTreeMap<NodeId, Arc<ScheduleStatus>>;
+
+impl SchedulesView<'_> {
+    fn statuses(&self, name: &WorkloadName) -> Statuses {
+        let decode = |body: &[u8]| orbweave_model::wire::decode_open("a schedule's status", body, 1_024);
+        let records = self.store.rivals(RecordKind::SCHEDULE_STATUS, name.as_str());
+        records.filter_map(|record| Some((record.id().author.into(), record.read(decode).ok()?))).collect()
+    }
+
+    /// Returns the jobs of a schedule that this node coordinates, each with its tick.
+    fn jobs_of(&self, ctx: &Context, name: &WorkloadName) -> Vec<(Wall, LocalJob)> {
+        let horizon = ctx.latest_plausible_timestamp();
+        let with_tick = |job: LocalJob| Some((tick_of_job(name, &job.name).filter(|at| *at <= horizon)?, job));
+        (self.local_jobs)(name.as_str()).into_iter().filter_map(with_tick).collect()
+    }
+
+    fn is_alive(&self, ctx: &Context, node: NodeId) -> bool {
+        node == ctx.me || self.jobs.is_alive(node)
+    }
+
+    fn has_live_majority(&self, ctx: &Context, nodes: &[NodeId]) -> bool {
+        Quorum(nodes).has_majority(|node| self.is_alive(ctx, *node))
+    }
+}

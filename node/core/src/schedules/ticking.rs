@@ -1,0 +1,152 @@
+//! The periodic work of a schedule's coordinator: storing the blobs, starting jobs and publishing its status.
+
+use super::{Current, PUNCTUAL_WITHIN, ScheduleStatus, Schedules, SchedulesView, Statuses, Window};
+use crate::context::Context;
+use crate::io::Output;
+use crate::job::message::JobMessage;
+use crate::protocol::job_schedule::ticket_of_tick;
+use orbweave_model::{Wall, wire};
+use orbweave_state::record::RecordKind;
+use std::time::Duration;
+
+/// Interval between attempts to fetch a missing component or input.
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval at which blobs are shared again, because the end of a job withdraws its blobs.
+const SHARE_INTERVAL: Duration = Duration::from_secs(60);
+/// Time for which a majority must have been alive before a missed tick is started. The statuses of the other
+/// coordinators arrive in that time, and may show that the tick was not missed.
+const CATCH_UP_DELAY: Duration = Duration::from_secs(15);
+
+impl Schedules {
+    /// Runs the periodic work for all schedules. Called once a second.
+    pub fn tick(&mut self, ctx: &mut Context, view: &SchedulesView<'_>) {
+        for current in self.by_name.values_mut() {
+            current.advance_window(ctx.wall_time());
+            current.keep_blobs(ctx);
+            let term = &current.schedule.term;
+            let is_involved = term.predecessors.iter().chain([&term.coordinators]).any(|s| s.contains(&ctx.me));
+            if is_involved && !view.jobs.is_leaving {
+                current.coordinate(ctx, view);
+            }
+        }
+    }
+}
+
+impl Current {
+    fn advance_window(&mut self, now: Wall) {
+        let Some(Ok(calendar)) = &self.calendar else { return };
+        let is_valid = |window: Window| window.computed_at <= now && window.next.is_none_or(|next| now < next);
+        if !self.window.is_some_and(is_valid) {
+            let start = self.schedule.term.starts_after;
+            let next = calendar.next_after(now.max(start));
+            let latest = next.and_then(|_| calendar.latest(start, now));
+            self.window = Some(Window { computed_at: now, latest, next });
+        }
+    }
+
+    fn keep_blobs(&mut self, ctx: &mut Context) {
+        if self.blobs.is_empty() || ctx.now.mono < self.next_blob_check_at {
+            return;
+        }
+        let term = &self.schedule.term;
+        let holders = std::iter::once(&term.origin).chain(&term.coordinators);
+        let providers: Vec<_> = holders.copied().filter(|node| *node != ctx.me).collect();
+        for pack in &self.blobs {
+            ctx.set_blob_shared(pack.hash, true);
+            if self.missing_blobs.contains(&pack.hash) {
+                ctx.emit(Output::Fetch { hash: pack.hash, size: pack.size, providers: providers.clone() });
+            }
+        }
+        let interval = if self.missing_blobs.is_empty() { SHARE_INTERVAL } else { FETCH_INTERVAL };
+        self.next_blob_check_at = ctx.now.mono + interval;
+    }
+
+    fn coordinate(&mut self, ctx: &mut Context, view: &SchedulesView<'_>) {
+        let statuses = view.statuses(&self.schedule.name);
+        let published = self.newest_own_status(ctx, &statuses);
+        // A later version was lost, as by a revocation. Its coordinators may still be starting jobs.
+        if published.as_ref().is_some_and(|own| own.generation > self.schedule.term.generation) {
+            return;
+        }
+        let mut status = match &published {
+            Some(own) if own.version == self.version => own.clone(),
+            earlier => self.first_status(ctx, view, earlier.as_ref()),
+        };
+        status.operator = self.record.id().author;
+        if self.schedule.term.coordinators.contains(&ctx.me) {
+            status.active_after = status.active_after.or_else(|| self.active_after(&statuses));
+            status.has_blobs = self.missing_blobs.is_empty();
+            let has_quorum = view.has_live_majority(ctx, &self.schedule.term.coordinators);
+            self.quorum_since = has_quorum.then(|| self.quorum_since.unwrap_or(ctx.now.mono));
+            self.start_latest_tick(ctx, view, &statuses, &mut status);
+        }
+        if published.as_ref() != Some(&status) {
+            let name = self.schedule.name.as_str();
+            ctx.publish_record(RecordKind::SCHEDULE_STATUS, name, wire::encode(&status), Vec::new());
+            self.own_status = Some(status);
+        }
+    }
+
+    /// Returns this node's status on learning of this version.
+    fn first_status(
+        &self,
+        ctx: &Context,
+        view: &SchedulesView<'_>,
+        earlier: Option<&ScheduleStatus>,
+    ) -> ScheduleStatus {
+        let admitted = view.jobs_of(ctx, &self.schedule.name).into_iter().map(|(tick, _)| tick);
+        let before = earlier.into_iter().flat_map(|own| [Some(own.fence), own.last_started]).flatten();
+        ScheduleStatus {
+            version: self.version,
+            generation: self.schedule.term.generation,
+            operator: self.record.id().author,
+            coordinators: self.schedule.term.coordinators.clone(),
+            fence: admitted.chain(before).max().unwrap_or_default(),
+            active_after: None,
+            has_blobs: false,
+            last_started: earlier.and_then(|own| own.last_started),
+            last_skipped: None,
+        }
+    }
+
+    /// Admits the job of the latest tick, until it is accepted or the policies rule it out.
+    fn start_latest_tick(
+        &self,
+        ctx: &mut Context,
+        view: &SchedulesView<'_>,
+        statuses: &Statuses,
+        status: &mut ScheduleStatus,
+    ) {
+        let (Some(plan), Some(tick)) = (&self.schedule.plan, self.window.and_then(|window| window.latest)) else {
+            return;
+        };
+        if status.last_started == Some(tick) || status.active_after.is_none_or(|after| tick <= after) {
+            return;
+        }
+        let (now, jobs) = (ctx.wall_time(), view.jobs_of(ctx, &self.schedule.name));
+        let accepted = jobs.iter().filter(|(at, job)| job.is_accepted && *at <= tick).map(|(at, _)| *at).max();
+        status.last_started = accepted.max(status.last_started);
+        let Some(quorum_since) = self.quorum_since else { return };
+        let is_ready = status.has_blobs && view.has_caught_up && ctx.may_expire_records();
+        let is_handled =
+            status.last_skipped == Some(tick) || jobs.iter().any(|(at, job)| *at == tick && job.is_durable);
+        if !is_ready || is_handled || now >= tick + Duration::from_millis(plan.deadline_ms) {
+            return;
+        }
+        if now > tick + PUNCTUAL_WITHIN {
+            let mut others = self.schedule.term.coordinators.iter().filter_map(|node| statuses.get(node));
+            let is_missed = !others.any(|other| [other.last_started, other.last_skipped].contains(&Some(tick)));
+            if !(plan.runs_missed_tick && is_missed && ctx.now.mono >= quorum_since + CATCH_UP_DELAY) {
+                return;
+            }
+        }
+        if self.is_blocked_by_other_jobs(ctx, tick, &jobs) {
+            status.last_skipped = Some(tick);
+        } else if view.jobs.authorize_submission(ctx, &self.record).is_ok()
+            && view.jobs.verify_release(ctx, &plan.job).is_ok()
+        {
+            // Once the job is durable here, this node sends it to the other coordinators.
+            ctx.send(ctx.me, JobMessage::Take(ticket_of_tick(&self.record, tick).into()));
+        }
+    }
+}

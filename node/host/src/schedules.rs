@@ -1,0 +1,178 @@
+//! Describes schedules for the admin API and for `orbweave doctor`.
+
+use crate::inbox::ActorHandle;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use orbweave_api::ApiError;
+use orbweave_api::finding::{Finding, format_names};
+use orbweave_api::schedule::{NextVersion, ScheduleView, Timing};
+use orbweave_core::Node;
+use orbweave_core::schedules::{Change, ChangeError, Problem, ScheduleReport, Term, job_of_tick};
+use orbweave_model::{NodeId, WorkloadName};
+use serde::Deserialize;
+
+/// The query of `GET /v1/schedules/{name}/next`.
+#[derive(Deserialize, Default)]
+#[serde(default, deny_unknown_fields)]
+struct ChangeQuery {
+    remove: bool,
+    force: bool,
+}
+
+pub fn read_routes() -> Router<ActorHandle> {
+    Router::new()
+        .route("/v1/schedules", get(list_schedules))
+        .route("/v1/schedules/{name}", get(get_schedule))
+        .route("/v1/schedules/{name}/next", get(get_next_version))
+}
+
+/// Returns the problems of all schedules.
+pub fn findings(node: &Node) -> Vec<Finding> {
+    views(node).into_iter().flat_map(|schedule| schedule.problems).collect()
+}
+
+async fn list_schedules(State(actor): State<ActorHandle>) -> Result<Json<Vec<ScheduleView>>, ApiError> {
+    let mut all = actor.query_node(views).await.ok_or_else(node_stopping_error)?;
+    all.retain(|schedule| schedule.timing.is_some() || !schedule.problems.is_empty());
+    Ok(Json(all))
+}
+
+async fn get_schedule(
+    State(actor): State<ActorHandle>,
+    name: Result<Path<WorkloadName>, PathRejection>,
+) -> Result<Json<ScheduleView>, ApiError> {
+    let Path(name) = name.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let all = actor.query_node(views).await.ok_or_else(node_stopping_error)?;
+    all.into_iter().find(|schedule| schedule.name == name).map(Json).ok_or_else(|| not_found_error(&name))
+}
+
+async fn get_next_version(
+    State(actor): State<ActorHandle>,
+    name: Result<Path<WorkloadName>, PathRejection>,
+    query: Result<Query<ChangeQuery>, QueryRejection>,
+) -> Result<Json<NextVersion>, ApiError> {
+    let Path(name) = name.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let Query(query) = query.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let (asked, change) = (name.clone(), Change { is_removal: query.remove, is_forced: query.force });
+    let term = actor.query_node(move |node| node.next_schedule_term(&asked, change)).await;
+    let Term { generation, starts_after, zone, origin, coordinators, predecessors } =
+        term.ok_or_else(node_stopping_error)?.map_err(|error| change_error(&name, &error))?;
+    Ok(Json(NextVersion { generation, starts_after_ms: starts_after.0, zone, origin, coordinators, predecessors }))
+}
+
+fn node_stopping_error() -> ApiError {
+    ApiError::unavailable("the node is stopping")
+}
+
+fn not_found_error(name: &WorkloadName) -> ApiError {
+    ApiError::not_found(format!("there is no schedule named {name}")).fix("see `orbweave schedule ls`")
+}
+
+fn change_error(name: &WorkloadName, error: &ChangeError) -> ApiError {
+    let what = format!("cannot change the schedule {name}: {error}");
+    let fix = match error {
+        ChangeError::Unknown => return not_found_error(name),
+        ChangeError::NotCaughtUp => return ApiError::unavailable(what).fix("try again in a few seconds"),
+        ChangeError::OtherZone(_) => {
+            "run the command on a node of that zone; if the zone is switched off for good, pass --force"
+        }
+        ChangeError::Unreachable(_) => {
+            "wait until those nodes are reachable; if they are switched off for good, pass --force"
+        }
+        ChangeError::NoCoordinator => "uncordon or upgrade a node that is not on scheduled links",
+        ChangeError::TooMany => "remove one with `orbweave schedule rm`",
+        ChangeError::Pending => "see `orbweave schedule ls`",
+    };
+    ApiError::refused(what).fix(fix)
+}
+
+fn views(node: &Node) -> Vec<ScheduleView> {
+    let view = |ScheduleReport { name, schedule, next_tick, is_confirmed, last_started, problems }| {
+        let term = schedule.as_ref().map(|schedule| &schedule.term);
+        let timing = schedule.as_ref().and_then(|schedule| schedule.plan.as_ref()).map(|plan| Timing {
+            cron: plan.cron.clone(),
+            time_zone: plan.time_zone.clone(),
+            missed: if plan.runs_missed_tick { "latest" } else { "skip" }.to_owned(),
+            overlap: if plan.allows_overlap { "allow" } else { "skip" }.to_owned(),
+        });
+        ScheduleView {
+            generation: term.map(|term| term.generation),
+            zone: term.map(|term| term.zone.clone()),
+            coordinators: term.iter().flat_map(|term| &term.coordinators).map(|id| node.name(*id)).collect(),
+            timing,
+            confirmed: is_confirmed,
+            next_tick_ms: next_tick.map(|tick| tick.0),
+            last_job: last_started.and_then(|tick| job_of_tick(&name, tick)),
+            problems: problems.iter().map(|problem| finding(node, &name, problem)).collect(),
+            name,
+        }
+    };
+    node.schedule_reports().into_iter().map(view).collect()
+}
+
+fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
+    let names = |nodes: &[NodeId]| format_names(&nodes.iter().map(|id| node.name(*id)).collect::<Vec<_>>());
+    let stopped = |code: &str, why: String, fix: String| {
+        Finding::error(code, format!("the schedule {name} starts no jobs: {why}"), fix)
+    };
+    let set_again = format!("repeat `orbweave schedule set {name}`");
+    let restart_or_force = format!("start those nodes; if they are switched off for good, {set_again} with --force");
+    match problem {
+        Problem::OperatorRevoked(key) => stopped(
+            "schedule-revoked",
+            format!("the key {} that signed it is revoked", key.short()),
+            format!("{set_again} with a valid key, or run `orbweave schedule rm {name}`"),
+        ),
+        Problem::OperatorExpired(key) => stopped(
+            "schedule-expired",
+            format!("the delegation to the key {} that signed it has expired", key.short()),
+            format!("on the node with root.key: orbweave grant {key} --role operate"),
+        ),
+        Problem::Invalid(why) => stopped("schedule-invalid", why.clone(), set_again),
+        Problem::ReleaseExpires(at) => Finding::warning(
+            "schedule-expires",
+            format!("the schedule {name} stops on {at} UTC, when the signature of its component expires"),
+            set_again,
+        ),
+        Problem::DelegationExpires(key, role, at) => Finding::warning(
+            "schedule-expires",
+            format!(
+                "the schedule {name} stops on {at} UTC, when the delegation of {role} to key {} expires",
+                key.short()
+            ),
+            format!("on the node with root.key: orbweave grant {key} --role {role}"),
+        ),
+        Problem::NoMajority(down) => stopped(
+            "schedule-coordinators",
+            format!("a majority of its coordinators cannot be reached ({})", names(down)),
+            restart_or_force,
+        ),
+        Problem::HandoverPending(silent) => stopped(
+            "schedule-handover",
+            format!("its previous coordinators have not confirmed the change ({})", names(silent)),
+            restart_or_force,
+        ),
+        Problem::CoordinatorLost(id) => Finding::warning(
+            "schedule-coordinators",
+            format!("{}, a coordinator of the schedule {name}, is down or drained", node.name(*id)),
+            format!("put that node back into service, or {set_again}, which replaces it"),
+        ),
+        Problem::BlobsMissing(id) => Finding::warning(
+            "schedule-copies",
+            format!("{} lacks the component or the input of the schedule {name}", node.name(*id)),
+            format!("check the disk space of that node, or {set_again}"),
+        ),
+        Problem::Skipped(tick) => Finding::warning(
+            "schedule-skipped",
+            format!("the schedule {name} skipped the tick of {tick} UTC, because an earlier job had not finished"),
+            "see `orbweave job ls`, and cancel that job if it is stuck",
+        ),
+        Problem::Missed(tick) => Finding::warning(
+            "schedule-missed",
+            format!("the schedule {name} has no job for the tick of {tick} UTC"),
+            "run the job with `orbweave job run` if it is needed; the next job clears this warning",
+        ),
+    }
+}
