@@ -1,0 +1,24 @@
+// An HTTP service that keeps notes in a key-value store.
+import { Hono } from 'hono';
+
+/**
+ * A key-value store.
+ * @typedef {object} Store
+ * @property {(key: string) => Uint8Array | undefined} get
+ * @property {(key: string, value: Uint8Array) => void} set
+ */
+
+/** @type {Hono<{ Bindings: { store: Store } }>} */
+export const app = new Hono();
+
+app.get('/', (c) => c.text('Hello, world!\n'));
+
+app.get('/notes/:key', (c) => {
+  const note = c.env.store.get(c.req.param('key'));
+  return note ? c.text(new TextDecoder().decode(note)) : c.text('No such note\n', 404);
+});
+
+app.put('/notes/:key', async (c) => {
+  c.env.store.set(c.req.param('key'), new Uint8Array(await c.req.arrayBuffer()));
+  return c.body(null, 204);
+});

@@ -1,0 +1,71 @@
+// Serves a function from `Request` to `Response` over `wasi:http`. Unlike the engine's `fetch` event, this
+// works for any number of requests in one instance.
+import { Fields, OutgoingBody, OutgoingResponse, ResponseOutparam } from 'wasi:http/types@0.2.12';
+import { readAll, withResource, writeAll } from './streams.js';
+
+/** @typedef {import('wasi:http/types@0.2.12').IncomingRequest} IncomingRequest */
+
+/** The node manages the connection, and rejects these headers. */
+const CONNECTION_HEADERS = new Set(['connection', 'keep-alive', 'transfer-encoding', 'upgrade']);
+
+/**
+ * Creates the export `wasi:http/incoming-handler`. The request body is read first, and the response body is
+ * streamed.
+ * @param {(request: Request) => Response | Promise<Response>} respond
+ */
+export function serve(respond) {
+  return {
+    /**
+     * @param {IncomingRequest} incoming
+     * @param {ResponseOutparam} out
+     */
+    async handle(incoming, out) {
+      await writeResponse(await respond(withResource(incoming, readRequest)), out);
+    },
+  };
+}
+
+/** @param {IncomingRequest} incoming */
+function readRequest(incoming) {
+  const verb = incoming.method();
+  const method = verb.tag === 'other' ? verb.val : verb.tag.toUpperCase();
+  const scheme = incoming.scheme()?.tag === 'HTTPS' ? 'https' : 'http';
+  const url = `${scheme}://${incoming.authority() ?? 'localhost'}${incoming.pathWithQuery() ?? '/'}`;
+  const headers = new Headers();
+  for (const [name, value] of withResource(incoming.headers(), (fields) => fields.entries())) {
+    headers.append(name, String.fromCharCode(...value));
+  }
+  if (method === 'GET' || method === 'HEAD') return new Request(url, { method, headers });
+  const body = withResource(incoming.consume(), (body) => withResource(body.stream(), readAll));
+  return new Request(url, { method, headers, body });
+}
+
+/**
+ * @param {Response} response
+ * @param {ResponseOutparam} out
+ */
+async function writeResponse(response, out) {
+  const fields = new Fields();
+  for (const [name, value] of response.headers) {
+    const bytes = Uint8Array.from(value, (letter) => letter.charCodeAt(0));
+    if (!CONNECTION_HEADERS.has(name)) fields.append(name, bytes);
+  }
+  const outgoing = new OutgoingResponse(fields);
+  outgoing.setStatusCode(response.status);
+  const body = outgoing.body();
+  ResponseOutparam.set(out, { tag: 'ok', val: outgoing });
+  if (response.body) {
+    const stream = body.write();
+    const reader = response.body.getReader();
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      writeAll(stream, chunk.value);
+    }
+    stream[Symbol.dispose]();
+  }
+  try {
+    OutgoingBody.finish(body, undefined);
+  } catch (error) {
+    // The response to HEAD is shorter than its `content-length`.
+    if (response.body) throw error;
+  }
+}
