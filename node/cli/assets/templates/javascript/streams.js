@@ -13,7 +13,7 @@ export function readAll(stream) {
   try {
     for (;;) chunks.push(stream.blockingRead(READ_BYTES_MAX));
   } catch (error) {
-    if (/** @type {{ payload?: { tag: string } }} */ (error).payload?.tag !== 'closed') throw error;
+    if (!isClosed(error)) throw error;
   }
   const bytes = new Uint8Array(chunks.reduce((length, chunk) => length + chunk.length, 0));
   let offset = 0;
@@ -25,14 +25,25 @@ export function readAll(stream) {
 }
 
 /**
- * Writes all of the bytes to a stream.
+ * Writes all of the bytes to a stream. Returns false if the reader has closed it.
  * @param {import('wasi:io/streams@0.2.12').OutputStream} stream
  * @param {Uint8Array} bytes
  */
 export function writeAll(stream, bytes) {
-  for (let offset = 0; offset < bytes.length; offset += WRITE_BYTES_MAX) {
-    stream.blockingWriteAndFlush(bytes.subarray(offset, offset + WRITE_BYTES_MAX));
+  try {
+    for (let offset = 0; offset < bytes.length; offset += WRITE_BYTES_MAX) {
+      stream.blockingWriteAndFlush(bytes.subarray(offset, offset + WRITE_BYTES_MAX));
+    }
+    return true;
+  } catch (error) {
+    if (!isClosed(error)) throw error;
+    return false;
   }
+}
+
+/** @param {unknown} error */
+function isClosed(error) {
+  return /** @type {{ payload?: { tag: string } }} */ (error).payload?.tag === 'closed';
 }
 
 /**

@@ -54,18 +54,20 @@ async function writeResponse(response, out) {
   outgoing.setStatusCode(response.status);
   const body = outgoing.body();
   ResponseOutparam.set(out, { tag: 'ok', val: outgoing });
+  // The response to HEAD has no body, and the stream closes when the client has all that it wants.
+  let isWanted = response.body !== null;
   if (response.body) {
     const stream = body.write();
     const reader = response.body.getReader();
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-      writeAll(stream, chunk.value);
+      isWanted = writeAll(stream, chunk.value);
+      if (!isWanted) await reader.cancel();
     }
     stream[Symbol.dispose]();
   }
   try {
     OutgoingBody.finish(body, undefined);
   } catch (error) {
-    // The response to HEAD is shorter than its `content-length`.
-    if (response.body) throw error;
+    if (isWanted) throw error;
   }
 }

@@ -25,11 +25,13 @@ def serve(
     """Handles one request. The request body is read first, and the response body is streamed."""
     with request:
         environ = read_request(request)
-    response = Response(out, has_body=environ["REQUEST_METHOD"] != "HEAD")
+    response = Response(out, is_wanted=environ["REQUEST_METHOD"] != "HEAD")
     chunks = application(environ, response.start)
     try:
         for chunk in chunks:
             response.write(chunk)
+            if not response.is_wanted:
+                break
         response.finish()
     finally:
         if hasattr(chunks, "close"):
@@ -93,10 +95,11 @@ def read_body(request: types.IncomingRequest) -> bytes:
 class Response:
     """A response whose status and headers are sent with the first part of its body."""
 
-    def __init__(self, out: types.ResponseOutparam, *, has_body: bool) -> None:
-        """Prepares a response. That to a HEAD request has no body."""
+    def __init__(self, out: types.ResponseOutparam, *, is_wanted: bool) -> None:
+        """Prepares a response."""
         self.out = out
-        self.has_body = has_body
+        # False for a HEAD request, and once the client has stopped reading the body.
+        self.is_wanted = is_wanted
         self.status = 500
         self.headers: list[tuple[str, str]] = []
         self.sending: tuple[types.OutgoingBody, OutputStream] | None = None
@@ -114,8 +117,13 @@ class Response:
     def write(self, chunk: bytes) -> None:
         """Sends a part of the body."""
         _, stream = self.sending or self.send_headers()
-        for begin in range(0, len(chunk) if self.has_body else 0, WRITE_BYTES_MAX):
-            stream.blocking_write_and_flush(chunk[begin : begin + WRITE_BYTES_MAX])
+        try:
+            for begin in range(0, len(chunk) if self.is_wanted else 0, WRITE_BYTES_MAX):
+                stream.blocking_write_and_flush(chunk[begin : begin + WRITE_BYTES_MAX])
+        except Err as error:
+            if not isinstance(error.value, StreamError_Closed):
+                raise
+            self.is_wanted = False
 
     def finish(self) -> None:
         """Completes the response."""
@@ -124,8 +132,8 @@ class Response:
         try:
             types.OutgoingBody.finish(body, None)
         except Err:
-            # The response to HEAD is shorter than its `content-length`.
-            if self.has_body:
+            # An unwanted body may be shorter than its `content-length`.
+            if self.is_wanted:
                 raise
 
     def send_headers(self) -> tuple[types.OutgoingBody, OutputStream]:

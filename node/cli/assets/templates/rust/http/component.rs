@@ -85,7 +85,11 @@ fn write_response(response: &http::Response<Vec<u8>>, out: ResponseOutparam) -> 
     ResponseOutparam::set(out, Ok(outgoing));
     let stream = body.write().map_err(|()| "the body was already written")?;
     for chunk in response.body().chunks(WRITE_BYTES_MAX) {
-        stream.blocking_write_and_flush(chunk)?;
+        match stream.blocking_write_and_flush(chunk) {
+            // The client has all that it wants.
+            Err(StreamError::Closed) => return Ok(()),
+            written => written?,
+        }
     }
     drop(stream);
     Ok(OutgoingBody::finish(body, None)?)
