@@ -196,9 +196,12 @@ async fn placement_and_diagnostics_follow_the_node_that_offers_the_plugin() {
     mesh.nodes[1].kill();
     mesh.nodes[1].flags.push("--forget=plugin".to_owned());
     mesh.nodes[1].up().await;
-    let (node, missing) = (&mesh.nodes[1], "has no plugin for acme:test/service");
+    let (node, missing) = (&mesh.nodes[0], "2 of 2: has no plugin for acme:test/service");
+    wait_for("the reason", secs(60), async || {
+        node.run(&["why", "caller"]).await.stdout.contains(missing).then_some(())
+    })
+    .await;
     assert_eq!(node.run(&["plugin", "ls", "-o", "json"]).await.ok().trim(), "[]");
-    assert_contains(&node.run(&["why", "caller"]).await.stdout, missing);
     assert_contains(&deploy_caller(node, &format!("replicas: 2, {GRANT}"), &[]).await.stderr, missing);
 }
 
