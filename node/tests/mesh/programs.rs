@@ -49,10 +49,49 @@ const TICKER: &str = r#"(component
   (instance $cli (export "run" (func $run)))
   (export "wasi:cli/run@0.2.0" (instance $cli)))"#;
 
-async fn try_deploy(node: &Node, text: &str, flags: &[&str]) -> CommandOutput {
+/// A program that creates and drops 1,000 sockets, and fails if one is denied.
+const SOCKET_CYCLER: &str = r#"(component
+  (import "wasi:sockets/tcp@0.2.0" (instance $tcp (export "tcp-socket" (type (sub resource)))))
+  (alias export $tcp "tcp-socket" (type $socket))
+  (import "wasi:sockets/tcp-create-socket@0.2.0" (instance $sockets
+    (export "tcp-socket" (type $s (eq $socket)))
+    (type $families (enum "ipv4" "ipv6"))
+    (export "ip-address-family" (type $family (eq $families)))
+    (type $codes (enum "unknown" "access-denied" "not-supported" "invalid-argument" "out-of-memory" "timeout"
+      "concurrency-conflict" "not-in-progress" "would-block" "invalid-state" "new-socket-limit"
+      "address-not-bindable" "address-in-use" "remote-unreachable" "connection-refused" "connection-reset"
+      "connection-aborted" "datagram-too-large" "name-unresolvable" "temporary-resolver-failure"
+      "permanent-resolver-failure"))
+    (export "error-code" (type $code (eq $codes)))
+    (export "create-tcp-socket"
+      (func (param "address-family" $family) (result (result (own $s) (error $code)))))))
+  (core module $heap (memory (export "memory") 1))
+  (core instance $heap (instantiate $heap))
+  (alias core export $heap "memory" (core memory $memory))
+  (core func $create (canon lower (func $sockets "create-tcp-socket") (memory $memory)))
+  (core func $drop (canon resource.drop $socket))
+  (core module $main
+    (import "" "memory" (memory 1))
+    (import "" "create" (func $create (param i32 i32)))
+    (import "" "drop" (func $drop (param i32)))
+    (func (export "run") (result i32) (local $count i32)
+      (loop $again
+        (call $create (i32.const 0) (i32.const 0))
+        (if (i32.load8_u (i32.const 0)) (then (return (i32.const 1))))
+        (call $drop (i32.load (i32.const 4)))
+        (local.set $count (i32.add (local.get $count) (i32.const 1)))
+        (br_if $again (i32.lt_u (local.get $count) (i32.const 1000))))
+      (i32.const 0)))
+  (core instance $main (instantiate $main (with "" (instance
+    (export "memory" (memory $memory)) (export "create" (func $create)) (export "drop" (func $drop))))))
+  (func $run (result (result)) (canon lift (core func $main "run")))
+  (instance $cli (export "run" (func $run)))
+  (export "wasi:cli/run@0.2.0" (instance $cli)))"#;
+
+async fn try_deploy(node: &Node, text: &str) -> CommandOutput {
     let file = node.dir.path().join("attempt.yaml");
     fs::write(&file, text).unwrap();
-    node.run(&[&["deploy", "-f", file.to_str().unwrap()], flags].concat()).await
+    node.run(&["deploy", "-f", file.to_str().unwrap()]).await
 }
 
 /// Repeats a command until its output contains `expected` at least `count` times.
@@ -79,13 +118,14 @@ async fn program_outlives_its_call_time_but_its_linked_calls_do_not() {
     assert!(!node.run(&["logs", "ticker"]).await.ok().contains("the program ended"));
 
     node.deploy(&manifest("stuck", "spin-forever", "limits: { callTime: 1h }")).await;
-    try_deploy(node, &linked_to("waiter", "stuck", "200ms"), &[]).await.ok();
-    wait_for_output(node, &["logs", "waiter"], "the program ended: ", 1).await;
+    try_deploy(node, &linked_to("waiter", "stuck", "200ms")).await.ok();
+    let logs = wait_for_output(node, &["logs", "waiter"], "the program ended: ", 1).await;
+    assert!(logs.contains("no response within"), "{logs}");
 
     let routed = manifest("routed", "word-count", "route: { host: a.mesh }");
-    let refused = try_deploy(node, &routed, &[]).await.failed();
+    let refused = try_deploy(node, &routed).await.failed();
     assert!(refused.contains("remove that field") && !refused.contains("job run"), "{refused}");
-    let refused = try_deploy(node, &manifest("web", "hello-http", "args: [a]"), &[]).await.failed();
+    let refused = try_deploy(node, &manifest("web", "hello-http", "args: [a]")).await.failed();
     assert!(refused.contains("is not a program"), "{refused}");
 }
 
@@ -94,7 +134,7 @@ async fn program_that_keeps_exiting_is_reported_until_its_arguments_are_fixed() 
     let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("a", &[])]).await;
     let node = &mesh.nodes[0];
-    try_deploy(node, &manifest("worker", "hash-input", "args: [fail]"), &[]).await.ok();
+    try_deploy(node, &manifest("worker", "hash-input", "args: [fail]")).await.ok();
     let status = wait_for_output(node, &["status", "-o", "json"], "worker keeps exiting", 1).await;
     assert!(status.contains("exit status 1"), "{status}");
     for command in [&["ps"][..], &["describe", "worker"]] {
@@ -115,7 +155,7 @@ async fn arguments_that_make_a_program_exit_are_rolled_back() {
     let node = &mesh.nodes[0];
     let sleeping = |ms: u32| manifest("worker", "word-count", &format!("args: [--sleep, {ms}]"));
     node.deploy(&sleeping(600_000)).await;
-    try_deploy(node, &sleeping(0), &[]).await.ok();
+    try_deploy(node, &sleeping(0)).await.ok();
     wait_for_output(node, &["events", "worker"], "is rolled back", 1).await;
     let logs = node.run(&["logs", "worker"]).await.ok();
     assert!(logs.contains("another revision is starting") && logs.contains("exit status 0"), "{logs}");
@@ -138,6 +178,15 @@ async fn cpu_bound_programs_leave_time_for_others_and_stop_when_deleted() {
         (ticks() == before).then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn closed_sockets_do_not_count_towards_a_programs_limit() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let program = mesh.root.path().join("cycler.wasm");
+    fs::write(&program, wat::parse_str(SOCKET_CYCLER).unwrap()).unwrap();
+    mesh.nodes[0].run(&["job", "run", program.to_str().unwrap()]).await.ok();
 }
 
 /// Runs a job whose output directory is `/out`.

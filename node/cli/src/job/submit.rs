@@ -1,23 +1,25 @@
 //! `job run`: submits the jobs described by flags or by a manifest.
 
+mod coordinators;
 pub(crate) mod template;
 
 use super::input::{self, UploadedInputs};
 use super::task_output::print_task_outputs;
 use super::{
     ensure_job_succeeded, fetch_job, fetch_job_ticket, files, find_job, json, require_coordinator_quorum,
-    submit_job_ticket, unreachable_coordinators, wait_and_print_job_result, wait_until_finished,
+    submit_job_ticket, wait_and_print_job_result, wait_until_finished,
 };
 use crate::args::{JobRunArgs, JobRunFlags};
 use crate::client::upload_blob;
 use crate::output::{self, Format};
 use crate::signing;
 use crate::workload::manifests;
+use coordinators::{select_coordinators, unreachable_coordinator_candidates};
 use orbweave_api::Client;
 use orbweave_api::job::JobView;
-use orbweave_api::types::{NodeState, NodeView, Service, Status};
+use orbweave_api::types::{NodeView, Status};
 use orbweave_core::job::source::Source;
-use orbweave_core::job::ticket::{JobOptions, JobSpec, STEWARDS_MAX};
+use orbweave_core::job::ticket::{JobOptions, JobSpec};
 use orbweave_dir::{StateDir, random_bytes};
 use orbweave_failure::Failure;
 use orbweave_input::component::registry::PlainHttp;
@@ -25,8 +27,7 @@ use orbweave_input::component::unmet::{self, Role};
 use orbweave_input::component::{Component, fit};
 use orbweave_input::manifest::jobs::Job;
 use orbweave_model::uses::{EXTENSIONS_LABEL, input_folder_labels};
-use orbweave_model::{NodeId, Resources, Wall, WorkloadName, limit};
-use orbweave_scheduler::rank;
+use orbweave_model::{Resources, Wall, WorkloadName, limit};
 use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -396,53 +397,6 @@ fn derive_tasks_from_source_job(
     }
 }
 
-/// Returns whether a node may be a job coordinator.
-fn can_coordinate(node: &NodeView) -> bool {
-    let is_gone = matches!(node.state, NodeState::Left | NodeState::Dark | NodeState::Overdue);
-    !is_gone && node.service == Service::Open && !node.scheduled
-}
-
-/// Selects a job's coordinators.
-///
-/// For a job with an explicit name, `this` is `None` and the nodes are ranked by the name alone, so that
-/// concurrent submissions on other nodes select the same coordinators. Otherwise the local node, `this`,
-/// comes first and is the first to act. The simulator does not test this selection.
-fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeView]) -> Vec<NodeId> {
-    let others = nodes.iter().filter(|node| can_coordinate(node) && Some(node.id) != this);
-    let (alive, unreachable): (Vec<&NodeView>, Vec<&NodeView>) =
-        others.partition(|node| node.state == NodeState::Alive);
-    let pick = |from: Vec<&NodeView>, count| {
-        rank::placers(name.as_str(), 0, from.into_iter().map(|node| node.id), count)
-    };
-    let mut coordinators: Vec<NodeId> = this.into_iter().collect();
-    coordinators.extend(pick(alive, STEWARDS_MAX - coordinators.len()));
-    if coordinators.len() == 2 {
-        // Two of three are a majority. The third receives the job when it returns.
-        coordinators.extend(pick(unreachable, 1));
-    }
-    // With two coordinators, both would have to respond, so one is more available.
-    if coordinators.len() == 2 {
-        coordinators.truncate(1);
-    }
-    coordinators
-}
-
-/// Returns the names of the unreachable nodes among those that would coordinate a job with this name. Returns
-/// an empty list if enough of those nodes are reachable to determine whether the job exists.
-///
-/// After a partition of more than 45 minutes, the records of the unreachable nodes have expired. The nodes
-/// are then not found, and the job runs again.
-fn unreachable_coordinator_candidates(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
-    // A node that has left or is cordoned may also be a coordinator.
-    let all = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);
-    let mut coordinators = rank::placers(name.as_str(), 0, all, STEWARDS_MAX);
-    if coordinators.len() == 2 {
-        coordinators.truncate(1);
-    }
-    let unreachable = unreachable_coordinators(&coordinators, nodes);
-    if unreachable.len() * 2 >= coordinators.len() { unreachable } else { Vec::new() }
-}
-
 /// Derives the prefix of a job's name from its component's name.
 fn job_name_prefix(component: &str) -> String {
     let name: String =
@@ -460,42 +414,6 @@ fn generate_job_name(component: &str) -> Result<WorkloadName, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_name_counts_as_unused_only_if_a_majority_of_coordinators_is_reachable() {
-        let nodes = |states: &[NodeState]| -> Vec<NodeView> {
-            let node = |(i, state): (usize, &NodeState)| NodeView {
-                id: NodeId([i as u8 + 1; 32]),
-                name: format!("n{i}"),
-                state: *state,
-                dark_until_ms: None,
-                this: i == 0,
-                zone: "default".into(),
-                scheduled: false,
-                labels: Default::default(),
-                addresses: Vec::new(),
-                capacity: Resources::default(),
-                free: Resources::default(),
-                rtt_us: None,
-                generation: 1,
-                service: Service::Open,
-                service_generation: 0,
-                service_since_ms: 0,
-                last_heard_ms: None,
-            };
-            states.iter().enumerate().map(node).collect()
-        };
-        let unreachable_count = |states: &[NodeState]| {
-            unreachable_coordinator_candidates(&"nightly".parse().unwrap(), &nodes(states)).len()
-        };
-        use NodeState::{Alive, Down, Left};
-        assert_eq!(unreachable_count(&[Alive]), 0);
-        assert_eq!(unreachable_count(&[Alive, Alive, Down]), 0);
-        assert_eq!(unreachable_count(&[Alive, Down, Down]), 2);
-        assert_eq!(unreachable_count(&[Alive, Left, Left]), 2);
-        // With two nodes there is one coordinator, which may be either node.
-        assert_eq!(unreachable_count(&[Alive, Down]) + unreachable_count(&[Down, Alive]), 1);
-    }
 
     #[test]
     fn a_job_name_is_derived_from_the_component_name() {
