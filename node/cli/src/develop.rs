@@ -143,7 +143,13 @@ impl Builder {
         }
         // This step is not interrupted, because an abandoned submission could overtake the next one.
         let routes = self.deployment.submit_services(&source.manifest).await?;
-        if unless_changed(&watcher, change, self.deployment.wait_for_services()).await?.is_some() {
+        let started = unless_changed(&watcher, change, self.deployment.wait_for_services()).await;
+        if started.is_err()
+            && let Err(error) = self.deployment.withdraw_failed_revisions().await
+        {
+            output::warn(&format!("cannot withdraw the revisions that failed: {}", error.message()));
+        }
+        if started?.is_some() {
             let url = |route: &Route| format!(": http://{}{}/", self.address, front::path_prefix(route));
             report(TextColour::Green, "Ready", &routes.first().map(url).unwrap_or_default());
             self.publish(change, Ok(routes));

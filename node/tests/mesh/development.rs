@@ -134,13 +134,19 @@ async fn the_first_request_after_a_save_gets_the_new_code_or_its_error() {
 #[tokio::test]
 async fn a_revision_that_does_not_start_is_not_replaced_by_the_previous_one() {
     let _permit = acquire_permit().await;
-    let mut dev = Dev::new(&format!("{SERVICE}{ROUTE}  health: /\n"), &component_bytes("hello-http"));
+    let counting = format!("{SERVICE}{ROUTE}  uses: {{ keyvalue: {{ default: memory }} }}\n");
+    let mut dev = Dev::new(&counting, &component_bytes("counter"));
     dev.start();
-    assert_eq!(dev.get("/").await.status, 200);
-    dev.write("app.wasm", component_bytes("trap-on-call"));
+    assert_eq!(dev.get("/").await.text().trim(), "1");
+    dev.write("app.wasm", component_bytes("keep-value"));
+    dev.write("orbweave.yaml", format!("{counting}  health: /missing\n"));
     let failed = dev.get("/").await.text();
     assert!(failed.contains("shop does not start"), "{failed}");
+    dev.write("orbweave.yaml", &counting);
+    dev.write("app.wasm", component_bytes("counter"));
+    assert_eq!(dev.get("/").await.text().trim(), "2");
 
+    dev.write("app.wasm", component_bytes("trap-on-call"));
     dev.write("orbweave.yaml", format!("{SERVICE}{ROUTE}"));
     let trapped = dev.get("/").await;
     assert_eq!(trapped.header("orbweave-error"), "trapped");
@@ -238,12 +244,12 @@ async fn a_backtrace_has_function_names_and_under_dev_source_lines() {
     dev.start();
     assert_eq!(dev.get("/").await.header("orbweave-error"), "no-route");
     orbweave(&["--dir", dev.state_dir().await.to_str().unwrap(), "call", "shop", "pay"]).await.failed();
-    assert_eq!(dev.line_after("shop::charge").await, " at shop.rs:42");
+    assert_eq!(dev.line_after("shop::charge").await, " at shop.rs:42:0");
     dev.stop(Signal::TERM).await;
 
     let mesh = Mesh::start(&[("a", &[])]).await;
     let node = &mesh.nodes[0];
-    node.deploy(&SERVICE.replace("app.wasm", dev.path("project/app.wasm").to_str().unwrap())).await;
+    node.run(&["deploy", "--wait", "-f", dev.path("project/orbweave.yaml").to_str().unwrap()]).await.ok();
     node.run(&["call", "shop", "pay"]).await.failed();
     let logged = async || Some(node.run(&["logs", "shop"]).await.ok()).filter(|log| log.contains("shop::charge"));
     assert!(wait_for("the backtrace", secs(30), logged).await.contains("shop::charge at 0x"));

@@ -2,19 +2,21 @@
 
 use super::node::own_command;
 use crate::args::{DeleteArgs, DeployArgs, OutputArg, RegistryArgs, SourceArgs};
-use crate::client::workloads::fetch_workload_details;
+use crate::client::workloads::{fetch_spec, fetch_workload_details, submit_workload};
 use crate::logs::follow::fetch_failure_events;
 use crate::output::{self, Format, format_runtime_log_message};
+use crate::signing;
 use crate::workload::deploy::{self, PreparedWorkload};
 use orbweave_api::Client;
-use orbweave_api::types::{InstanceView, Phase};
-use orbweave_core::workload::Route;
+use orbweave_api::types::{InstanceView, Phase, Status};
+use orbweave_core::workload::{Route, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_input::manifest::{self, ManifestFile};
 use orbweave_model::{Selector, WorkloadName};
-use std::collections::BTreeSet;
+use orbweave_scheduler::verdict::Verdict;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -29,6 +31,8 @@ pub(super) struct Deployment {
     client: Client,
     dir: StateDir,
     services: BTreeSet<WorkloadName>,
+    /// The last specification with which each service started.
+    started_specs: BTreeMap<WorkloadName, WorkloadSpec>,
     /// The jobs of the latest run, unless it has finished.
     unfinished_jobs: Vec<WorkloadName>,
     run_count: u64,
@@ -41,6 +45,7 @@ impl Deployment {
             client: Client::new(dir),
             dir: dir.clone(),
             services: BTreeSet::new(),
+            started_specs: BTreeMap::new(),
             unfinished_jobs: Vec::new(),
             run_count: 0,
         }
@@ -58,6 +63,7 @@ impl Deployment {
                 deploy::delete(&self.client, &self.dir, args).await?;
             }
         }
+        self.started_specs.retain(|name, _| wanted.contains(name));
         self.services = wanted;
         let args = DeployArgs {
             source: SourceArgs {
@@ -84,7 +90,7 @@ impl Deployment {
     }
 
     /// Waits until every service runs its latest generation. Fails as soon as one does not start.
-    pub async fn wait_for_services(&self) -> Result<(), Failure> {
+    pub async fn wait_for_services(&mut self) -> Result<(), Failure> {
         let (since, since_ms) = (Instant::now(), output::now_ms());
         for name in &self.services {
             while !self.is_current(name, since.elapsed()).await? {
@@ -95,9 +101,30 @@ impl Deployment {
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+            let started = fetch_spec(&self.client, name).await?;
+            self.started_specs.extend(started.map(|spec| (name.clone(), spec)));
         }
         // The node publishes its routes and grants after it has answered the requests that were waiting.
         self.client.get_bytes("/v1/status").await?;
+        Ok(())
+    }
+
+    /// Withdraws the revisions that did not start. Otherwise the node would keep retrying them, and its growing
+    /// backoff would delay the correction. Unlike a deletion, this keeps the services' `memory` stores.
+    pub async fn withdraw_failed_revisions(&self) -> Result<(), Failure> {
+        let operator = signing::load_operator_key(&self.dir, None)?;
+        let status: Status = self.client.get("/v1/status").await?;
+        for name in &self.services {
+            let Some(failed) = fetch_spec(&self.client, name).await? else { continue };
+            if self.is_current(name, Duration::ZERO).await? {
+                continue;
+            }
+            let generation = failed.generation + 1;
+            // A replica that still runs is kept, because stopping it takes seconds.
+            let spec = self.started_specs.get(name).cloned().unwrap_or(WorkloadSpec { replicas: 0, ..failed });
+            let spec = WorkloadSpec { generation, growth: None, ..spec };
+            submit_workload(&self.client, &operator, status.mesh, name, &spec).await?;
+        }
         Ok(())
     }
 
@@ -107,6 +134,8 @@ impl Deployment {
         let placed: Vec<&InstanceView> = details.instances.iter().filter(|i| i.node.is_some()).collect();
         if let Some(verdict) = details.verdicts.iter().find(|verdict| !verdict.eligible)
             && placed.is_empty()
+            // These obstacles disappear by themselves.
+            && [Verdict::BackingOff, Verdict::Draining].iter().all(|passing| verdict.text != passing.to_string())
             && waited > PLACEMENT_TIMEOUT
         {
             return Err(Failure::new(format!("the temporary node cannot run {name}: {}", verdict.text))
@@ -120,9 +149,15 @@ impl Deployment {
     pub async fn run_jobs(&mut self, manifest: &Path) -> Result<bool, Failure> {
         self.run_count += 1;
         let prefix: WorkloadName = format!("run{}", self.run_count).parse().map_err(Failure::new)?;
-        let jobs = manifest::read_jobs(manifest)?.0.in_order(Some(prefix.clone()))?;
-        self.unfinished_jobs = jobs.into_iter().map(|(name, _)| name).collect();
-        let status = self.job_command().args(["run", "--name", prefix.as_str(), "--file"]).arg(manifest).status().await;
+        let (jobs, output_dirs, ..) = manifest::read_jobs_and_output_dirs(manifest, None)?;
+        self.unfinished_jobs = jobs.in_order(Some(prefix.clone()))?.into_iter().map(|(name, _)| name).collect();
+        let mut command = self.job_command();
+        command.args(["run", "--name", prefix.as_str(), "--file"]).arg(manifest);
+        if !output_dirs.is_empty() {
+            // Files in the project would count as a change, and start the next run.
+            command.arg("--save-to").arg(self.dir.path().with_file_name("output"));
+        }
+        let status = command.status().await;
         let status = status.map_err(|e| Failure::new(format!("cannot start `orbweave job run`: {e}")))?;
         if status.success() {
             self.unfinished_jobs.clear();

@@ -57,8 +57,10 @@ impl Source {
 }
 
 fn paths_of_service(file: &ManifestFile) -> Vec<PathBuf> {
-    let bundled = bundled_files(&file.manifest.spec.uses).map(|path| file.folder().join(path));
-    bundled.chain([file.component()]).chain(file.release()).collect()
+    let (spec, compose) = (&file.manifest.spec, &file.extensions().compose);
+    let parts = compose.middleware.iter().chain(&compose.dependencies).map(|part| &part.component);
+    let components = parts.chain([&spec.component]).flat_map(|source| source.release().into_iter().chain([source.file()]));
+    components.chain(bundled_files(&spec.uses)).map(|path| file.folder().join(path)).collect()
 }
 
 fn paths_of_job(job: &manifest::jobs::Job, dir: &Path) -> Vec<PathBuf> {
