@@ -53,7 +53,7 @@ pub(crate) async fn run_build(args: BuildArgs) -> Result<(), Failure> {
     let project = Project::open(&args.project)?;
     if args.debug && project.toolchain != Toolchain::Rust {
         return Err(Failure::new("--debug applies only to Rust projects")
-            .fix("leave it out: Python and JavaScript always report source lines"));
+            .fix("run the command without it"));
     }
     // The toolchain has its own process group, so signals reach it only by cancelling the build.
     let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot handle signals: {e}")));
