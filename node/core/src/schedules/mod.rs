@@ -194,7 +194,11 @@ impl SchedulesView<'_> {
     /// Returns the jobs of a schedule that this node coordinates, each with its tick.
     fn jobs_of(&self, ctx: &Context, name: &WorkloadName) -> Vec<(Wall, LocalJob)> {
         let horizon = ctx.latest_plausible_timestamp();
-        let with_tick = |job: LocalJob| Some((tick_of_job(name, &job.name).filter(|at| *at <= horizon)?, job));
+        let with_tick = |mut job: LocalJob| {
+            // No worker runs the job of a revoked key, and nobody can cancel it.
+            job.is_finished |= self.jobs.authority.is_revoked(&job.ticket.id().author);
+            Some((tick_of_job(name, &job.name).filter(|at| *at <= horizon)?, job))
+        };
         (self.local_jobs)(name.as_str()).into_iter().filter_map(with_tick).collect()
     }
 

@@ -105,8 +105,8 @@ fn every_day_of_a_year_has_each_fixed_time_once() {
             }
             assert_eq!(calendar.latest(START, end), ticks.last().copied());
         }
-        let hourly = Calendar::new("45 * * * *", time_zone).unwrap();
-        let ticks = std::iter::successors(Some(START), |tick| hourly.next_after(*tick)).skip(1);
-        assert_eq!(ticks.take_while(|tick| *tick <= end).count(), 365 * 24, "{time_zone}");
+        let interval = Calendar::new("*/30 * * * *", time_zone).unwrap();
+        let ticks = std::iter::successors(Some(START), |tick| interval.next_after(*tick)).skip(1);
+        assert_eq!(ticks.take_while(|tick| *tick <= end).count(), 365 * 48, "{time_zone}");
     }
 }
