@@ -15,7 +15,10 @@ pub(crate) async fn run(args: ConvertArgs) -> Result<(), Failure> {
     }
     output::print(&conversion.manifest)?;
     for difference in &conversion.differences {
-        output::warn(&output::sanitise_for_terminal(&format!("{}: {}", difference.field, difference.message)));
+        output::warn(&output::sanitise_for_terminal(&format!(
+            "{}: {}",
+            difference.field, difference.message
+        )));
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Converts a wadm application, a wasmCloud workload or a Spin application into a manifest.
 //!
-//! One module per platform turns the source into a draft: a list of settings for each service. The draft is then
-//! fitted to the components' imports, and each setting is checked by the manifest parser. A field that cannot
-//! be carried over is reported as a [`Difference`].
+//! One module per platform turns the source into a draft: a list of settings for each service. The draft is
+//! then fitted to the components' imports, and each setting is checked by the manifest parser. A field that
+//! cannot be carried over is reported as a [`Difference`].
 
 mod assemble;
 mod draft;
@@ -94,7 +94,8 @@ fn detect(root: &Field) -> Option<(&'static str, Converter)> {
 fn replace_components(draft: &mut Draft, replacements: &[(String, PathBuf)]) -> Result<(), Failure> {
     for (name, file) in replacements {
         if !draft.services.iter().any(|service| service.source_name == *name) {
-            let names: Vec<&str> = draft.services.iter().map(|service| service.source_name.as_str()).collect();
+            let names: Vec<&str> =
+                draft.services.iter().map(|service| service.source_name.as_str()).collect();
             return Err(Failure::new(format!("there is no component named {name:?}"))
                 .fix(format!("give `--component` one of: {}", names.join(", ").escape_debug())));
         }
@@ -124,7 +125,8 @@ async fn read_components(draft: &mut Draft, pull: Option<&PlainHttp>) -> Result<
                 format!("convert again with `--pull` or `--component {}=FILE`", service.source_name)
             }
         };
-        let message = format!("the component was not read, so the manifest may not fit its imports; {advice}");
+        let message =
+            format!("the component was not read, so the manifest may not fit its imports; {advice}");
         unread.push(Difference { field: service.origin.clone(), message });
     }
     unread.into_iter().for_each(|Difference { field, message }| draft.differ_at(&field, message));

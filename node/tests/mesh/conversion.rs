@@ -89,6 +89,10 @@ component = "one"
 route = { private = true }
 component = "two"
 
+[[trigger.http]]
+route = { private = true }
+component = "bare"
+
 [[trigger.redis]]
 channel = "orders"
 component = "one"
@@ -104,8 +108,12 @@ sqlite_databases = ["default"]
 variables = { greeting = "Hello, {{ city }}", api_token = "{{ token }}" }
 
 [component.two]
-source = "guest.wasm"
+source = "async.wasm"
 key_value_stores = ["my_cart"]
+variables = { city = "{{city}}" }
+
+[component.bare]
+source = "guest.wasm"
 "#;
 
 /// Converts `source`, and returns the manifest and the differences, one per line.
@@ -132,6 +140,10 @@ async fn converted_spin_application_has_its_variables_and_shared_store() {
     let mesh = Mesh::start(&[("a", &[])]).await;
     let (node, dir) = (&mesh.nodes[0], tempfile::tempdir().unwrap());
     std::fs::write(dir.path().join("guest.wasm"), wat::parse_str(SPIN_GUEST).unwrap()).unwrap();
+    let async_guest = SPIN_GUEST
+        .replace("fermyon:spin/variables@2.0.0", "spin:variables/variables@3.0.0")
+        .replace(r#"(param "name" string)"#, r#"async (param "name" string)"#);
+    std::fs::write(dir.path().join("async.wasm"), wat::parse_str(async_guest).unwrap()).unwrap();
     std::fs::copy(component_path("hello-http"), dir.path().join("web.wasm")).unwrap();
     let file = dir.path().join("spin.toml");
     let (manifest, differences) = convert(node, &file, SPIN_APPLICATION, &[]).await;
@@ -142,11 +154,14 @@ async fn converted_spin_application_has_its_variables_and_shared_store() {
             "component.one.sqlite_databases: has no equivalent",
             "component.one.variables.api_token: is secret",
             "component.one: these imports are stubs that fail when called: fermyon:spin/sqlite@2.0.0\n",
-            "component.two: the manifest grants nothing to these imports: fermyon:spin/variables@2.0.0\n",
+            "component.bare: the manifest grants nothing to these imports: fermyon:spin/variables@2.0.0, ",
             "trigger.redis: has no equivalent",
         ],
     );
-    assert_contains(&node.run(&["deploy", "-f", file.to_str().unwrap()]).await.failed(), &["orbweave convert"]);
+    assert_contains(
+        &node.run(&["deploy", "-f", file.to_str().unwrap()]).await.failed(),
+        &["orbweave convert"],
+    );
 
     node.set_secret("api_token", "opensesame").await;
     node.deploy(&manifest).await;
@@ -154,12 +169,16 @@ async fn converted_spin_application_has_its_variables_and_shared_store() {
     let call = async |workload: &str, function: &str, arguments: &str| {
         node.run(&["call", workload, function, arguments]).await
     };
-    assert_contains(&call("my-shop-one", "variable", r#""greeting""#).await.ok(), &["Hello, Oslo: # ", "north"]);
+    assert_contains(
+        &call("my-shop-one", "variable", r#""greeting""#).await.ok(),
+        &["Hello, Oslo: # ", "north"],
+    );
     assert_contains(&call("my-shop-one", "variable", r#""api_token""#).await.ok(), &["opensesame"]);
-    call("my-shop-two", "variable", r#""api_token""#).await.failed();
+    assert_contains(&call("my-shop-two", "variable", r#""city""#).await.ok(), &["Oslo"]);
+    call("my-shop-bare", "variable", r#""api_token""#).await.failed();
     call("my-shop-one", "add", r#""my_cart", "apple""#).await.ok();
     assert_contains(&call("my-shop-two", "add", r#""my_cart", "pear""#).await.ok(), &["apple", "pear"]);
-    call("my-shop-two", "add", r#""default", "pear""#).await.failed();
+    call("my-shop-bare", "add", r#""my_cart", "pear""#).await.failed();
     assert_contains(&call("my-shop-one", "query", "").await.failed(), &["fermyon:spin/sqlite@2.0.0#open"]);
 }
 
@@ -253,7 +272,10 @@ spec:
             "subscribe: [\"a.*\", \"b.>\"]\n",
         ],
     );
-    assert_contains(&differences, &["properties.: was left out", "config[1]: is defined outside", "address: has no"]);
+    assert_contains(
+        &differences,
+        &["properties.: was left out", "config[1]: is defined outside", "address: has no"],
+    );
 
     for (source, expected) in [
         (manifest.as_str(), "this is not a wadm application"),

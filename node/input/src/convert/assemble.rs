@@ -27,13 +27,20 @@ struct Assembler<'a> {
 /// Returns the manifest's text and all differences.
 pub(super) fn assemble(mut draft: Draft) -> Result<(String, Vec<Difference>), Failure> {
     let differences = std::mem::take(&mut draft.differences);
-    let mut assembler = Assembler { draft: &draft, differences, routes: Vec::new(), is_routed: BTreeMap::new() };
+    let mut assembler =
+        Assembler { draft: &draft, differences, routes: Vec::new(), is_routed: BTreeMap::new() };
     let mut specs = Vec::new();
     for service in &draft.services {
         specs.push((service.name.clone(), assembler.assemble_service(service)?));
     }
-    for (origin, _) in std::mem::take(&mut assembler.is_routed).into_iter().filter(|(_, is_routed)| !is_routed) {
-        assembler.differ(origin, "the route was left out: another service has the same one, or the component does not export a wasi:http handler");
+    for (origin, _) in
+        std::mem::take(&mut assembler.is_routed).into_iter().filter(|(_, is_routed)| !is_routed)
+    {
+        assembler.differ(
+            origin,
+            "the route was left out: another service has the same one, or the component \
+             does not export a wasi:http handler",
+        );
     }
     let mut metadata = Yaml::map([("name", draft.name.as_str().into())]);
     if let Some(namespace) = &draft.namespace {
@@ -58,15 +65,20 @@ impl<'a> Assembler<'a> {
         };
         let mut spec = Yaml::map([("component", location), ("version", self.draft.version.as_str().into())]);
         let invalid = |error: ManifestError| {
-            Failure::new(format!("{}: {}", service.origin, describe(&error))).fix("correct that value in the source")
+            Failure::new(format!("{}: {}", service.origin, describe(&error)))
+                .fix("correct that value in the source")
         };
         parse_spec(&spec).map_err(invalid)?;
         let component = service.component.as_ref();
-        for setting in service.settings.iter().filter(|setting| component.is_some() || !setting.needs_evidence) {
+        for setting in
+            service.settings.iter().filter(|setting| component.is_some() || !setting.needs_evidence)
+        {
             let mut extended = spec.clone();
             extended.merge(setting.spec.clone());
             let mut is_usable = match parse_spec(&extended) {
-                Ok(files) => component.is_none_or(|component| files.iter().all(|file| can_use(component, file))),
+                Ok(files) => {
+                    component.is_none_or(|component| files.iter().all(|file| can_use(component, file)))
+                }
                 Err(error) => {
                     self.differ(&setting.origin, format!("was left out: {}", describe(&error)));
                     continue;
@@ -103,14 +115,24 @@ impl<'a> Assembler<'a> {
         Ok(spec)
     }
 
-    fn link_to_exporters(&self, service: &Service, component: &Component, spec: &mut Yaml) -> Result<(), Failure> {
+    fn link_to_exporters(
+        &self,
+        service: &Service,
+        component: &Component,
+        spec: &mut Yaml,
+    ) -> Result<(), Failure> {
         let unmet = unmet_imports(&component.bytes).map_err(Failure::new)?;
         for import in unmet.iter().filter(|import| import.lacks == Lacking::Link) {
-            let exporter = self.draft.services.iter().filter(|other| other.name != service.name).find(|other| {
-                other.component.as_ref().is_some_and(|other| other.interfaces.exports.contains(&import.name))
-            });
+            let exporter =
+                self.draft.services.iter().filter(|other| other.name != service.name).find(|other| {
+                    other
+                        .component
+                        .as_ref()
+                        .is_some_and(|other| other.interfaces.exports.contains(&import.name))
+                });
             if let Some(exporter) = exporter {
-                let link = [("import", import.name.as_str().into()), ("workload", exporter.name.as_str().into())];
+                let link =
+                    [("import", import.name.as_str().into()), ("workload", exporter.name.as_str().into())];
                 spec.merge(Yaml::List(vec![Yaml::map(link)]).under(&["links"]));
             }
         }
@@ -130,7 +152,8 @@ fn can_use(component: &Component, file: &ManifestFile) -> bool {
         && (spec.route.is_none() || interfaces.unroutable().is_none())
         && spec.links.iter().all(|link| interfaces.imports(&link.import.0))
         && (spec.messages.publish.is_empty() || interfaces.imports("wasmcloud:messaging/consumer"))
-        && (spec.messages.subscribe.is_empty() || interfaces.exports.iter().any(|name| is_message_handler(name)))
+        && (spec.messages.subscribe.is_empty()
+            || interfaces.exports.iter().any(|name| is_message_handler(name)))
 }
 
 fn describe_stubs(component: &Component, file: &ManifestFile) -> Result<Vec<String>, Failure> {
@@ -147,7 +170,8 @@ fn parse_spec(spec: &Yaml) -> Result<Vec<ManifestFile>, ManifestError> {
 
 fn document(kind: &str, metadata: Yaml, spec: Yaml) -> String {
     let version = "orbweave.dev/v1alpha1".into();
-    Yaml::map([("apiVersion", version), ("kind", kind.into()), ("metadata", metadata), ("spec", spec)]).to_document()
+    Yaml::map([("apiVersion", version), ("kind", kind.into()), ("metadata", metadata), ("spec", spec)])
+        .to_document()
 }
 
 /// Formats an error without its position, which refers to text that the user never sees.

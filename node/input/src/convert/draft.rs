@@ -112,8 +112,10 @@ impl Draft {
     /// Fails if the draft is empty or too large.
     pub fn check_size(&self) -> Result<(), Failure> {
         if self.services.is_empty() {
-            return Err(Failure::new("the application has no component that can run as a service")
-                .fix("give a file with a wasmCloud component, or with a Spin component that has an HTTP trigger"));
+            return Err(Failure::new("the application has no component that can run as a service").fix(
+                "give a file with a wasmCloud component, or with a Spin component that has an \
+                     HTTP trigger",
+            ));
         }
         if self.services.iter().map(|service| service.settings.len()).sum::<usize>() > SETTINGS_MAX {
             return Err(Failure::new(format!("the application has more than {SETTINGS_MAX} settings"))
@@ -172,7 +174,14 @@ impl Draft {
     }
 
     /// Proposes a `mesh` store or container. Services with the same `shared` name open the same one.
-    pub fn add_store(&mut self, service: usize, origin: &Field, kind: &str, name: &str, shared: Option<&str>) {
+    pub fn add_store(
+        &mut self,
+        service: usize,
+        origin: &Field,
+        kind: &str,
+        name: &str,
+        shared: Option<&str>,
+    ) {
         let shared = shared.map(|shared| Yaml::map([("shared", Yaml::Text(workload_name(shared)))]));
         self.set(service, origin, &["uses", kind, name], shared.unwrap_or("mesh".into()));
     }
@@ -187,7 +196,8 @@ impl Draft {
     /// Proposes a required node label for each entry of the map `labels`.
     pub fn require_labels(&mut self, service: usize, labels: &Field) {
         // Every wasmCloud host is in this group unless it was configured otherwise.
-        let conditions = labels.texts("").into_iter().map(|(label, value)| (label, format!("{}={value}", label.key)));
+        let conditions =
+            labels.texts("").into_iter().map(|(label, value)| (label, format!("{}={value}", label.key)));
         for (label, condition) in conditions.filter(|(_, condition)| condition != "hostgroup=default") {
             self.push(service, label, &["placement", "requires"], &condition);
             self.differ(label, format!("the service runs only on nodes that have the label {condition}"));
@@ -202,21 +212,35 @@ impl Draft {
         let (host, port) = split.map_or((authority, None), |(host, port)| (host, Some(port)));
         let (list, default_port) = match scheme {
             _ if host == "self" || host == "self.alt" || host.ends_with(".spin.internal") => {
-                return self.differ(origin, "is not allowed: call the service as http://NAME.mesh, and add that host to `uses.http`");
+                return self.differ(
+                    origin,
+                    "is not allowed: call the service as http://NAME.mesh, and add that host to \
+                     `uses.http`",
+                );
             }
             "*" => ("http", None),
             "http" => ("http", Some("80")),
             "https" => ("http", Some("443")),
             "tcp" => ("tcp", None),
             _ => {
-                return self.differ(origin, format!("has no equivalent: nodes serve no interface for {scheme}; `uses.tcp` allows a client that uses sockets"));
+                return self.differ(
+                    origin,
+                    format!(
+                        "has no equivalent: nodes serve no interface for {scheme}; `uses.tcp` allows a \
+                     client that uses sockets"
+                    ),
+                );
             }
         };
         let is_range = port.is_some_and(|port| port == "*" || port.contains(".."));
         let port = port.filter(|_| !is_range).or(default_port);
         let destination = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         if is_range {
-            self.differ(origin, "port ranges have no equivalent: only HTTP on its default ports is allowed; add other ports to `uses.http` or `uses.tcp`");
+            self.differ(
+                origin,
+                "port ranges have no equivalent: only HTTP on its default ports is allowed; \
+                 add other ports to `uses.http` or `uses.tcp`",
+            );
             if list == "tcp" {
                 return;
             }
@@ -224,7 +248,10 @@ impl Draft {
         if host == "*" {
             self.differ(origin, "allows only public hosts; name the others in `uses.http`");
         } else if host == "localhost" || host.starts_with("127.") || host == "[::1]" {
-            self.differ(origin, "is reachable only from nodes that were started with `--allow-network` for it");
+            self.differ(
+                origin,
+                "is reachable only from nodes that were started with `--allow-network` for it",
+            );
         }
         self.push(service, origin, &["uses", list], &destination);
     }

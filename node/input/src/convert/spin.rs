@@ -36,6 +36,13 @@ pub(super) fn convert(root: &Field, draft: &mut Draft) -> Result<(), Failure> {
         let location = locate(component, name, draft);
         let service = draft.add_service(component, name, location)?;
         convert_route(trigger, base, service, draft);
+        for parts in [trigger, component].into_iter().filter_map(|field| field.at("dependencies")) {
+            draft.differ(
+                parts,
+                "was left out: list these components and middleware under `compose` before you \
+                 deploy",
+            );
+        }
         convert_component(root, component, service, triggers.len() > 1, draft);
     }
     for trigger in root.children("trigger").iter().filter(|trigger| trigger.key != "http") {
@@ -75,7 +82,13 @@ fn convert_route(trigger: &Field, base: &str, service: usize, draft: &mut Draft)
     draft.set_route(service, field, None, &path);
 }
 
-fn convert_component(root: &Field, component: &Field, service: usize, shares_stores: bool, draft: &mut Draft) {
+fn convert_component(
+    root: &Field,
+    component: &Field,
+    service: usize,
+    shares_stores: bool,
+    draft: &mut Draft,
+) {
     component.ignore(&["description", "build", "tool"]);
     for (field, value) in component.texts("environment") {
         draft.set(service, field, &["env", &field.key], value.into());
@@ -85,7 +98,8 @@ fn convert_component(root: &Field, component: &Field, service: usize, shares_sto
             Some(value) => draft.set(service, field, &["uses", "config", &field.key], Yaml::Text(value)),
             None => {
                 draft.push(service, field, &["uses", "secrets"], &field.key);
-                let message = "is secret or has no default, so it became a secret of the same name: give it the value";
+                let message = "is secret or has no default, so it became a secret of the same name: give it \
+                     the value";
                 draft.differ(field, format!("{message} of {template:?} with `orbweave secret set`"));
             }
         }
@@ -93,7 +107,8 @@ fn convert_component(root: &Field, component: &Field, service: usize, shares_sto
     for (field, template) in component.texts("allowed_outbound_hosts") {
         match expand(root, template) {
             Some(address) => draft.allow_host(service, field, &address),
-            None => draft.differ(field, "depends on a variable without a public default: add the host to `uses.http`"),
+            None => draft
+                .differ(field, "depends on a variable without a public default: add the host to `uses.http`"),
         }
     }
     for (field, host) in component.texts("allowed_http_hosts") {
@@ -115,11 +130,18 @@ fn convert_files(component: &Field, service: usize, draft: &mut Draft) {
                 let path = pattern.strip_suffix("/**/*").unwrap_or(pattern).trim_start_matches("./");
                 (path, format!("/{path}"))
             }
-            None => (entry.text("source").unwrap_or_default(), entry.text("destination").unwrap_or_default().to_owned()),
+            None => (
+                entry.text("source").unwrap_or_default(),
+                entry.text("destination").unwrap_or_default().to_owned(),
+            ),
         };
         // Bundling the whole directory instead could publish files that were left out on purpose.
         if has_exclusions || source.is_empty() || source.contains(GLOB_CHARS) {
-            draft.differ(entry, "was left out, because patterns and `exclude_files` have no equivalent: put the files in one directory, and add it to `uses.files`");
+            draft.differ(
+                entry,
+                "was left out, because patterns and `exclude_files` have no equivalent: put \
+                 the files in one directory, and add it to `uses.files`",
+            );
         } else {
             let source = manifest_path(&draft.resolve(source));
             draft.set(service, entry, &["uses", "files", &destination], source);

@@ -23,7 +23,8 @@ pub(super) fn convert(root: &Field, draft: &mut Draft) -> Result<(), Failure> {
         convert_component(component, service, draft);
     }
     let is_http = |link: &&Field| package(link) == ["wasi", "http"];
-    let has_several_routes = providers.iter().flat_map(|provider| links(provider)).filter(is_http).count() > 1;
+    let has_several_routes =
+        providers.iter().flat_map(|provider| links(provider)).filter(is_http).count() > 1;
     for provider in providers {
         provider.ignore(&["name", "properties.image", "properties.id"]);
         // The node takes the provider's place, so the provider's own scaling does not apply.
@@ -39,15 +40,28 @@ fn convert_component(component: &Field, service: usize, draft: &mut Draft) {
         draft.set(service, field, &["uses", "config", &field.key], field.text("").unwrap_or_default().into());
     }
     for secret in component.children("properties.secrets") {
-        draft.differ(secret, "nodes do not serve wasmcloud:secrets: list the secret in `uses.secrets`, and read it with wasi:config");
+        draft.differ(
+            secret,
+            "nodes do not serve wasmcloud:secrets: list the secret in `uses.secrets`, and \
+             read it with wasi:config",
+        );
     }
     for scaler in traits(component, &["spreadscaler", "daemonscaler"]) {
         if scaler.text("type") == Some("daemonscaler") {
             draft.set(service, scaler, &["replicas"], "each-node".into());
         }
         if let Some(count) = scaler.at("properties.instances").or(scaler.at("properties.replicas")) {
-            draft.set(service, count, &["limits", "concurrency"], Yaml::number(count.text("").unwrap_or_default()));
-            draft.differ(count, "became the limit on concurrent calls of each replica; `replicas` sets how many replicas run");
+            draft.set(
+                service,
+                count,
+                &["limits", "concurrency"],
+                Yaml::number(count.text("").unwrap_or_default()),
+            );
+            draft.differ(
+                count,
+                "became the limit on concurrent calls of each replica; `replicas` sets how \
+                 many replicas run",
+            );
         }
         match scaler.children("properties.spread") {
             [only] => {
@@ -55,7 +69,11 @@ fn convert_component(component: &Field, service: usize, draft: &mut Draft) {
                 only.at("requirements").into_iter().for_each(|labels| draft.require_labels(service, labels));
             }
             several => several.iter().for_each(|spread| {
-                draft.differ(spread, "weighted shares have no equivalent: use `placement.spread` or `placement.prefers`");
+                draft.differ(
+                    spread,
+                    "weighted shares have no equivalent: use `placement.spread` or \
+                     `placement.prefers`",
+                );
             }),
         }
     }
@@ -81,12 +99,19 @@ fn convert_component_link(link: &Field, service: usize, draft: &mut Draft) {
             let provider = target_name(link).unwrap_or(kind);
             let shared = (draft.services.len() > 1).then(|| format!("{}-{provider}-{store}", draft.name));
             draft.add_store(service, link, kind, store, shared.as_deref());
-            draft.differ(link, format!("became an empty `mesh` store instead of the provider's, and the component can open only the names in `uses.{kind}`: check them against its source"));
+            draft.differ(
+                link,
+                format!(
+                    "became an empty `mesh` store instead of the provider's, and the component can \
+                 open only the names in `uses.{kind}`: check them against its source"
+                ),
+            );
         }
         ["wasi", "http"] => draft.allow_host(service, link, "*"),
         ["wasmcloud", "messaging"] => draft.push(service, link, &["messages", "publish"], ">"),
         ["wasi", "config" | "logging"] => {}
-        _ => draft.differ(link, format!("nodes do not serve {namespace}:{name}; a plugin or a linked service can")),
+        _ => draft
+            .differ(link, format!("nodes do not serve {namespace}:{name}; a plugin or a linked service can")),
     }
 }
 
@@ -114,7 +139,10 @@ fn convert_provider_link(link: &Field, has_several_routes: bool, draft: &mut Dra
             value("subscriptions").into_iter().for_each(|subjects| draft.subscribe(service, subjects));
         }
         [namespace, name] => {
-            draft.differ(link, format!("has no equivalent: nodes do not call components through {namespace}:{name}"));
+            draft.differ(
+                link,
+                format!("has no equivalent: nodes do not call components through {namespace}:{name}"),
+            );
         }
     }
 }
@@ -133,7 +161,10 @@ fn config_values<'f>(parent: &'f Field, path: &str, draft: &mut Draft) -> Vec<&'
 }
 
 fn traits<'f>(entry: &'f Field, types: &'static [&'static str]) -> impl Iterator<Item = &'f Field> {
-    entry.children("traits").iter().filter(move |item| item.text("type").is_some_and(|name| types.contains(&name)))
+    entry
+        .children("traits")
+        .iter()
+        .filter(move |item| item.text("type").is_some_and(|name| types.contains(&name)))
 }
 
 /// Returns the properties of an entry's links.

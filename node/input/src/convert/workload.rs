@@ -36,16 +36,26 @@ pub(super) fn convert(root: &Field, draft: &mut Draft) -> Result<(), Failure> {
         }
     }
     if let Some(service) = spec.at("service") {
-        draft.differ_at(&service.path, "runs as a separate service: it cannot listen on a port, and shares no loopback network with the components");
+        draft.differ_at(
+            &service.path,
+            "runs as a separate service: it cannot listen on a port, and shares no \
+             loopback network with the components",
+        );
     }
     Ok(())
 }
 
 fn convert_component(spec: &Field, component: &Field, service: usize, draft: &mut Draft) {
-    if let Some(pool) = component.at("poolSize").filter(|pool| pool.text("").is_some_and(|size| size != "0")) {
+    if let Some(pool) = component.at("poolSize").filter(|pool| pool.text("").is_some_and(|size| size != "0"))
+    {
         draft.set(service, pool, &["reuse", "instances"], Yaml::number(pool.text("").unwrap_or_default()));
         if let Some(count) = component.at("maxInvocations") {
-            draft.set(service, count, &["reuse", "requests"], Yaml::number(count.text("").unwrap_or_default()));
+            draft.set(
+                service,
+                count,
+                &["reuse", "requests"],
+                Yaml::number(count.text("").unwrap_or_default()),
+            );
         }
     }
     if let Some(secret) = component.at("imagePullSecret") {
@@ -57,8 +67,12 @@ fn convert_component(spec: &Field, component: &Field, service: usize, draft: &mu
     for field in component.children("localResources.config") {
         match field.key.as_str() {
             "subscriptions" => draft.subscribe(service, field),
-            "consumer_group" => draft.differ(field, "has no equivalent: one replica of each subscriber gets a message"),
-            key => draft.set(service, field, &["uses", "config", key], field.text("").unwrap_or_default().into()),
+            "consumer_group" => {
+                draft.differ(field, "has no equivalent: one replica of each subscriber gets a message")
+            }
+            key => {
+                draft.set(service, field, &["uses", "config", key], field.text("").unwrap_or_default().into())
+            }
         }
     }
     if let Some(environment) = component.at("localResources.environment") {
@@ -72,14 +86,27 @@ fn convert_component(spec: &Field, component: &Field, service: usize, draft: &mu
         match (volume.and_then(|volume| volume.at("ephemeral")), mount.text("mountPath")) {
             (Some(_), Some(path)) => {
                 draft.set(service, mount, &["uses", "files", path], VOLUME_SIZE.into());
-                draft.differ(mount, format!("became a scratch directory of {VOLUME_SIZE}, which is not shared"));
+                draft.differ(
+                    mount,
+                    format!("became a scratch directory of {VOLUME_SIZE}, which is not shared"),
+                );
             }
-            _ => draft.differ(mount, "has no equivalent: bundle the files with `uses.files`, or keep the data in a store"),
+            _ => draft.differ(
+                mount,
+                "has no equivalent: bundle the files with `uses.files`, or keep the data in a \
+                 store",
+            ),
         }
     }
 }
 
-fn convert_interface(interface: &Field, component: &Field, service: usize, is_shared: bool, draft: &mut Draft) {
+fn convert_interface(
+    interface: &Field,
+    component: &Field,
+    service: usize,
+    is_shared: bool,
+    draft: &mut Draft,
+) {
     interface.ignore(&["version"]);
     report_references(interface, draft);
     let names = interface.texts("interfaces");
@@ -104,7 +131,10 @@ fn convert_interface(interface: &Field, component: &Field, service: usize, is_sh
                 let shared = is_shared.then(|| format!("{}-{kind}-{name}", draft.name));
                 draft.add_store(service, interface, kind, name, shared.as_deref());
             }
-            let message = format!("starts empty, and the component can open only the names in `uses.{kind}`: check them against its source");
+            let message = format!(
+                "starts empty, and the component can open only the names in `uses.{kind}`: \
+                 check them against its source"
+            );
             draft.differ_at(&interface.path, message);
         }
         ["wasmcloud", "messaging"] => {
@@ -117,7 +147,10 @@ fn convert_interface(interface: &Field, component: &Field, service: usize, is_sh
         }
         ["wasi", "logging" | "cli" | "clocks" | "random" | "io" | "filesystem"] => {}
         [namespace, package] => {
-            draft.differ(interface, format!("nodes do not serve {namespace}:{package}; a plugin or a linked service can"));
+            draft.differ(
+                interface,
+                format!("nodes do not serve {namespace}:{package}; a plugin or a linked service can"),
+            );
         }
     }
 }
@@ -128,6 +161,10 @@ fn report_references(section: &Field, draft: &mut Draft) {
         draft.differ(field, "was not read: copy the ConfigMap's values to `env` or `uses.config`");
     }
     for field in section.children("secretFrom") {
-        draft.differ(field, "was not read: store the values with `orbweave secret set`, and list them in `uses.secrets`");
+        draft.differ(
+            field,
+            "was not read: store the values with `orbweave secret set`, and list them in \
+             `uses.secrets`",
+        );
     }
 }

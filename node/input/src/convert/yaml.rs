@@ -83,9 +83,12 @@ impl Yaml {
             Self::Text(text) => quote(text),
             Self::Number(number) => number.to_string(),
             Self::True => "true".to_owned(),
-            Self::List(items) => format!("[{}]", items.iter().map(Self::inline).collect::<Vec<_>>().join(", ")),
+            Self::List(items) => {
+                format!("[{}]", items.iter().map(Self::inline).collect::<Vec<_>>().join(", "))
+            }
             Self::Map(entries) => {
-                let entries = entries.iter().map(|(key, value)| format!("{}: {}", quote(key), value.inline()));
+                let entries =
+                    entries.iter().map(|(key, value)| format!("{}: {}", quote(key), value.inline()));
                 format!("{{ {} }}", entries.collect::<Vec<_>>().join(", "))
             }
         }
@@ -95,7 +98,8 @@ impl Yaml {
 /// Quotes `text`, unless every YAML parser reads it as the same string without quotes.
 fn quote(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
-    let is_plain = (text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/') || text.starts_with("./"))
+    let is_plain = (text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
+        || text.starts_with("./"))
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
         && !KEYWORDS.iter().any(|keyword| text.eq_ignore_ascii_case(keyword));
     if is_plain {
@@ -118,7 +122,8 @@ mod tests {
 
     #[test]
     fn any_text_is_read_back_unchanged() {
-        let texts = ["", "~", "null", "No", "1.10", "a: b # c", "\"\\\n\r\t", "\u{85}\u{2028}\u{1b}", "*a", "é 🤖 "];
+        let texts =
+            ["", "~", "null", "No", "1.10", "a: b # c", "\"\\\n\r\t", "\u{85}\u{2028}\u{1b}", "*a", "é 🤖 "];
         let map = Yaml::Map(texts.iter().map(|text| ((*text).to_owned(), (*text).into())).collect());
         let read: BTreeMap<String, String> = crate::manifest::parse_yaml(&map.to_document()).unwrap();
         assert_eq!(read, texts.iter().map(|text| ((*text).to_owned(), (*text).to_owned())).collect());

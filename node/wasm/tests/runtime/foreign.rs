@@ -46,7 +46,8 @@ async fn stubs_fail_by_name_and_replace_no_grant() {
     assert!(error.contains("acme:db/query@1.0.0#open") && error.contains("stubUnknownImports"), "{error}");
     assert_eq!(service.call("seven", "", 30 * SECOND).await.unwrap(), "7");
 
-    let store = r#"(import "fermyon:spin/key-value@2.0.0" (instance (export "store" (type (sub resource)))))"#;
+    let store =
+        r#"(import "fermyon:spin/key-value@2.0.0" (instance (export "store" (type (sub resource)))))"#;
     let error = start(store, true).await.err().unwrap().to_string();
     assert!(error.contains("the manifest names no store") && !error.contains("acme"), "{error}");
 }
