@@ -56,9 +56,10 @@ async fn instance_is_reused_until_its_configuration_a_secret_or_its_revision_cha
     assert_eq!(next().await, "1");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_limits_are_rejected_with_their_field() {
-    let mesh = Mesh::prepare(&[("a", &[])]);
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("service.yaml");
     for (reuse, message) in [

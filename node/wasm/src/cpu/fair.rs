@@ -5,10 +5,13 @@
 //! time. A service with a hundred busy calls therefore gets one share, not a hundred. A service that was idle
 //! restarts at the lowest usage among the others, so it cannot accumulate credit.
 //!
+//! A service's own calls take turns. If it reuses instances, a call that has started goes first for a while:
+//! otherwise every queued call would start, and would need an instance of its own.
+//!
 //! Rejected alternatives: yielding on tokio's own threads gives a looping guest the same priority as a short
 //! call, and running all calls on a pool costs two thread switches per call.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::SeqCst;
@@ -22,6 +25,9 @@ use tokio::sync::oneshot;
 /// Niceness of the pool's threads. Gives them about a tenth of the scheduling weight of a thread at niceness
 /// 0.
 const WORKER_NICENESS: i32 = 10;
+/// The running time up to which a started call precedes the other calls of a service that reuses instances. It
+/// covers the first call of an interpreter's instance.
+const STARTED_CALL_PRECEDENCE_NS: u64 = 25_000_000;
 
 /// A low-priority thread pool that shares CPU time equally among services. Dropping the pool stops its
 /// threads and drops their guests.
@@ -29,10 +35,20 @@ pub(crate) struct FairThreadPool {
     pool_state: Arc<PoolState>,
 }
 
-/// The time that one service has used on the guest thread pool, in nanoseconds.
+/// The time that one service has used on the guest thread pool, and its guests that are ready to run.
 #[derive(Default)]
 pub(crate) struct CpuUsage {
     used_ns: AtomicU64,
+    /// One task for each of the service's turns in the run queue. Locked only while the run queue is.
+    ready_tasks: Mutex<VecDeque<Arc<GuestTask>>>,
+    prefers_started_calls: AtomicBool,
+}
+
+impl CpuUsage {
+    /// Sets whether short calls that have started run before the service's other calls.
+    pub(crate) fn set_prefers_started_calls(&self, prefers: bool) {
+        self.prefers_started_calls.store(prefers, SeqCst);
+    }
 }
 
 struct PoolState {
@@ -42,7 +58,7 @@ struct PoolState {
 
 #[derive(Default)]
 struct RunQueue {
-    ready_tasks: BTreeMap<(u64, u64), Arc<GuestTask>>,
+    turns: BTreeMap<(u64, u64), Arc<CpuUsage>>,
     last_enqueue_sequence: u64,
     cpu_usage_floor_ns: u64,
     is_stopping: bool,
@@ -59,6 +75,7 @@ struct GuestTask {
     future: Mutex<Option<GuestFuture>>,
     state: AtomicU8,
     is_cancelled: AtomicBool,
+    used_ns: AtomicU64,
     service_cpu_usage: Arc<CpuUsage>,
     tokio_runtime: tokio::runtime::Handle,
     pool: Arc<PoolState>,
@@ -98,6 +115,7 @@ impl FairThreadPool {
             }))),
             state: AtomicU8::new(TASK_IDLE),
             is_cancelled: AtomicBool::new(false),
+            used_ns: AtomicU64::new(0),
             service_cpu_usage: Arc::clone(usage),
             tokio_runtime: tokio::runtime::Handle::current(),
             pool: Arc::clone(&self.pool_state),
@@ -109,10 +127,11 @@ impl FairThreadPool {
 
 impl Drop for FairThreadPool {
     fn drop(&mut self) {
-        let queued = {
+        let queued: Vec<_> = {
             let mut queue = lock(&self.pool_state.queue);
             queue.is_stopping = true;
-            std::mem::take(&mut queue.ready_tasks)
+            let services = std::mem::take(&mut queue.turns).into_values();
+            services.filter_map(|service| lock(&service.ready_tasks).pop_front()).collect()
         };
         self.pool_state.queue_changed.notify_all();
         drop(queued);
@@ -128,7 +147,8 @@ impl PoolState {
                     if queue.is_stopping {
                         return;
                     }
-                    if let Some(((used, _), task)) = queue.ready_tasks.pop_first() {
+                    if let Some(((used, _), service)) = queue.turns.pop_first() {
+                        let Some(task) = lock(&service.ready_tasks).pop_front() else { continue };
                         queue.cpu_usage_floor_ns = queue.cpu_usage_floor_ns.max(used);
                         break task;
                     }
@@ -167,7 +187,15 @@ impl GuestTask {
             .max(queue.cpu_usage_floor_ns);
         queue.last_enqueue_sequence += 1;
         let arrival = queue.last_enqueue_sequence;
-        queue.ready_tasks.insert((used, arrival), Arc::clone(task));
+        let service = &task.service_cpu_usage;
+        queue.turns.insert((used, arrival), Arc::clone(service));
+        if service.prefers_started_calls.load(SeqCst)
+            && (1..STARTED_CALL_PRECEDENCE_NS).contains(&task.used_ns.load(SeqCst))
+        {
+            lock(&service.ready_tasks).push_front(Arc::clone(task));
+        } else {
+            lock(&service.ready_tasks).push_back(Arc::clone(task));
+        }
         drop(queue);
         task.pool.queue_changed.notify_one();
     }
@@ -190,6 +218,7 @@ impl GuestTask {
         };
         let used = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         task.service_cpu_usage.used_ns.fetch_add(used, SeqCst);
+        task.used_ns.fetch_add(used, SeqCst);
         if finished {
             return;
         }

@@ -5,7 +5,8 @@ use super::leftovers::Leftover;
 use super::pool::IdleInstance;
 use super::shared::ServiceState;
 use super::state::{self, InstanceState};
-use super::survival::{self, ObservedCall};
+use super::survival::{self, InstanceHistory, ObservedCall};
+use crate::error::CallError;
 use crate::providers::reuse::ReuseSettings;
 use std::sync::Arc;
 use std::time::Instant;
@@ -32,7 +33,7 @@ pub(crate) struct GuestInstance {
     pub(crate) p2_handler: Option<p2::bindings::Proxy>,
     /// The type-checked HTTP handler of WASI 0.3, once it has been called.
     pub(crate) p3_handler: Option<p3::bindings::Service>,
-    completed_calls: u32,
+    history: InstanceHistory,
 }
 
 /// How a call ended.
@@ -58,16 +59,16 @@ impl<'a> InstanceLease<'a> {
             instance: None,
             p2_handler: None,
             p3_handler: None,
-            completed_calls: 0,
+            history: InstanceHistory::default(),
         };
         let Some(settings) = service.reuse_settings() else {
             return Self { guest: fresh(), service, reuse: None, permit };
         };
         let mut call = ObservedCall::new(service);
         let idle = if call.may_reuse() { service.instance_pool.take(&settings) } else { None };
+        call.start(idle.as_ref().map(|guest| guest.history));
         let mut guest = idle.unwrap_or_else(fresh);
         state::begin_reusable_call(&mut guest.store, deadline);
-        call.start(guest.completed_calls.saturating_add(1));
         Self { guest, service, reuse: Some((settings, call)), permit }
     }
 
@@ -99,21 +100,29 @@ impl<'a> InstanceLease<'a> {
         }
     }
 
+    /// Ends a call whose guest failed, and returns the error for the caller.
+    pub(crate) fn fail(self, error: &wasmtime::Error) -> CallError {
+        let error = state::classify_error(self.guest.store.data(), error);
+        self.release(CallEnd::Failed);
+        error
+    }
+
     /// Ends the call, and returns the instance to the pool if it can be reused.
     pub(crate) fn release(mut self, end: CallEnd) {
         let Some((settings, call)) = self.reuse.take() else { return };
         let (service, now) = (self.service, Instant::now());
+        let is_late = self.guest.store.data().is_past_deadline(now);
         match end {
+            _ if is_late => return,
             CallEnd::Interrupted => return call.ignore(),
-            CallEnd::Failed => return,
-            CallEnd::ReportedError if !service.instance_pool.survival.is_proven() => return,
+            CallEnd::Failed => return call.record_failure(),
+            CallEnd::ReportedError if !service.instance_pool.survival.is_proven() => {
+                return call.record_failure();
+            }
             CallEnd::Returned | CallEnd::ReportedError => {}
         }
-        self.guest.completed_calls = call.call_number;
-        call.record_success();
-        if self.guest.completed_calls >= settings.limits.requests_max
-            || self.guest.store.data().is_past_deadline(now)
-        {
+        self.guest.history = call.record_success();
+        if self.guest.history.completed_calls >= settings.limits.requests_max {
             return;
         }
         if let Err(leftover) = state::end_reusable_call(&mut self.guest.store) {

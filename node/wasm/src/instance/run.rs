@@ -92,6 +92,7 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
     deadline: Instant,
     guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
+    shared.cpu_usage.set_prefers_started_calls(shared.reuse_settings().is_some());
     let mut placed = shared.runtime_resources.guest_thread_pool.spawn(&shared.cpu_usage, guest);
     let output = tokio::select! {
         biased;

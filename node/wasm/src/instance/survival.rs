@@ -1,8 +1,9 @@
 //! Detects a component that does not survive reuse.
 //!
 //! Any component may fail now and then. A failure is attributed to reuse only if no instance has ever
-//! completed that many calls, and it repeats. Until one instance has completed two calls, only one call at a
-//! time runs in a reused instance, so that few calls fail.
+//! completed that many calls, and it repeats in instances that were created later. Until one instance has
+//! completed two calls, only one call at a time runs in a reused instance, so that few calls fail. Only for
+//! such a trial does a timeout or a lost client count as a failure, because overload causes many at once.
 
 use super::leftovers::Leftover;
 use super::shared::ServiceState;
@@ -19,6 +20,8 @@ pub(super) struct ReuseSurvival {
     completed_calls_max: AtomicU32,
     /// Number of failures attributed to reuse since `completed_calls_max` last grew.
     failure_count: AtomicU32,
+    /// Incremented by each failure that is attributed to reuse.
+    failure_generation: AtomicU32,
     has_fallen_back: AtomicBool,
     is_trial_running: AtomicBool,
     /// One bit for each kind of [`Leftover`] that has been logged.
@@ -35,6 +38,11 @@ impl ReuseSurvival {
         self.completed_calls_max.load(Relaxed) >= 2
     }
 
+    /// Returns the history of a new instance.
+    fn new_history(&self) -> InstanceHistory {
+        InstanceHistory { completed_calls: 0, failure_generation: self.failure_generation.load(Relaxed) }
+    }
+
     /// Returns `true` if the caller may reuse an instance of an unproven component.
     fn try_start_trial(&self) -> bool {
         !self.is_trial_running.swap(true, Relaxed)
@@ -48,18 +56,33 @@ impl ReuseSurvival {
     }
 
     /// Returns `true` if this failure causes the fallback.
-    fn record_failure(&self, call_number: u32) -> bool {
-        call_number > self.completed_calls_max.load(Relaxed).max(1)
+    fn record_failure(&self, history: InstanceHistory, is_trial: bool) -> bool {
+        // Instances that fail together count once, because an outage of a backend has the same effect.
+        let generation = history.failure_generation;
+        let is_first_of_generation = || {
+            self.failure_generation
+                .compare_exchange(generation, generation.wrapping_add(1), Relaxed, Relaxed)
+                .is_ok()
+        };
+        history.completed_calls >= self.completed_calls_max.load(Relaxed).max(1)
+            && (is_trial || is_first_of_generation())
             && self.failure_count.fetch_add(1, Relaxed) + 1 >= FAILURES_MAX
             && !self.has_fallen_back.swap(true, Relaxed)
     }
 }
 
-/// One call of a service with reuse. It counts as failed if it is dropped without a result.
+/// The record of one instance's calls.
+#[derive(Clone, Copy, Default)]
+pub(super) struct InstanceHistory {
+    pub completed_calls: u32,
+    /// The value of [`ReuseSurvival::failure_generation`] when the instance was created.
+    failure_generation: u32,
+}
+
+/// One call of a service with reuse. A trial counts as failed if it is dropped without a result.
 pub(super) struct ObservedCall<'a> {
     service: &'a ServiceState,
-    /// The position of the call among those of its instance, from 1.
-    pub call_number: u32,
+    history: InstanceHistory,
     is_trial: bool,
     has_failed: bool,
 }
@@ -68,7 +91,7 @@ impl<'a> ObservedCall<'a> {
     pub(super) fn new(service: &'a ServiceState) -> Self {
         let survival = &service.instance_pool.survival;
         let is_trial = !survival.is_proven() && survival.try_start_trial();
-        Self { service, call_number: 1, is_trial, has_failed: true }
+        Self { service, history: survival.new_history(), is_trial, has_failed: is_trial }
     }
 
     /// Returns whether the call may run in an instance that has been used before.
@@ -76,17 +99,24 @@ impl<'a> ObservedCall<'a> {
         self.is_trial || self.survival().is_proven()
     }
 
-    /// Sets the call's position in its instance. A call in a fresh instance is no trial.
-    pub(super) fn start(&mut self, call_number: u32) {
-        self.call_number = call_number;
-        if call_number == 1 {
-            self.end_trial();
+    /// Starts the call in an instance with `history`, or in a fresh one, which is no trial.
+    pub(super) fn start(&mut self, history: Option<InstanceHistory>) {
+        match history {
+            Some(history) => self.history = history,
+            None => self.end_trial(),
         }
     }
 
-    pub(super) fn record_success(mut self) {
-        self.survival().record_success(self.call_number);
+    /// Ends the call, and returns the new history of its instance.
+    pub(super) fn record_success(mut self) -> InstanceHistory {
         self.has_failed = false;
+        self.history.completed_calls = self.history.completed_calls.saturating_add(1);
+        self.survival().record_success(self.history.completed_calls);
+        self.history
+    }
+
+    pub(super) fn record_failure(mut self) {
+        self.has_failed = true;
     }
 
     /// Ends a call whose result says nothing about the component.
@@ -107,9 +137,12 @@ impl<'a> ObservedCall<'a> {
 
 impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
-        let Self { service, call_number, .. } = *self;
-        if self.has_failed && !service.call_permits.is_closed() && self.survival().record_failure(call_number)
+        let Self { service, history, is_trial, has_failed } = *self;
+        if has_failed
+            && !service.call_permits.is_closed()
+            && self.survival().record_failure(history, is_trial)
         {
+            let call_number = history.completed_calls.saturating_add(1);
             service.instance_pool.close();
             service.logs.log_host_message(format!(
                 "the component does not survive reuse: {FAILURES_MAX} instances failed on their call number \

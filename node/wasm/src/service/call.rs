@@ -9,7 +9,7 @@ use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
-use crate::instance::state::{self, InstanceState};
+use crate::instance::state::InstanceState;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -98,7 +98,10 @@ async fn run_call(
     let (_, function) = shared.export_table.get_callable_function(function)?;
     let mut lease = InstanceLease::new(&shared, permit, deadline);
     let result = instantiate_and_call(&mut lease, function, arguments).await;
-    let output = result.map_err(|error| state::classify_error(lease.guest.store.data(), &error))?;
+    let output = match result {
+        Ok(output) => output,
+        Err(error) => return Err(lease.fail(&error)),
+    };
     completion::prevent_reuse_if_tasks_remain(&mut lease).await;
     lease.release(CallEnd::Returned);
     Ok(output)

@@ -11,7 +11,7 @@ use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
-use crate::instance::state::{self, InstanceState};
+use crate::instance::state::InstanceState;
 use crate::limit;
 use crate::providers::messaging::Message;
 use std::future::poll_fn;
@@ -57,7 +57,8 @@ impl Service {
         };
         let deadline = shared.call_deadline(within);
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
-        let guest = Box::pin(run_handler(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
+        let guest =
+            Box::pin(run_handler(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
         let result = run::run_to_completion(shared, deadline, guest).await;
         let outcome = result.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
         outcome.inspect_err(|error| shared.log_failure(error))
@@ -73,8 +74,10 @@ async fn run_handler(
 ) -> std::result::Result<(), CallError> {
     let mut lease = InstanceLease::new(&shared, permit, deadline);
     lease.guest.store.data_mut().set_message_id(id);
-    let outcome = handler.handle(&mut lease, message).await;
-    let outcome = outcome.map_err(|error| state::classify_error(lease.guest.store.data(), &error))?;
+    let outcome = match handler.handle(&mut lease, message).await {
+        Ok(outcome) => outcome,
+        Err(error) => return Err(lease.fail(&error)),
+    };
     let is_handled = matches!(outcome, DeliveryOutcome::Handled);
     lease.release(if is_handled { CallEnd::Returned } else { CallEnd::ReportedError });
     let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);

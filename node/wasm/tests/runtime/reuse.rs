@@ -1,14 +1,16 @@
 //! Tests the reuse of instances: when one is kept, and when it is discarded.
 
-use crate::support::{Bench, LIMITS, SECOND, bench, built_guest, capture_log, config, guest, verified, wat_component};
+use crate::support::{
+    Bench, LIMITS, SECOND, bench, built_guest, capture_log, config, guest, verified, wat_component,
+};
 use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Full};
 use orbweave_model::uses::InstanceReuse;
 use orbweave_trust::Component;
 use orbweave_wasm::{
-    Body, CallError, HostBindings, InstanceLimits, LogLine, ReusePolicy, ReuseSettings, Runtime, RuntimeConfig,
-    Service,
+    Body, CallError, HostBindings, InstanceLimits, LogLine, ReusePolicy, ReuseSettings, Runtime,
+    RuntimeConfig, Service,
 };
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -28,6 +30,9 @@ const COUNTER: &str = r#"
     (func (export "once") (result i32)
       (if (global.get $calls) (then (unreachable)))
       (call $next))
+    (func (export "thrice") (result i32)
+      (if (i32.eq (global.get $calls) (i32.const 3)) (then (unreachable)))
+      (call $next))
     (func (export "leak") (result i32)
       (if (i32.eq (i32.const -1) (memory.grow (i32.const 128))) (then (unreachable)))
       (call $next))
@@ -36,6 +41,7 @@ const COUNTER: &str = r#"
   (core instance $i (instantiate $m))
   (func (export "next") (result u32) (canon lift (core func $i "next")))
   (func (export "once") (result u32) (canon lift (core func $i "once")))
+  (func (export "thrice") (result u32) (canon lift (core func $i "thrice")))
   (func (export "leak") (result u32) (canon lift (core func $i "leak")))
   (func (export "spin") (canon lift (core func $i "spin")))
   (func (export "fail") (canon lift (core func $i "fail")))
@@ -215,11 +221,34 @@ async fn component_that_fails_in_a_reused_instance_falls_back_to_fresh_ones() {
     assert_eq!(trapping.call("once", 10).await, "1 x 1 x 1 x 1 1 1 1");
     assert_eq!(trapping.count_log_lines("does not survive reuse"), 1);
 
+    let later = Replica::counter(&bench, REUSE).await;
+    assert_eq!(later.call("thrice", 14).await, "1 2 3 x 1 2 3 x 1 2 3 x 1 1");
+
     let erring = Replica::start(&bench, &guest("answer-as-asked"), REUSE).await;
     for path in ["/", "/?status=500"].repeat(3) {
         erring.post(path, "").await;
     }
     assert_eq!(erring.count_log_lines("does not survive reuse"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instances_that_fail_together_do_not_end_reuse() {
+    let limits = InstanceReuse { instances_max: 8, ..REUSE };
+    let replica = Replica::start(&bench(), &guest("answer-as-asked"), limits).await;
+    for path in ["/", "/", "/?then=trap"] {
+        replica.post(path, "").await;
+    }
+    // Eight instances reach the same number of calls, and then all of them trap.
+    for end in ["", "", "", "&then=trap"] {
+        let (path, mut bodies) = (format!("/?bytes=1000000{end}"), Vec::new());
+        for _ in 0..8 {
+            bodies.push(replica.send(&path, "").await);
+        }
+        futures::future::join_all(bodies.into_iter().map(BodyExt::collect)).await;
+        until(|| replica.service.outstanding() == 0).await;
+    }
+    replica.post("/", "").await.unwrap();
+    assert_eq!(replica.service.idle_instances(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

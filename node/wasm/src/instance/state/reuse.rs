@@ -65,7 +65,8 @@ impl MemoryBudget {
     /// leaks memory is thus replaced before a call fails.
     fn check_headroom(&mut self) -> Result<(), Leftover> {
         let first = *self.used_bytes_after_first_call.get_or_insert(self.used_bytes);
-        let has_headroom = self.used_bytes.saturating_sub(first) <= self.limit_bytes.saturating_sub(first) / 2;
+        let has_headroom =
+            self.used_bytes.saturating_sub(first) <= self.limit_bytes.saturating_sub(first) / 2;
         if has_headroom && !self.was_memory_growth_denied { Ok(()) } else { Err(Leftover::Memory) }
     }
 }
