@@ -3,6 +3,7 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_model::Wall;
+use orbweave_model::uses::PluginInterface;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -159,7 +160,10 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Verdict::Fits => f.write_str("fits"),
-            Verdict::Label(term) => write!(f, "its labels do not satisfy `{term}`"),
+            Verdict::Label(term) => match PluginInterface::name_in_label(term) {
+                Some(interface) => write!(f, "has no plugin for {interface}, which `up --plugin` declares"),
+                None => write!(f, "its labels do not satisfy `{term}`"),
+            },
             Verdict::Cpu(need, free) => write!(f, "needs {need}m of cpu, {free}m are free"),
             Verdict::Memory(need, free) => {
                 write!(f, "needs {} MiB of memory, {} MiB are free", need >> 20, free >> 20)

@@ -2,6 +2,7 @@
 
 mod container;
 mod files;
+mod plugin;
 mod runtime;
 mod secret;
 mod shared;
@@ -12,9 +13,9 @@ pub use container::ContainerUse;
 pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
 #[doc(hidden)]
-pub use runtime::{
-    EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_MAX, PROGRAM_ARGUMENTS_MAX, ProgramUse,
-};
+pub use plugin::PluginInterface;
+#[doc(hidden)]
+pub use runtime::{EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_MAX};
 pub use secret::SecretUse;
 #[doc(hidden)]
 pub use shared::{SHARED_STORE_ENTRY_NAME, SHARED_STORES_LABEL, SharedStoreName, SharedStoreNameError};
@@ -108,10 +109,6 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(14)]
     pub stripped_prefix: Option<String>,
-    /// Set if the component is a program that runs as a service.
-    #[doc(hidden)]
-    #[n(15)]
-    pub program: Option<ProgramUse>,
     /// For a job, the guest path of the scratch directory whose files are returned with each task's result.
     #[doc(hidden)]
     #[n(16)]
@@ -208,11 +205,6 @@ impl Uses {
             (self.files.len(), "file paths", FILES_MAX),
             (self.secrets.len(), "secrets", SECRETS_MAX),
             (self.plugins.len(), "plugins", PLUGINS_MAX),
-            (
-                self.program.as_ref().map_or(0, |program| program.arguments.len()),
-                "arguments",
-                PROGRAM_ARGUMENTS_MAX,
-            ),
         ];
         let exceeded = limits.into_iter().find(|(len, _, max)| len > max);
         exceeded.map(|(_, what, max)| (what, max as u64))

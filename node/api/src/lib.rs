@@ -27,6 +27,10 @@ pub mod message;
 mod node;
 #[doc(hidden)]
 pub mod paths;
+#[doc(hidden)]
+pub mod plugin;
+#[doc(hidden)]
+pub mod schedule;
 pub mod secret;
 #[doc(hidden)]
 pub mod shutdown;

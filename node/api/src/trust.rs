@@ -44,6 +44,10 @@ pub enum DependentKind {
     DeletedWorkload,
     /// A deleted secret.
     DeletedSecret,
+    /// A schedule of jobs.
+    Schedule,
+    /// A removed schedule.
+    DeletedSchedule,
 }
 
 /// A record that would become invalid if a given signing key were revoked.

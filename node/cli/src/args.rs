@@ -319,7 +319,7 @@ pub struct SignArgs {
 }
 
 /// Registry options of the commands that pull or push components.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct RegistryArgs {
     /// Use HTTP instead of HTTPS for this registry (not needed for localhost); may be repeated
     #[arg(long, value_name = "REGISTRY")]

@@ -42,7 +42,10 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let dir = args.project.canonicalize().unwrap_or_else(|_| args.project.clone());
     let source = Source::open(&dir)?;
     if let Err(reason) = &source.project {
-        output::note(&format!("Watching prebuilt components; nothing is built, because {}", reason.message()));
+        output::note(&format!(
+            "Watching prebuilt components; nothing is built, because {}",
+            reason.message()
+        ));
     }
     let port = args.port.unwrap_or(0);
     let cannot_listen = |e: std::io::Error| {
@@ -60,7 +63,10 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     if !source.is_job {
         output::note(&format!("Serving on http://{address}"));
     }
-    output::note(&format!("Other commands reach the temporary node with --dir {}", node.dir.path().display()));
+    output::note(&format!(
+        "Other commands reach the temporary node with --dir {}",
+        node.dir.path().display()
+    ));
 
     let (outcomes, receiver) = tokio::sync::watch::channel(Outcome { change: 0, routes: Ok(Vec::new()) });
     let front = Front { watcher: Arc::clone(&watcher), outcomes: receiver, ingress: node.ingress };
@@ -104,7 +110,8 @@ impl Builder {
                 output::note("Waiting for a change");
                 let fix = error.way_out().map(|fix| format!("\n  fix: {}", hints::with_dir_flag(fix)));
                 let (message, fix) = (error.message(), fix.unwrap_or_default());
-                let text = format!("error: {message}{fix}\nThe terminal of `orbweave dev` has the full output.");
+                let text =
+                    format!("error: {message}{fix}\nThe terminal of `orbweave dev` has the full output.");
                 self.publish(&change, Err(text));
             }
             self.watcher.changed_since(&change).await;

@@ -64,7 +64,8 @@ fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
     let runs_nodes = match &line.subcommand {
         ParsedSubcommand::PublicApi(command, _) => matches!(**command, Command::Up(_) | Command::Demo(_)),
         ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) => true,
-        ParsedSubcommand::Extension(_) | ParsedSubcommand::Ticket(_) => false,
+        ParsedSubcommand::Extension(ExtensionCommand::Dev(_)) => true,
+        ParsedSubcommand::Extension(_) | ParsedSubcommand::Ticket(_) | ParsedSubcommand::Job(_) => false,
     };
     if runs_nodes && !orbweave_platform::CAN_RUN_NODES {
         return Err(Failure::new("nodes do not run on Windows")
@@ -102,6 +103,9 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         }
         ParsedSubcommand::Start(args, flags) => {
             return start::run(resolve_state_dir(&global)?, *args, &flags).await;
+        }
+        ParsedSubcommand::Job(command) => {
+            return job::run_extension(&global.client(&resolve_state_dir(&global)?)?, command).await;
         }
         ParsedSubcommand::Ticket(command) => {
             return ticket::run_ticket_command(&global.client(&resolve_state_dir(&global)?)?, command).await;
@@ -178,7 +182,7 @@ async fn dispatch_extension(global: &args::GlobalArgs, command: ExtensionCommand
         ExtensionCommand::Convert(args) => convert::run(args).await,
         ExtensionCommand::Part(command) => part::run(&client()?, &dir()?, command).await,
         ExtensionCommand::Schedule(command) => schedule::run(&client()?, &dir()?, command).await,
-        ExtensionCommand::Plugin(command) => plugin::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Plugin(command) => plugin::run(&client()?, command).await,
         ExtensionCommand::Man { destination } => man::run(&destination),
     }
 }

@@ -48,7 +48,9 @@ async fn list(client: &Client, args: PartListArgs) -> Result<(), Failure> {
     match (args.output.format, &args.name) {
         (Format::Json, _) => return output::print_json(&uses),
         (Format::Text, None) if uses.is_empty() => output::note("No workload has parts"),
-        (Format::Text, Some(name)) if uses.is_empty() => output::note(&format!("No workload uses the part {name}")),
+        (Format::Text, Some(name)) if uses.is_empty() => {
+            output::note(&format!("No workload uses the part {name}"))
+        }
         (Format::Text, _) => {
             let header = ["PART", "VERSION", "HASH", "PUBLISHER", "WORKLOAD", "STATE"];
             output::print(&format_table(&header, uses.iter().map(format_row).collect()))?;

@@ -16,7 +16,9 @@ pub(crate) async fn run(client: &Client, PluginCommand::Ls(args): PluginCommand)
     match args.output.format {
         Format::Json => output::print_json(&plugins),
         Format::Text if plugins.is_empty() => {
-            output::note("No node of this zone has a plugin; `orbweave up --plugin INTERFACE=SOCKET` declares one");
+            output::note(
+                "No node of this zone has a plugin; `orbweave up --plugin INTERFACE=SOCKET` declares one",
+            );
             Ok(())
         }
         Format::Text => {

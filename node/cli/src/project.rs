@@ -52,8 +52,7 @@ enum Toolchain {
 pub(crate) async fn run_build(args: BuildArgs) -> Result<(), Failure> {
     let project = Project::open(&args.project)?;
     if args.debug && project.toolchain != Toolchain::Rust {
-        return Err(Failure::new("--debug applies only to Rust projects")
-            .fix("run the command without it"));
+        return Err(Failure::new("--debug applies only to Rust projects").fix("run the command without it"));
     }
     // The toolchain has its own process group, so signals reach it only by cancelling the build.
     let listen = |kind| signal(kind).map_err(|e| Failure::new(format!("cannot handle signals: {e}")));
@@ -76,8 +75,9 @@ impl Project {
     /// Reads the manifest in `dir` and detects the toolchain. Open the project again after its manifest changes.
     pub(crate) fn open(dir: &Path) -> Result<Self, Failure> {
         if !dir.join(MANIFEST).is_file() {
-            return Err(Failure::new(format!("{} does not exist", dir.join(MANIFEST).display()))
-                .fix("change to a project's directory, or create one with `orbweave new NAME --lang LANGUAGE`"));
+            return Err(Failure::new(format!("{} does not exist", dir.join(MANIFEST).display())).fix(
+                "change to a project's directory, or create one with `orbweave new NAME --lang LANGUAGE`",
+            ));
         }
         let dir = dir.canonicalize().map_err(|e| file_failure("read", dir, &e))?;
         let path = dir.join(MANIFEST);
@@ -85,7 +85,9 @@ impl Project {
         let is_job = describes_jobs(&path);
         if is_job {
             for job in manifest::read_jobs(&path)?.0.spec.jobs.into_values() {
-                data.extend(bundled_files(&job.uses).chain(&job.input).chain(&job.lines).map(|p| dir.join(p)));
+                data.extend(
+                    bundled_files(&job.uses).chain(&job.input).chain(&job.lines).map(|p| dir.join(p)),
+                );
                 components.insert(dir.join(job.component));
             }
         } else {
@@ -127,8 +129,11 @@ impl Project {
         pending.extend([self.dir.clone(), self.dir.join(".cargo")]);
         while let Some(path) = pending.pop() {
             if pending.len() + files.len() + visited_dirs.len() > SOURCES_MAX {
-                return Err(Failure::new(format!("{} has more than {SOURCES_MAX} files", self.dir.display()))
-                    .fix("move the files that the build does not need out of the project"));
+                return Err(Failure::new(format!(
+                    "{} has more than {SOURCES_MAX} files",
+                    self.dir.display()
+                ))
+                .fix("move the files that the build does not need out of the project"));
             }
             if path.is_file() {
                 files.insert(path);

@@ -110,7 +110,8 @@ async fn change(
     let all: Vec<ScheduleView> = client.get("/v1/schedules").await?;
     let known = all.iter().find(|known| known.name == args.name).and_then(calendar_of);
     let now = term.starts_after;
-    let near = known.and_then(|known| known.next_after(now - TICK_MARGIN)).filter(|at| *at <= now + TICK_MARGIN);
+    let near =
+        known.and_then(|known| known.next_after(now - TICK_MARGIN)).filter(|at| *at <= now + TICK_MARGIN);
     if let Some(tick) = near {
         output::note(&format!("waiting a few seconds for the tick of {tick} UTC to pass"));
         tokio::time::sleep(Duration::from_millis((tick + TICK_MARGIN).0.saturating_sub(now.0))).await;
@@ -180,7 +181,8 @@ async fn list(client: &Client, args: ListArgs) -> Result<(), Failure> {
             cell(problems.to_string(), (problems > 0).then_some(TextColour::Red)),
         ]
     };
-    let header = ["NAME", "CRON", "TIME ZONE", "MISSED", "OVERLAP", "ZONE", "NEXT TICK", "LAST JOB", "PROBLEMS"];
+    let header =
+        ["NAME", "CRON", "TIME ZONE", "MISSED", "OVERLAP", "ZONE", "NEXT TICK", "LAST JOB", "PROBLEMS"];
     output::print(&format_table(&header, all.iter().map(row).collect()))?;
     all.iter().for_each(print_problems);
     Ok(())

@@ -20,6 +20,7 @@
 //! | `actor` | the task that owns the `Node` and carries out its outputs |
 //! | `queries` | gathers information from other nodes |
 //! | [`doctor`] | health checks, as functions of facts |
+//! | `schedules` | the views and findings of schedules |
 //! | `diagnostics` | gathers those facts on a running node |
 //! | `admin` | the servers of the admin API and of other nodes' queries |
 //! | [`driver`] | startup, wiring and [`NodeHandle`](driver::NodeHandle) |
@@ -40,6 +41,7 @@ mod ingress;
 mod journal;
 mod peers;
 mod queries;
+mod schedules;
 mod secrets;
 pub mod state_dir;
 mod storage;

@@ -42,7 +42,8 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         Finding::error(code, format!("the schedule {name} starts no jobs: {why}"), fix)
     };
     let set_again = format!("repeat `orbweave schedule set {name}`");
-    let restart_or_force = format!("start those nodes; if they are switched off for good, {set_again} with --force");
+    let restart_or_force =
+        format!("start those nodes; if they are switched off for good, {set_again} with --force");
     match problem {
         Problem::OperatorRevoked(key) => stopped(
             "schedule-revoked",
@@ -90,7 +91,9 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         ),
         Problem::Skipped(tick) => Finding::warning(
             "schedule-skipped",
-            format!("the schedule {name} skipped the tick of {tick} UTC, because an earlier job had not finished"),
+            format!(
+                "the schedule {name} skipped the tick of {tick} UTC, because an earlier job had not finished"
+            ),
             "see `orbweave job ls`, and cancel that job if it is stuck",
         ),
         Problem::Missed(tick) => Finding::warning(

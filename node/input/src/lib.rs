@@ -7,6 +7,8 @@ pub mod address;
 #[doc(hidden)]
 pub mod browser;
 pub mod component;
+#[doc(hidden)]
+pub mod convert;
 pub mod exit_status;
 mod location;
 pub mod manifest;

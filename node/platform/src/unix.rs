@@ -69,6 +69,16 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Opens the entry `name` of an open directory for reading. Fails with `InvalidInput` if it is a symbolic link.
+#[doc(hidden)]
+pub fn open_dir_entry(dir: &File, name: &str) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    match rustix::fs::openat(dir, name, flags, rustix::fs::Mode::empty()) {
+        Err(Errno::LOOP) => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a symbolic link")),
+        opened => Ok(opened?.into()),
+    }
+}
+
 /// Lists an open directory, without `.` and `..`. Fails if a name is not UTF-8.
 pub fn list_open_dir(dir: &File) -> io::Result<Vec<(String, DirEntryType)>> {
     let mut entries = Vec::new();
@@ -161,6 +171,13 @@ pub fn send_signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
 /// Makes the command's process ignore Ctrl-C in this process's terminal.
 pub fn use_own_process_group(command: &mut tokio::process::Command) {
     command.process_group(0);
+}
+
+/// Kills a child process that was started with [`use_own_process_group`], and the processes that it started.
+#[doc(hidden)]
+pub fn kill_process_group(pid: u32) -> io::Result<()> {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(Errno::SRCH)?;
+    Ok(rustix::process::kill_process_group(pid, rustix::process::Signal::KILL)?)
 }
 
 /// Starts a new session, so that this process survives when its terminal closes.

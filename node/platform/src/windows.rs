@@ -77,6 +77,11 @@ pub fn send_signal(_pid: u32, _signal: ProcessSignal) -> io::Result<()> {
     unsupported()
 }
 
+#[doc(hidden)]
+pub fn kill_process_group(_pid: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 pub fn use_own_process_group(command: &mut tokio::process::Command) {
     const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
     command.creation_flags(CREATE_NEW_PROCESS_GROUP);

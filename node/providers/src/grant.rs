@@ -26,7 +26,9 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
-use orbweave_model::uses::{ContainerUse, MESH, PluginInterface, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path};
+use orbweave_model::uses::{
+    ContainerUse, MESH, PluginInterface, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path,
+};
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
     Network, Providers, ReusePolicy, ReuseSettings, SocketPlace, Store, Stores, Timeouts,

@@ -107,7 +107,7 @@ impl WorkloadHttpClient {
 impl HttpClientInner {
     async fn send_request(
         &self,
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> HttpResult<Response<HttpBody>> {
         let target = RequestTarget::from_uri(request.uri()).ok_or(HttpError::HttpRequestUriInvalid)?;
@@ -120,16 +120,6 @@ impl HttpClientInner {
                 target.connect_request(&self.allowed_destinations).not_in_manifest_error(),
             ));
         }
-        let is_named = |destination: &Destination| {
-            !destination.is_any_host() && target.matches_any(std::slice::from_ref(destination))
-        };
-        if let Some(routes) = self.egress.mesh_routes().filter(|routes| routes.serves(request.uri()))
-            && self.allowed_destinations.iter().any(is_named)
-        {
-            let response = timeout(timeouts.first_byte, routes.send(request)).await;
-            return response.map_err(|_| HttpError::HttpResponseTimeout.into());
-        }
-        let mut request = to_origin_form(request)?;
         let (deadline, mut permit) = (Instant::now() + timeouts.connect, None);
         if let Some(CallingInstance(first)) = request.extensions_mut().remove() {
             let waited = timeout_at(deadline, self.egress.resource_quota.acquire_request_permit(first)).await;
@@ -137,6 +127,22 @@ impl HttpClientInner {
                 from_connect_error(ConnectError::LimitReached(ConnectionLimit::ParallelRequests))
             })?);
         }
+        let is_named = |destination: &Destination| {
+            !destination.is_any_host() && target.matches_any(std::slice::from_ref(destination))
+        };
+        if let Some(routes) = self.egress.mesh_routes().filter(|routes| routes.serves(request.uri()))
+            && self.allowed_destinations.iter().any(is_named)
+        {
+            let response = timeout(timeouts.first_byte, routes.send(request)).await;
+            let response = response.map_err(|_| HttpError::HttpResponseTimeout)?;
+            // The body holds the permit, because it also occupies one of the ingress's request slots.
+            let keep_permit = move |error| {
+                let _permit = &permit;
+                error
+            };
+            return Ok(response.map(|body| body.map_err(keep_permit).boxed_unsync()));
+        }
+        let mut request = to_origin_form(request)?;
         // A pooled connection that has been closed returns the request unsent, so try the next one.
         while let Some(connection) = self.pool.take_idle(&target) {
             match self.send_on_connection((connection, &mut permit), request, timeouts).await {

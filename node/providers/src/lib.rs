@@ -29,6 +29,7 @@ mod login;
 mod mesh_routes;
 mod mesh_stores;
 mod network;
+mod plugins;
 mod policy;
 mod resolve;
 mod runtime_context;
@@ -47,6 +48,8 @@ pub use health::Outage;
 #[doc(hidden)]
 pub use mesh_routes::MeshRoutes;
 pub use mesh_stores::MeshStores;
+#[doc(hidden)]
+pub use plugins::PluginHealth;
 pub use policy::Policy;
 pub use resolve::{Resolve, SystemResolver};
 pub use secrets::Secrets;

@@ -2,6 +2,7 @@
 
 use orbweave_model::uses::SecretUse;
 use orbweave_wasm::Later;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 /// The prefix and suffix that enclose a secret's name in a placeholder. Tildes are invalid in names, but
@@ -15,6 +16,11 @@ pub trait Secrets: Send + Sync {
     /// Returns the value of a secret, waiting briefly if the secret has not yet reached this node. The error
     /// message tells the user how to fix the problem.
     fn wait(&self, name: &str) -> Later<Arc<str>>;
+    /// Returns a number that changes whenever the result of [`Secrets::get`] does.
+    #[doc(hidden)]
+    fn version(&self, name: &str) -> Option<u64> {
+        self.get(name).map(|value| BuildHasherDefault::<DefaultHasher>::default().hash_one(value))
+    }
 }
 
 /// Returns the text that a guest receives for a secret. This is a placeholder if the secret is restricted to

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 const APPLICATIONS: usize = 20;
 /// Traps when the component is instantiated.
-const TRAP_AT_START: &str = "(core module $m (func $f unreachable) (start $f)) (core instance (instantiate $m))";
+const TRAP_AT_START: &str =
+    "(core module $m (func $f unreachable) (start $f)) (core instance (instantiate $m))";
 
 /// Writes a component into the node's directory, and returns its path.
 fn write_component(node: &Node, name: &str, text: &str) -> String {
@@ -88,12 +89,19 @@ async fn update_guard(node: &Node, file: &str, version: &str, flags: &[&str]) ->
 /// Returns the workload, version and state of each row of `part ls guard`.
 async fn guard_users(node: &Node) -> Vec<String> {
     let rows: Vec<Value> = node.run(&["part", "ls", "guard", "-o", "json"]).await.json();
-    rows.iter().map(|row| ["workload", "version", "state"].map(|key| row[key].as_str().unwrap()).join(" ")).collect()
+    rows.iter()
+        .map(|row| ["workload", "version", "state"].map(|key| row[key].as_str().unwrap()).join(" "))
+        .collect()
 }
 
 fn outcomes(output: CommandOutput) -> Vec<String> {
     let report: Value = output.json();
-    report["workloads"].as_array().unwrap().iter().map(|row| row["outcome"].as_str().unwrap().into()).collect()
+    report["workloads"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row["outcome"].as_str().unwrap().into())
+        .collect()
 }
 
 async fn status_of(node: &Node, workload: &str, path: &str) -> u16 {
@@ -179,7 +187,10 @@ async fn replaced_part_keeps_bundled_files_and_returns_only_on_purpose() {
     assert_eq!(outcomes(update_guard(node, &fixed, "2", &["--dry-run", "-o", "json"]).await), ["fits"]);
     assert_eq!(guard_users(node).await, ["site 1 current"]);
     update_guard(node, &fixed, "2", &["--wait"]).await.ok();
-    assert_eq!(http_request(node.ingress(), "site.mesh", "/assets/page", "").await.unwrap().text(), "bundled");
+    assert_eq!(
+        http_request(node.ingress(), "site.mesh", "/assets/page", "").await.unwrap().text(),
+        "bundled"
+    );
     assert_eq!(status_of(node, "site", "/assets/%2Egit").await, 403);
     assert!(submit(node, &new).await.ok().contains("is unchanged"));
 
@@ -261,9 +272,21 @@ async fn parts_are_connected_in_order_and_mismatches_name_the_interface() {
     let signed = part("signed", digit_appender(None, BASE, 1).replace("u32", "s32"));
     let cases: [(&[&str], &[&str], &str); 6] = [
         (&[], &[&newer], "exports test:digits/base@2.0.0, but the import is test:digits/base@1.0.0"),
-        (&[], &[&signed], "imports test:digits/base@1.0.0, but the dependency signed exports it with another"),
-        (&[&cache], &[], "exports test:digits/api@1.0.0, but the middleware cache wraps test:digits/base@1.2.0"),
-        (&[], &[&base, &cache], "the dependency cache exports test:digits/base@1.2.0, but no remaining import"),
+        (
+            &[],
+            &[&signed],
+            "imports test:digits/base@1.0.0, but the dependency signed exports it with another",
+        ),
+        (
+            &[&cache],
+            &[],
+            "exports test:digits/api@1.0.0, but the middleware cache wraps test:digits/base@1.2.0",
+        ),
+        (
+            &[],
+            &[&base, &cache],
+            "the dependency cache exports test:digits/base@1.2.0, but no remaining import",
+        ),
         (&[&inner, &inner], &[&base], "two parts have the name inner"),
         (&[&outer, &inner], &[&cache, &base], "have 5 linear memories"),
     ];
@@ -274,7 +297,10 @@ async fn parts_are_connected_in_order_and_mismatches_name_the_interface() {
 
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/composed.yaml");
     node.run(&["deploy", "-f", example, "--wait", "--timeout", "5m"]).await.ok();
-    assert_eq!(http_request(node.ingress(), "composed.mesh", "/Ada", "").await.unwrap().text(), "Hello, Ada!\n");
+    assert_eq!(
+        http_request(node.ingress(), "composed.mesh", "/Ada", "").await.unwrap().text(),
+        "Hello, Ada!\n"
+    );
     assert_eq!(status_of(node, "composed", "/.env").await, 403);
 }
 
@@ -286,13 +312,19 @@ async fn release_of_a_part_must_match_it_and_have_a_trusted_publisher() {
     let path = |name: &str| node.dir.path().join(name).display().to_string();
     let (key, release, fixed) = (path("team.key"), path("guard.release"), guest("hide-dotfiles"));
     node.run(&["grant", "--key-file", &key, "--role", "publish"]).await.ok();
-    node.run(&["sign", &fixed, "--name", "guard", "--version", "1", "--key", &key, "--out", &release]).await.ok();
+    node.run(&["sign", &fixed, "--name", "guard", "--version", "1", "--key", &key, "--out", &release])
+        .await
+        .ok();
     let service = |file: &str, version| {
         guarded("hello", "hello-http", (&format!("{{ file: {file}, release: {release} }}"), version), "")
     };
     let other = write_component(node, "open", &open_middleware(""));
-    assert!(submit(node, &service(&other, "1")).await.failed().contains("the release has the component hash"));
-    assert!(submit(node, &service(&fixed, "2")).await.failed().contains("has the version 1, but must have 2"));
+    assert!(
+        submit(node, &service(&other, "1")).await.failed().contains("the release has the component hash")
+    );
+    assert!(
+        submit(node, &service(&fixed, "2")).await.failed().contains("has the version 1, but must have 2")
+    );
     submit(node, &service(&fixed, "1")).await.ok();
 
     let rows: Value = node.run(&["part", "ls", "-o", "json"]).await.json();
@@ -300,7 +332,9 @@ async fn release_of_a_part_must_match_it_and_have_a_trusted_publisher() {
     node.run(&["revoke", rows[0]["publisher"].as_str().unwrap()]).await.ok();
     assert!(node.run(&["part", "ls"]).await.ok().contains("(not trusted)"));
     assert!(submit(node, &service(&fixed, "1")).await.failed().contains("is not trusted"));
-    assert!(update_guard(node, &fixed, "1", &["--release", &release]).await.failed().contains("is not trusted"));
+    assert!(
+        update_guard(node, &fixed, "1", &["--release", &release]).await.failed().contains("is not trusted")
+    );
     update_guard(node, &fixed, "1", &["--wait"]).await.ok();
     wait_until_settled(node, "hello").await;
     assert!(!node.run(&["part", "ls"]).await.ok().contains("(not trusted)"));

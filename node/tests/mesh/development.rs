@@ -1,8 +1,8 @@
 //! Tests `dev`, `inspect`, and the backtraces of traps.
 
 use crate::support::{
-    CommandOutput, HttpResponse, Mesh, ORBWEAVE, acquire_permit, component_bytes, component_path, http_request,
-    manifest, secs, wait_for,
+    CommandOutput, HttpResponse, Mesh, ORBWEAVE, acquire_permit, component_bytes, component_path,
+    http_request, manifest, secs, wait_for,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -142,6 +142,7 @@ async fn a_revision_that_does_not_start_is_not_replaced_by_the_previous_one() {
     dev.write("orbweave.yaml", format!("{counting}  health: /missing\n"));
     let failed = dev.get("/").await.text();
     assert!(failed.contains("shop does not start"), "{failed}");
+    assert!(!dev.output().contains("cannot withdraw"));
     dev.write("orbweave.yaml", &counting);
     dev.write("app.wasm", component_bytes("counter"));
     assert_eq!(dev.get("/").await.text().trim(), "2");
@@ -154,7 +155,8 @@ async fn a_revision_that_does_not_start_is_not_replaced_by_the_previous_one() {
 
     let state = dev.state_dir().await;
     dev.stop(Signal::KILL).await;
-    wait_for("the node's cleanup", secs(30), async || (!state.parent().unwrap().exists()).then_some(())).await;
+    wait_for("the node's cleanup", secs(30), async || (!state.parent().unwrap().exists()).then_some(()))
+        .await;
 }
 
 /// Stands in for Cargo. The "source" is the path of a component, or a word that selects a failure.
@@ -217,7 +219,8 @@ fn trapping_component_with_dwarf() -> Vec<u8> {
     // One compilation unit, with the attributes stmt_list, low_pc and high_pc.
     let abbreviations = b"\x01\x11\0\x10\x17\x11\x01\x12\x06\0\0\0".to_vec();
     let unit = with_length(b"\x04\0\0\0\0\0\x04\x01\0\0\0\0\x01\0\0\0\x7f\0\0\0");
-    let header = with_length(b"\x01\x01\x01\xfb\x0e\x0d\0\x01\x01\x01\x01\0\0\0\x01\0\0\x01\0shop.rs\0\0\0\0\0");
+    let header =
+        with_length(b"\x01\x01\x01\xfb\x0e\x0d\0\x01\x01\x01\x01\0\0\0\x01\0\0\x01\0shop.rs\0\0\0\0\0");
     // Set the address to 1, advance by 41 lines, add a row, advance the address, and end the sequence.
     let rows = b"\0\x05\x02\x01\0\0\0\x03\x29\x01\x02\x7f\0\x01\x01";
     let lines = with_length(&[&b"\x04\0"[..], &header, rows].concat());
@@ -251,7 +254,8 @@ async fn a_backtrace_has_function_names_and_under_dev_source_lines() {
     let node = &mesh.nodes[0];
     node.run(&["deploy", "--wait", "-f", dev.path("project/orbweave.yaml").to_str().unwrap()]).await.ok();
     node.run(&["call", "shop", "pay"]).await.failed();
-    let logged = async || Some(node.run(&["logs", "shop"]).await.ok()).filter(|log| log.contains("shop::charge"));
+    let logged =
+        async || Some(node.run(&["logs", "shop"]).await.ok()).filter(|log| log.contains("shop::charge"));
     assert!(wait_for("the backtrace", secs(30), logged).await.contains("shop::charge at 0x"));
 }
 
@@ -288,8 +292,12 @@ async fn inspect_says_which_imports_nodes_serve() {
     let report: Value =
         orbweave(&["inspect", dev.path("project/app.wasm").to_str().unwrap(), "-o", "json"]).await.json();
     let imports = report["imports"].as_array().unwrap().iter();
-    let seen: Vec<_> = imports.map(|i| (i["served"] == true, i["needs"].as_str(), i["problem"].is_string())).collect();
-    assert_eq!(seen, [(true, None, false), (false, None, true), (false, Some("links"), false), (false, None, true)]);
+    let seen: Vec<_> =
+        imports.map(|i| (i["served"] == true, i["needs"].as_str(), i["problem"].is_string())).collect();
+    assert_eq!(
+        seen,
+        [(true, None, false), (false, None, true), (false, Some("links"), false), (false, None, true)]
+    );
     assert_eq!(report["spec"]["links"][0]["workload"], "prices");
 
     dev.write("app.wasm", "text");

@@ -63,7 +63,7 @@ async fn prefix_is_stripped_on_local_and_remote_requests_until_it_is_turned_off(
         let mut text = String::new();
         for node in &mesh.nodes {
             text = wait_for(seen, secs(30), async || {
-                let text = http_with_method(node.ingress(), "GET", "shop.mesh", path).await.ok()?.text();
+                let text = http_with_method(node.ingress(), "shop.mesh", "GET", path).await.ok()?.text();
                 text.starts_with(&format!("GET http://shop.mesh{seen}\n")).then_some(text)
             })
             .await;

@@ -29,6 +29,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
             .replace("{workload}", SERVICE)
             .replace("{id}", &status.node.to_string())
             .replace("{key}", &job.operator.to_string())
+            .replace("{hash}", &"0".repeat(64))
             .replace("{lot}", "0");
         for (method, operation) in methods.as_object().unwrap() {
             let method = method.to_uppercase();

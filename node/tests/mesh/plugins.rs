@@ -130,7 +130,10 @@ async fn plugin_is_replaced_under_load_without_a_failed_or_repeated_call() {
         (second, third)
     };
     let (_, (second, third)) = tokio::join!(join_all((0..4).map(|_| client())), replace);
-    assert_eq!([first, second, third].iter().map(|plugin| plugin.received().len()).sum::<usize>(), sent.get());
+    assert_eq!(
+        [first, second, third].iter().map(|plugin| plugin.received().len()).sum::<usize>(),
+        sent.get()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,7 +211,8 @@ async fn placement_and_diagnostics_follow_the_node_that_offers_the_plugin() {
 /// Starts the plugin of `examples/sensor`, and waits until it listens.
 async fn start_sensor_plugin(program: &Path, socket: &Path, sensors: &Path) -> Child {
     let mut command = Command::new(program);
-    let mut child = command.args([socket, sensors]).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut child =
+        command.args([socket, sensors]).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     child.stdout.as_mut().unwrap().read_u8().await.unwrap();
     child
 }

@@ -10,7 +10,8 @@ use std::fs;
 use std::path::Path;
 
 /// A program that operates on files as its arguments say.
-const FILES_PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../components/toolchains/dist/c-files.wasm");
+const FILES_PROGRAM: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../components/toolchains/dist/c-files.wasm");
 
 /// A program that calls a linked workload with "tick" every 200 ms.
 const TICKER: &str = r#"(component
@@ -209,7 +210,10 @@ async fn files_are_returned_from_another_node_and_never_replace_local_ones() {
         assert!(fs::read(out.join(task).join("empty")).unwrap().is_empty());
     }
     let listed: Value = mesh.nodes[1].run(&["job", "files", "render", "--task=1", "-o", "json"]).await.json();
-    assert_eq!((listed.as_array().unwrap().len(), &listed[2]), (3, &json!({"task": 1, "path": "sub/a", "bytes": 3})));
+    assert_eq!(
+        (listed.as_array().unwrap().len(), &listed[2]),
+        (3, &json!({"task": 1, "path": "sub/a", "bytes": 3}))
+    );
 
     let save = ["job", "files", "render", "--save-to", out.to_str().unwrap()];
     node.run(&save).await.ok();
@@ -248,7 +252,9 @@ async fn manifest_declares_an_output_directory_and_chains_read_only_standard_out
             counter.display()
         );
         fs::write(&file, text).unwrap();
-        mesh.nodes[0].run(&["job", "run", "-f", file.to_str().unwrap(), "--save-to", root.to_str().unwrap()]).await
+        mesh.nodes[0]
+            .run(&["job", "run", "-f", file.to_str().unwrap(), "--save-to", root.to_str().unwrap()])
+            .await
     };
     let refused = run("out").await.failed();
     assert!(refused.contains("spec.jobs.pages.outputDir") && refused.contains("absolute"), "{refused}");
@@ -261,10 +267,12 @@ fn output_with_files_is_read_however_it_is_cut_and_by_decoders_that_know_no_file
     let archive = [&encode_header("a/b", 2).unwrap()[..], b"hi", &encode_header("c", 0).unwrap()].concat();
     let task = TaskOutput { status: Some(0), stdout: b"out".to_vec(), runs: 1, ..TaskOutput::default() };
     let Frame { before, between, after } = Frame::with_files(&task, 3, 0, archive.len() as u64);
-    let pack = pinned!("job-output-files", &[head(1), before, b"out".to_vec(), between, after, archive].concat());
+    let pack =
+        pinned!("job-output-files", &[head(1), before, b"out".to_vec(), between, after, archive].concat());
     assert_eq!(Outputs::decode(&pack), Ok(Outputs { tasks: vec![task] }));
     for size in 1..=pack.len() {
-        let (mut reader, mut archive, mut seen) = (Reader::default(), ArchiveReader::default(), String::new());
+        let (mut reader, mut archive, mut seen) =
+            (Reader::default(), ArchiveReader::default(), String::new());
         for mut rest in pack.chunks(size) {
             while !rest.is_empty() {
                 let mut files = None;

@@ -1,8 +1,8 @@
 //! Tests `orbweave new` and `orbweave build`. The real toolchains run only by night.
 
 use crate::support::{
-    CommandOutput, Mesh, ORBWEAVE, acquire_permit, http_put, http_request, http_with_method, is_nightly, secs,
-    wait_for,
+    CommandOutput, Mesh, ORBWEAVE, acquire_permit, http_put, http_request, http_with_method, is_nightly,
+    secs, wait_for,
 };
 use orbweave_input::manifest::{ManifestFile, read_jobs};
 use std::fs;
@@ -71,7 +71,8 @@ async fn every_template_has_a_valid_manifest_and_the_files_that_its_readme_names
             let project = create(root.path(), &name, language, template).await;
             let manifest = project.join("orbweave.yaml");
             let component = if template == "job" {
-                project.join(read_jobs(&manifest).unwrap().0.spec.jobs.into_values().next().unwrap().component)
+                project
+                    .join(read_jobs(&manifest).unwrap().0.spec.jobs.into_values().next().unwrap().component)
             } else {
                 ManifestFile::read(&manifest).unwrap()[0].component()
             };
@@ -107,7 +108,9 @@ async fn build_says_what_is_missing() {
         run(command(dir, ORBWEAVE, &["build"]).env("PATH", root.path().join("empty"))).await.failed()
     };
     assert!(refusal(root.path()).await.contains("orbweave new NAME"));
-    for (language, advice) in [("rust", "rustup.rs"), ("python", "python3-venv"), ("typescript", "Node.js 20")] {
+    for (language, advice) in
+        [("rust", "rustup.rs"), ("python", "python3-venv"), ("typescript", "Node.js 20")]
+    {
         let error = refusal(&create(root.path(), language, language, "http").await).await;
         assert!(error.contains(advice), "{error}");
     }
@@ -127,7 +130,8 @@ async fn build_says_what_is_missing() {
 async fn failed_build_shows_the_compilers_errors_and_keeps_the_previous_component() {
     let root = tempfile::tempdir().unwrap();
     let project = create(root.path(), "shop", "rust", "http").await;
-    let succeed = r#"cd "$CARGO_TARGET_DIR"; echo first >app.wasm; echo "{\"filenames\": [\"$PWD/app.wasm\"]}""#;
+    let succeed =
+        r#"cd "$CARGO_TARGET_DIR"; echo first >app.wasm; echo "{\"filenames\": [\"$PWD/app.wasm\"]}""#;
     let built = run(build_with_fake_cargo(&project, succeed).env("CARGO_TARGET_DIR", root.path())).await.ok();
     assert!(!root.path().join("app.wasm").exists(), "projects must not share Cargo's directory");
     assert!(built.starts_with("Built target/shop.wasm"), "{built}");

@@ -25,7 +25,8 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
     assert_eq!(created["coordinators"].as_array().unwrap().len(), 3, "{created}");
     mesh.nodes[0].kill();
 
-    let list = async |node: &crate::support::Node| node.run(&["schedule", "ls", "-o", "json"]).await.json::<Value>();
+    let list =
+        async |node: &crate::support::Node| node.run(&["schedule", "ls", "-o", "json"]).await.json::<Value>();
     let job = wait_for("a job of the schedule succeeds", secs(200), async || {
         let schedule: Value = mesh.nodes[1].get("/v1/schedules/digest").await;
         let path = format!("/v1/jobs/{}", schedule["lastJob"].as_str()?);

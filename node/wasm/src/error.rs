@@ -152,7 +152,8 @@ impl CallError {
     /// Describes a trap. The cause comes first, because the backtrace is long and may be truncated.
     pub(crate) fn from_trap(error: &wasmtime::Error) -> Self {
         let (cause, context) = (error.root_cause().to_string(), error.to_string());
-        let text = if cause == context { cause } else { format!("{cause}; {}", backtrace::shorten(&context)) };
+        let text =
+            if cause == context { cause } else { format!("{cause}; {}", backtrace::shorten(&context)) };
         CallError::Trapped(truncate_text(&text, crate::limit::TRAP_TEXT_BYTES_MAX))
     }
 

@@ -4,7 +4,7 @@
 //! verification. [`Runtime::load`] compiles it in a resource-limited child process, or loads it from a cache
 //! that is authenticated with a keyed MAC. [`Runtime::start`] checks its imports against what the host
 //! grants, and links it. The resulting [`Service`] handles HTTP requests and calls to exported functions,
-//! each in its own instance that lives for the duration of the call.
+//! each in its own instance, which is dropped after the call unless the workload opts in to reuse.
 //!
 //! Guests are isolated. A trap, an infinite loop or excessive memory use fails only the guest's own call,
 //! with a [`CallError`]. A call that uses up its first time slice continues at low priority, with CPU time
@@ -47,6 +47,8 @@ mod service;
 mod stdio;
 
 pub use compile::child::{COMPILE_ARGUMENT, compile_child_main};
+#[doc(hidden)]
+pub use compile::engine::SOURCE_LINES_VARIABLE;
 pub use compile::loaded::Loaded;
 #[doc(hidden)]
 pub use compile::pool_size::instances_that_fit;
@@ -57,8 +59,12 @@ pub use component::imports::{Lacking, UnmetImport, unmet_imports};
 pub use component::outline::ImportsError;
 pub use config::{InstanceLimits, RuntimeConfig, limit};
 pub use error::{CallError, LoadError, RuntimeError, StartError};
+#[doc(hidden)]
+pub use files::TaskFiles;
 pub use files::{AssetsError, FileSpace, Files, Mounts, pack_files};
 pub use host::bindings::{HostBindings, Surroundings};
+#[doc(hidden)]
+pub use host::links::ImportedFunction;
 pub use host::links::{Answer, Answered, Link};
 pub use providers::blobstore::{Chunks, Container, Containers, Names, Object, ObjectInfo};
 pub use providers::config::Config;
@@ -69,6 +75,8 @@ pub use providers::http::{HttpBody, HttpClient, HttpError, HttpFailure, Timeouts
 pub use providers::keyvalue::{KeyPage, Store, Stores};
 pub use providers::messaging::{Message, Messaging, MessagingError, Urgency};
 pub use providers::network::{LookupError, Network, SocketPlace};
+#[doc(hidden)]
+pub use providers::reuse::{ReusePolicy, ReuseSettings};
 pub use providers::{Later, Providers};
 pub use runtime::Runtime;
 pub use service::Service;

@@ -37,7 +37,8 @@ impl Checker for RunObserver {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         let Observed::Output(Output::RunLot(run)) = event else { return Ok(()) };
-        let ticket = cluster.hosts[host].up().and_then(|node| node.worker_ticket(&run.job)).ok_or("no ticket")?;
+        let ticket =
+            cluster.hosts[host].up().and_then(|node| node.worker_ticket(&run.job)).ok_or("no ticket")?;
         let mut runs = self.0.borrow_mut();
         let tickets = runs.entry(run.job.to_string()).or_default();
         tickets.insert(Hash::of(ticket));
@@ -137,11 +138,15 @@ fn each_of_100_ticks_has_one_job_although_nodes_fail() {
         let mut coordinators = mesh.set(0);
         for tick in 1..=100u64 {
             // A failure begins between 3 s before and 3 s after the tick, and often within the job's start.
-            let offset_ms = [0, 2_000, 3_050, 3_200, 3_400, 3_700, 4_000, 6_000][(tick * 3 + seed) as usize % 8];
+            let offset_ms =
+                [0, 2_000, 3_050, 3_200, 3_400, 3_700, 4_000, 6_000][(tick * 3 + seed) as usize % 8];
             mesh.run_to(tick - 1, 57);
             if tick > 1 {
                 let (results, _) = jobs_told(&mesh.cluster, &job_at(tick - 1)).unwrap();
-                assert!(matches!(results.get(&0), Some(Conclusion::Ran(_))), "seed {seed}, {tick}: {results:?}");
+                assert!(
+                    matches!(results.get(&0), Some(Conclusion::Ran(_))),
+                    "seed {seed}, {tick}: {results:?}"
+                );
             }
             mesh.cluster.run(Duration::from_millis(offset_ms));
             let victim = coordinators[tick as usize % 3];
@@ -325,7 +330,8 @@ fn only_due_ticks_of_the_current_version_are_admitted() {
     let record = mesh.cluster.hosts[0].up().unwrap().records().find(is_schedule).unwrap().clone();
     let request = |mesh: &mut Mesh, tick: u64| {
         let ticket = orbweave_core::schedules::ticket_of_tick(&record, minute(tick));
-        let (from, bytes) = (mesh.cluster.hosts[sender].id, Letter::Job(JobMessage::Take(ticket.into())).encode());
+        let (from, bytes) =
+            (mesh.cluster.hosts[sender].id, Letter::Job(JobMessage::Take(ticket.into())).encode());
         for host in &coordinators {
             mesh.cluster.feed(*host, orbweave_core::Input::Letter { from, bytes: bytes.clone() });
         }

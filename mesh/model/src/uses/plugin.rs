@@ -60,7 +60,9 @@ impl FromStr for PluginInterface {
             ));
         }
         if RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            return Err(format!("{name} is reserved for nodes: give the plugin's package your own namespace"));
+            return Err(format!(
+                "{name} is reserved for nodes: give the plugin's package your own namespace"
+            ));
         }
         if name != text {
             return Err(format!("a plugin's interface is named without a version: write {name}"));
@@ -93,7 +95,9 @@ mod tests {
 
     #[test]
     fn invalid_versioned_and_reserved_names_are_rejected() {
-        for name in ["", "sensor", "a:b", "a:b/", "a:b/c/d", "a.b:c/d", "a:b/é", "a:b/c@1.0.0", "wasi:io/poll"] {
+        for name in
+            ["", "sensor", "a:b", "a:b/", "a:b/c/d", "a.b:c/d", "a:b/é", "a:b/c@1.0.0", "wasi:io/poll"]
+        {
             assert!(name.parse::<PluginInterface>().is_err(), "{name}");
         }
     }

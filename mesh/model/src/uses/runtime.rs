@@ -9,8 +9,6 @@ pub const EXTENSIONS_LABEL: &str = "orbweave.dev/extensions";
 pub const PLUGIN_LABEL_PREFIX: &str = "orbweave.dev/plugin/";
 /// Maximum number of plugin interfaces per workload.
 pub const PLUGINS_MAX: usize = 8;
-/// Maximum number of arguments of a program.
-pub const PROGRAM_ARGUMENTS_MAX: usize = 64;
 
 /// The limits within which a replica handles several calls with one instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -25,13 +23,4 @@ pub struct InstanceReuse {
     /// Time after which an idle instance is released, in milliseconds.
     #[n(2)]
     pub idle_ms: u64,
-}
-
-/// The settings of a program that runs as a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Encode, Decode)]
-#[cbor(map)]
-pub struct ProgramUse {
-    /// The program's arguments, without its name.
-    #[n(0)]
-    pub arguments: Vec<String>,
 }

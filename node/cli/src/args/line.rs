@@ -16,7 +16,7 @@ use super::schedule::ScheduleCommand;
 use super::start::{self, StartArgs};
 use super::store::StoreCommand;
 use super::ticket::{self, JoinCommand, TicketExtensionCommand};
-use super::{Cli, Command, GlobalArgs, UpArgs};
+use super::{Cli, Command, GlobalArgs, JobExtensionCommand, UpArgs};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
 use std::path::PathBuf;
@@ -67,7 +67,10 @@ pub(crate) fn build_command() -> clap::Command {
         .mut_subcommand("ticket", |ticket| {
             augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)
         })
-        .mut_subcommand("job", |job| job.mut_subcommand("run", with_extension_flags::<super::JobRunFlags>))
+        .mut_subcommand("job", |job| {
+            augment_preserving_description(job, JobExtensionCommand::augment_subcommands)
+                .mut_subcommand("run", with_extension_flags::<super::JobRunFlags>)
+        })
         .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
         .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);
@@ -108,6 +111,7 @@ pub(crate) enum ParsedSubcommand {
     Join(Box<JoinCommand>, Box<NodeFlags>),
     Start(Box<StartArgs>, Box<NodeFlags>),
     Ticket(TicketExtensionCommand),
+    Job(JobExtensionCommand),
 }
 
 /// The flags that were added to a subcommand after its public argument struct was released.
@@ -151,6 +155,11 @@ impl CommandLine {
                     .is_some_and(TicketExtensionCommand::has_subcommand) =>
             {
                 ParsedSubcommand::Ticket(TicketExtensionCommand::from_arg_matches(subcommand_matches)?)
+            }
+            "job"
+                if subcommand_matches.subcommand_name().is_some_and(JobExtensionCommand::has_subcommand) =>
+            {
+                ParsedSubcommand::Job(JobExtensionCommand::from_arg_matches(subcommand_matches)?)
             }
             _ if ExtensionCommand::has_subcommand(name) => {
                 ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?)

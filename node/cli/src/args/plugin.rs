@@ -35,7 +35,10 @@ impl FromStr for PluginArg {
             return Err("write INTERFACE=SOCKET, such as acme:sensor/thermometer=/run/sensor.sock".to_owned());
         };
         let socket = to_absolute_path(Path::new(path));
-        if socket.to_str().is_none_or(|path| path.len() > SOCKET_PATH_BYTES_MAX || path.contains(char::is_control)) {
+        if socket
+            .to_str()
+            .is_none_or(|path| path.len() > SOCKET_PATH_BYTES_MAX || path.contains(char::is_control))
+        {
             return Err(format!(
                 "the absolute path of a socket must be printable text of at most {SOCKET_PATH_BYTES_MAX} bytes"
             ));

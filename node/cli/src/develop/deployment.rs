@@ -16,7 +16,7 @@ use orbweave_input::manifest::quantity::Span;
 use orbweave_input::manifest::{self, ManifestFile};
 use orbweave_model::{Selector, WorkloadName};
 use orbweave_scheduler::verdict::Verdict;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -31,8 +31,6 @@ pub(super) struct Deployment {
     client: Client,
     dir: StateDir,
     services: BTreeSet<WorkloadName>,
-    /// The last specification with which each service started.
-    started_specs: BTreeMap<WorkloadName, WorkloadSpec>,
     /// The jobs of the latest run, unless it has finished.
     unfinished_jobs: Vec<WorkloadName>,
     run_count: u64,
@@ -45,7 +43,6 @@ impl Deployment {
             client: Client::new(dir),
             dir: dir.clone(),
             services: BTreeSet::new(),
-            started_specs: BTreeMap::new(),
             unfinished_jobs: Vec::new(),
             run_count: 0,
         }
@@ -54,16 +51,17 @@ impl Deployment {
     /// Deploys the manifest's services, and deletes those that it no longer has. Returns the routes.
     pub async fn submit_services(&mut self, manifest: &Path) -> Result<Vec<Route>, Failure> {
         let files = ManifestFile::read(manifest)?;
-        let wanted: BTreeSet<WorkloadName> = files.into_iter().map(|file| file.manifest.metadata.name).collect();
+        let wanted: BTreeSet<WorkloadName> =
+            files.into_iter().map(|file| file.manifest.metadata.name).collect();
         // A renamed service must release its route first.
         for name in self.services.difference(&wanted) {
             let details = fetch_workload_details(&self.client, name).await?;
             if details.is_some_and(|details| !details.workload.deleted) {
-                let args = DeleteArgs { names: vec![name.clone()], file: None, data: false, operator_key: None };
+                let args =
+                    DeleteArgs { names: vec![name.clone()], file: None, data: false, operator_key: None };
                 deploy::delete(&self.client, &self.dir, args).await?;
             }
         }
-        self.started_specs.retain(|name, _| wanted.contains(name));
         self.services = wanted;
         let args = DeployArgs {
             source: SourceArgs {
@@ -90,7 +88,7 @@ impl Deployment {
     }
 
     /// Waits until every service runs its latest generation. Fails as soon as one does not start.
-    pub async fn wait_for_services(&mut self) -> Result<(), Failure> {
+    pub async fn wait_for_services(&self) -> Result<(), Failure> {
         let (since, since_ms) = (Instant::now(), output::now_ms());
         for name in &self.services {
             while !self.is_current(name, since.elapsed()).await? {
@@ -101,15 +99,13 @@ impl Deployment {
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            let started = fetch_spec(&self.client, name).await?;
-            self.started_specs.extend(started.map(|spec| (name.clone(), spec)));
         }
         // The node publishes its routes and grants after it has answered the requests that were waiting.
         self.client.get_bytes("/v1/status").await?;
         Ok(())
     }
 
-    /// Withdraws the revisions that did not start. Otherwise the node would keep retrying them, and its growing
+    /// Scales the services that did not start to zero. Otherwise the node would keep retrying them, and its growing
     /// backoff would delay the correction. Unlike a deletion, this keeps the services' `memory` stores.
     pub async fn withdraw_failed_revisions(&self) -> Result<(), Failure> {
         let operator = signing::load_operator_key(&self.dir, None)?;
@@ -119,10 +115,8 @@ impl Deployment {
             if self.is_current(name, Duration::ZERO).await? {
                 continue;
             }
-            let generation = failed.generation + 1;
-            // A replica that still runs is kept, because stopping it takes seconds.
-            let spec = self.started_specs.get(name).cloned().unwrap_or(WorkloadSpec { replicas: 0, ..failed });
-            let spec = WorkloadSpec { generation, growth: None, ..spec };
+            let spec =
+                WorkloadSpec { generation: failed.generation + 1, replicas: 0, growth: None, ..failed };
             submit_workload(&self.client, &operator, status.mesh, name, &spec).await?;
         }
         Ok(())
@@ -138,11 +132,13 @@ impl Deployment {
             && [Verdict::BackingOff, Verdict::Draining].iter().all(|passing| verdict.text != passing.to_string())
             && waited > PLACEMENT_TIMEOUT
         {
-            return Err(Failure::new(format!("the temporary node cannot run {name}: {}", verdict.text))
-                .fix("change the manifest, or pass flags to the node, as in `orbweave dev -- --memory=8Gi`"));
+            return Err(Failure::new(format!("the temporary node cannot run {name}: {}", verdict.text)).fix(
+                "change the manifest, or pass flags to the node, as in `orbweave dev -- --memory=8Gi`",
+            ));
         }
         let generation = Some(details.workload.generation);
-        Ok(!placed.is_empty() && placed.iter().all(|i| i.phase == Phase::Running && i.generation == generation))
+        Ok(!placed.is_empty()
+            && placed.iter().all(|i| i.phase == Phase::Running && i.generation == generation))
     }
 
     /// Runs the manifest's jobs under new names, and prints their output. Returns whether they succeeded.
@@ -150,7 +146,8 @@ impl Deployment {
         self.run_count += 1;
         let prefix: WorkloadName = format!("run{}", self.run_count).parse().map_err(Failure::new)?;
         let (jobs, output_dirs, ..) = manifest::read_jobs_and_output_dirs(manifest, None)?;
-        self.unfinished_jobs = jobs.in_order(Some(prefix.clone()))?.into_iter().map(|(name, _)| name).collect();
+        self.unfinished_jobs =
+            jobs.in_order(Some(prefix.clone()))?.into_iter().map(|(name, _)| name).collect();
         let mut command = self.job_command();
         command.args(["run", "--name", prefix.as_str(), "--file"]).arg(manifest);
         if !output_dirs.is_empty() {

@@ -58,7 +58,9 @@ impl Front {
                 let front = Arc::clone(&front);
                 async move { Ok::<_, Infallible>(front.respond(request).await) }
             });
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service),
+            );
         }
     }
 
@@ -66,9 +68,12 @@ impl Front {
         // Check now, so that a request that follows a save never reaches the previous code.
         let change = self.watcher.check().await.number;
         let mut outcomes = self.outcomes.clone();
-        let routes = outcomes.wait_for(|outcome| outcome.change >= change).await.map(|done| done.routes.clone());
+        let routes =
+            outcomes.wait_for(|outcome| outcome.change >= change).await.map(|done| done.routes.clone());
         match routes {
-            Err(_) => error_response(StatusCode::SERVICE_UNAVAILABLE, "stopping", "`orbweave dev` is stopping"),
+            Err(_) => {
+                error_response(StatusCode::SERVICE_UNAVAILABLE, "stopping", "`orbweave dev` is stopping")
+            }
             Ok(Err(text)) => error_response(StatusCode::INTERNAL_SERVER_ERROR, "build-failed", &text),
             Ok(Ok(routes)) if routes.is_empty() => {
                 error_response(StatusCode::NOT_FOUND, "no-route", "orbweave.yaml has no `route`")
@@ -85,7 +90,8 @@ impl Front {
         mut request: Request<Incoming>,
         routes: &[Route],
     ) -> Result<Response<Body>, Box<dyn Error + Send + Sync>> {
-        let given = request.headers().get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
+        let given =
+            request.headers().get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
         // Other names are left alone, so that a web page cannot reach a route by pointing its own name here.
         let is_local = given.as_ref().is_none_or(|given| is_local_host(given.host()));
         let host = host_for_path(routes, request.uri().path()).filter(|_| is_local);
@@ -120,7 +126,9 @@ fn is_local_host(host: &str) -> bool {
 fn host_for_path<'a>(routes: &'a [Route], path: &str) -> Option<&'a str> {
     let matched_length = |route: &Route| {
         let prefix = path_prefix(route);
-        path.strip_prefix(prefix).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(|_| prefix.len())
+        path.strip_prefix(prefix)
+            .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+            .map(|_| prefix.len())
     };
     routes.iter().rev().max_by_key(|route| matched_length(route))?.host.as_deref()
 }

@@ -64,7 +64,11 @@ impl TemporaryNode {
             };
             match failure {
                 None => return Ok(node),
-                Some(failure) if attempt < START_ATTEMPTS && failure.message().contains("cannot listen on") => attempt += 1,
+                Some(failure)
+                    if attempt < START_ATTEMPTS && failure.message().contains("cannot listen on") =>
+                {
+                    attempt += 1
+                }
                 Some(failure) => return Err(failure),
             }
         }
@@ -102,7 +106,10 @@ impl TemporaryNode {
         let log = String::from_utf8_lossy(&log);
         let mut lines: Vec<&str> = log.lines().rev().take(LOG_LINES_SHOWN).collect();
         lines.reverse();
-        Failure::new(format!("the temporary node stopped ({status}); its log ends with:\n  {}", lines.join("\n  ")))
+        Failure::new(format!(
+            "the temporary node stopped ({status}); its log ends with:\n  {}",
+            lines.join("\n  ")
+        ))
     }
 
     /// Stops the node and deletes its state.
@@ -129,7 +136,8 @@ pub(super) fn own_command() -> Command {
 
 /// Returns free loopback addresses for the ingress (TCP) and the mesh (UDP, and TCP if that is free too).
 fn free_addresses() -> io::Result<(SocketAddr, SocketAddr)> {
-    let (ingress, mesh) = (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?);
+    let (ingress, mesh) =
+        (TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?, UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?);
     Ok((ingress.local_addr()?, mesh.local_addr()?))
 }
 

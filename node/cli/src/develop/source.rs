@@ -26,12 +26,20 @@ impl Source {
     pub fn open(dir: &Path) -> Result<Self, Failure> {
         let project = Project::open(dir);
         let manifest = project.as_ref().map_or_else(|_| dir.join("orbweave.yaml"), Project::manifest_path);
-        let is_job = project.as_ref().map_or_else(|_| manifest::read_jobs(&manifest).is_ok(), Project::is_job);
+        let is_job =
+            project.as_ref().map_or_else(|_| manifest::read_jobs(&manifest).is_ok(), Project::is_job);
         let named_paths = if is_job {
-            manifest::read_jobs(&manifest)?.0.spec.jobs.values().flat_map(|job| paths_of_job(job, dir)).collect()
+            manifest::read_jobs(&manifest)?
+                .0
+                .spec
+                .jobs
+                .values()
+                .flat_map(|job| paths_of_job(job, dir))
+                .collect()
         } else {
             // The project's error also covers a missing manifest, and an invalid one for jobs.
-            let files = ManifestFile::read(&manifest).map_err(|e| project.clone().err().unwrap_or(e.into()))?;
+            let files =
+                ManifestFile::read(&manifest).map_err(|e| project.clone().err().unwrap_or(e.into()))?;
             files.iter().flat_map(paths_of_service).collect()
         };
         Ok(Self { manifest, is_job, project, named_paths })
@@ -51,15 +59,18 @@ impl Source {
                 Err(_) => files.push(path),
             }
         }
-        Err(Failure::new(format!("the manifest names more than {NAMED_PATHS_MAX} files, which is too many to watch"))
-            .fix("use fewer files during development"))
+        Err(Failure::new(format!(
+            "the manifest names more than {NAMED_PATHS_MAX} files, which is too many to watch"
+        ))
+        .fix("use fewer files during development"))
     }
 }
 
 fn paths_of_service(file: &ManifestFile) -> Vec<PathBuf> {
     let (spec, compose) = (&file.manifest.spec, &file.extensions().compose);
     let parts = compose.middleware.iter().chain(&compose.dependencies).map(|part| &part.component);
-    let components = parts.chain([&spec.component]).flat_map(|source| source.release().into_iter().chain([source.file()]));
+    let components =
+        parts.chain([&spec.component]).flat_map(|source| source.release().into_iter().chain([source.file()]));
     components.chain(bundled_files(&spec.uses)).map(|path| file.folder().join(path)).collect()
 }
 

@@ -116,11 +116,14 @@ impl FileState {
     fn read(path: &Path, known: Option<&Self>) -> Option<Self> {
         let metadata = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
         let (length, modified) = (metadata.len(), metadata.modified().ok());
-        if let Some(known) = known.filter(|old| old.is_settled && (old.length, old.modified) == (length, modified)) {
+        if let Some(known) =
+            known.filter(|old| old.is_settled && (old.length, old.modified) == (length, modified))
+        {
             return Some(*known);
         }
         let age = modified.map(|modified| modified.elapsed().unwrap_or_else(|future| future.duration()));
-        let content = File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize())).ok();
+        let content =
+            File::open(path).and_then(|file| Ok(blake3::Hasher::new().update_reader(file)?.finalize())).ok();
         let is_settled = content.is_some() && age.is_some_and(|age| age > TIMESTAMP_RESOLUTION);
         Some(Self { length, modified, content, is_settled })
     }

@@ -52,7 +52,8 @@ struct Export<'a> {
 pub(crate) async fn run(args: InspectArgs) -> Result<(), Failure> {
     let component = Component::read(&args.component, &args.registries.plain()).await?;
     component.tell();
-    let unmet = unmet_imports(&component.bytes).map_err(|e| Failure::new(e).about(args.component.display()))?;
+    let unmet =
+        unmet_imports(&component.bytes).map_err(|e| Failure::new(e).about(args.component.display()))?;
     let report = Report::new(&component.interfaces, &unmet);
     match args.output.format {
         Format::Json => output::print_json(&report),
@@ -78,7 +79,9 @@ impl<'a> Report<'a> {
         let imports = self.imports.iter().map(|import| {
             let served = match (&import.problem, import.needs) {
                 (Some(problem), _) => cell(format!("no: {problem}"), Some(TextColour::Red)),
-                (None, Some(field)) if import.served => cell(format!("yes, with {field}"), Some(TextColour::Green)),
+                (None, Some(field)) if import.served => {
+                    cell(format!("yes, with {field}"), Some(TextColour::Green))
+                }
                 (None, Some(_)) => cell("no: needs a link, a plugin or a part", Some(TextColour::Yellow)),
                 (None, None) => cell("yes", Some(TextColour::Green)),
             };
@@ -97,10 +100,14 @@ impl<'a> Report<'a> {
     fn format_manifest_fields(&self) -> String {
         let mut text = match self.spec.is_empty() {
             true => "# The manifest needs no `uses`, `links` or `messages`.\n".to_owned(),
-            false => "# For the manifest. Replace the example names with those that the code uses.\n".to_owned(),
+            false => {
+                "# For the manifest. Replace the example names with those that the code uses.\n".to_owned()
+            }
         };
         // `uses` comes last, so the optional entries follow its required ones.
-        for (field, value) in ["links", "messages", "uses"].iter().filter_map(|key| self.spec.get_key_value(*key)) {
+        for (field, value) in
+            ["links", "messages", "uses"].iter().filter_map(|key| self.spec.get_key_value(*key))
+        {
             text += &format!("{field}:\n");
             for item in value.as_array().into_iter().flatten() {
                 text += &format!("  - {}\n", format_inline(item));
@@ -113,7 +120,9 @@ impl<'a> Report<'a> {
         if !has_uses && !self.optional_uses.is_empty() {
             text += "# uses:\n";
         }
-        for (field, example, _) in OPTIONAL_USES.iter().filter(|(field, ..)| self.optional_uses.contains(field)) {
+        for (field, example, _) in
+            OPTIONAL_USES.iter().filter(|(field, ..)| self.optional_uses.contains(field))
+        {
             let prefix = if has_uses { "  # " } else { "#   " };
             text += &format!("{prefix}{field}: {example}   # only if the code uses it\n");
         }
@@ -172,7 +181,8 @@ fn needed_fields(interfaces: &Interfaces, unmet: &[UnmetImport]) -> Map<String, 
     for (_, section, key, value) in entries.into_iter().filter(|(is_needed, ..)| *is_needed) {
         fields.entry(section).or_insert_with(|| json!({}))[key] = value;
     }
-    let link = |import: &UnmetImport| json!({ "import": import.name, "workload": example_workload(&import.name) });
+    let link =
+        |import: &UnmetImport| json!({ "import": import.name, "workload": example_workload(&import.name) });
     let links: Vec<Value> = unmet.iter().filter(|import| import.lacks == Lacking::Link).map(link).collect();
     if !links.is_empty() {
         fields.insert("links".to_owned(), links.into());
@@ -191,7 +201,9 @@ fn format_inline(value: &Value) -> String {
     let is_plain = |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b".-".contains(&b));
     match value {
         Value::String(text) if is_plain(text) && text != "null" => text.clone(),
-        Value::Array(items) => format!("[{}]", items.iter().map(format_inline).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(format_inline).collect::<Vec<_>>().join(", "))
+        }
         Value::Object(entries) => {
             let entries = entries.iter().map(|(key, value)| format!("{key}: {}", format_inline(value)));
             format!("{{ {} }}", entries.collect::<Vec<_>>().join(", "))

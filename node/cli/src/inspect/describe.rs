@@ -200,7 +200,11 @@ fn format_workload(
         page.push_line("Conflict", conflict_text(&format_route(w.route.as_ref()), &names));
     }
     for (name, value) in &d.env {
-        page.push_line("Environment", format!("{name}={value}"));
+        if name == orbweave_input::manifest::extensions::program::ARGUMENTS_VARIABLE {
+            page.push_line("Arguments", value.clone());
+        } else {
+            page.push_line("Environment", format!("{name}={value}"));
+        }
     }
     if let Some(release) = &d.release {
         page.push_section("Release", &format_release(release));

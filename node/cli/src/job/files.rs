@@ -54,7 +54,9 @@ pub async fn fetch(
                             }
                             files.push(ReturnedFile { task, path, bytes: size });
                         }
-                        (ArchiveItem::Content(bytes), Some(destination)) => destination.append(bytes).map_err(advise)?,
+                        (ArchiveItem::Content(bytes), Some(destination)) => {
+                            destination.append(bytes).map_err(advise)?
+                        }
                         (ArchiveItem::Content(_), None) => {}
                     }
                 }
@@ -78,11 +80,15 @@ pub async fn fetch(
 /// Prints a list of files.
 pub fn print(files: &[ReturnedFile], format: Format) -> Result<(), Failure> {
     let row = |file: &ReturnedFile| {
-        [file.task.to_string(), output::bytes(file.bytes), file.path.clone()].map(|text| cell(text, None)).into()
+        [file.task.to_string(), output::bytes(file.bytes), file.path.clone()]
+            .map(|text| cell(text, None))
+            .into()
     };
     match format {
         Format::Json => output::print_json(&files),
         Format::Text if files.is_empty() => Ok(()),
-        Format::Text => output::print(&format_table(&["TASK", "SIZE", "PATH"], files.iter().map(row).collect())),
+        Format::Text => {
+            output::print(&format_table(&["TASK", "SIZE", "PATH"], files.iter().map(row).collect()))
+        }
     }
 }

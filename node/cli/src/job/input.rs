@@ -75,7 +75,9 @@ fn split_lines(mut text: Vec<u8>) -> (Vec<Vec<u8>>, Vec<String>) {
     let mut notes = Vec::new();
     let has_lone_cr = text.windows(2).any(|pair| pair[0] == b'\r' && pair[1] != b'\n');
     if has_lone_cr && text.contains(&b'\n') {
-        notes.push("line ends are mixed: only LF ends a line, and each CR stays in its task's input".to_owned());
+        notes.push(
+            "line ends are mixed: only LF ends a line, and each CR stays in its task's input".to_owned(),
+        );
     } else if has_lone_cr {
         text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
         notes.push("the line ends are carriage returns (CR); tasks read them as line feeds (LF)".to_owned());
@@ -87,7 +89,10 @@ fn split_lines(mut text: Vec<u8>) -> (Vec<Vec<u8>>, Vec<String>) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        notes.push(format!("blank lines also become tasks (line {}{more}): remove them to skip them", first + 1));
+        notes.push(format!(
+            "blank lines also become tasks (line {}{more}): remove them to skip them",
+            first + 1
+        ));
     }
     (lines, notes)
 }

@@ -187,7 +187,8 @@ impl JobSubmitter<'_> {
             .fix("build the component as a command, or deploy it as a service with `orbweave deploy`"));
         }
         if self.flags.output_dir.is_some() && !component.interfaces.imports("wasi:filesystem/preopens") {
-            let problem = format!("{} cannot write files: it does not import wasi:filesystem", path.display());
+            let problem =
+                format!("{} cannot write files: it does not import wasi:filesystem", path.display());
             return Err(Failure::new(problem).fix("remove --output-dir"));
         }
         unmet::check_granted(&component, Role::Job, &fit::granted(&job.uses))

@@ -8,7 +8,8 @@ static DIR_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
 /// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
 /// `--dir` flag is added to it.
-const COMMANDS_NEEDING_DIR_FLAG: [&str; 24] = [
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 25] = [
+    "secret",
     "init",
     "up",
     "down",

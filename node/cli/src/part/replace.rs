@@ -33,10 +33,16 @@ impl Replacement {
     /// Returns the next specification of `user` and its component, or `None` if it needs no change.
     ///
     /// After a rollback, the part is replaced in the revision that runs, and not in the one that failed.
-    pub async fn prepare(&self, client: &Client, user: &User) -> Result<Option<(WorkloadSpec, Bytes)>, Failure> {
+    pub async fn prepare(
+        &self,
+        client: &Client,
+        user: &User,
+    ) -> Result<Option<(WorkloadSpec, Bytes)>, Failure> {
         let name = &user.name;
         if user.spec.revoked_key_causing_stop().is_some() {
-            return Err(Failure::new("a revocation has stopped it").fix("deploy its manifest with the new part"));
+            return Err(
+                Failure::new("a revocation has stopped it").fix("deploy its manifest with the new part")
+            );
         }
         let base = rollout::running_spec(&user.spec, user.rollout_state());
         let list = PartList::of_release(&base.release);
@@ -78,10 +84,16 @@ impl Replacement {
             release,
             origin: Some(self.origin),
             part_of: rollout::with_independent_rollback(base.part_of.clone()),
-            rollout: base.rollout.clone().map(|r| Rollout { paused: false, attempt: None, proven: None, ..r }),
+            rollout: base.rollout.clone().map(|r| Rollout {
+                paused: false,
+                attempt: None,
+                proven: None,
+                ..r
+            }),
             ..base
         };
-        let is_newer = |bytes: &[u8]| interfaces::of(bytes).is_ok_and(|found| unmet::has_newer_imports(&found));
+        let is_newer =
+            |bytes: &[u8]| interfaces::of(bytes).is_ok_and(|found| unmet::has_newer_imports(&found));
         if is_newer(&after) && !is_newer(&before) {
             spec.requires.and(EXTENSIONS_LABEL).map_err(fit::too_many_conditions)?;
         }

@@ -102,7 +102,11 @@ pub(super) async fn run(client: &Client, dir: &StateDir, args: &PartUpdateArgs) 
     conclude(&args.name, &updates).and(printed)
 }
 
-async fn load_replacement(client: &Client, dir: &StateDir, args: &PartUpdateArgs) -> Result<Replacement, Failure> {
+async fn load_replacement(
+    client: &Client,
+    dir: &StateDir,
+    args: &PartUpdateArgs,
+) -> Result<Replacement, Failure> {
     let key = signing::load_publisher_key(dir, args.key.as_deref())?;
     let publishers = Publishers::fetch(client).await?;
     publishers.check(&key)?;
@@ -186,7 +190,11 @@ async fn submit_all(client: &Client, operator: &SecretKey, mesh: MeshId, updates
 }
 
 /// Waits for the rollouts, including those that an earlier command started. Fails only if it is interrupted.
-async fn wait_for_all(client: &Client, updates: &mut [WorkloadUpdate], timeout: Duration) -> Result<(), Failure> {
+async fn wait_for_all(
+    client: &Client,
+    updates: &mut [WorkloadUpdate],
+    timeout: Duration,
+) -> Result<(), Failure> {
     let started = Instant::now();
     for update in updates.iter_mut().filter(|update| update.is_in_effect) {
         // Whole seconds keep the timeout's message short.
@@ -218,14 +226,15 @@ fn format_updates(part: &ListedPart, updates: &[WorkloadUpdate]) -> String {
 
 /// Fails with the reasons if any workload is blocked or has failed.
 fn conclude(part: &WorkloadName, updates: &[WorkloadUpdate]) -> Result<(), Failure> {
-    let reason = |update: &WorkloadUpdate| Some(format!("\n  {}: {}", update.workload, update.error.as_ref()?));
+    let reason =
+        |update: &WorkloadUpdate| Some(format!("\n  {}: {}", update.workload, update.error.as_ref()?));
     let (reasons, all) = (updates.iter().filter_map(reason).collect::<String>(), updates.len());
     match (count(updates, Outcome::Blocked), count(updates, Outcome::Failed)) {
         (0, 0) => Ok(()),
-        (0, failed) => {
-            Err(Failure::new(format!("the update of {part} is incomplete in {failed} of {all} workloads:{reasons}"))
-                .fix("fix the cause and run this command again; updated workloads stay as they are"))
-        }
+        (0, failed) => Err(Failure::new(format!(
+            "the update of {part} is incomplete in {failed} of {all} workloads:{reasons}"
+        ))
+        .fix("fix the cause and run this command again; updated workloads stay as they are")),
         (blocked, _) => Err(Failure::new(format!(
             "nothing was changed, because {part} cannot be replaced in {blocked} of {all} workloads:{reasons}"
         ))

@@ -42,7 +42,10 @@ impl User {
 }
 
 /// Fetches the workloads that use the part `wanted`, or any part.
-pub(super) async fn fetch_users(client: &Client, wanted: Option<&WorkloadName>) -> Result<Vec<User>, Failure> {
+pub(super) async fn fetch_users(
+    client: &Client,
+    wanted: Option<&WorkloadName>,
+) -> Result<Vec<User>, Failure> {
     let parts_of = |release: &[u8]| {
         let mut parts = PartList::of_release(release).parts;
         parts.retain(|part| wanted.is_none_or(|wanted| part.name == *wanted));
@@ -61,8 +64,12 @@ pub(super) async fn fetch_users(client: &Client, wanted: Option<&WorkloadName>) 
         // The states of the parts that only the previous revision has, and only the latest one.
         let (old, new) = match &details.rollout {
             _ if original.is_some() => (None, PartState::Stopped),
-            Some(view) if view.state == RolloutState::RolledBack => (Some(PartState::Current), PartState::Failed),
-            Some(view) if view.state != RolloutState::Complete && view.updated < details.workload.replicas => {
+            Some(view) if view.state == RolloutState::RolledBack => {
+                (Some(PartState::Current), PartState::Failed)
+            }
+            Some(view)
+                if view.state != RolloutState::Complete && view.updated < details.workload.replicas =>
+            {
                 (Some(PartState::Outgoing), PartState::Incoming)
             }
             _ => (None, PartState::Current),

@@ -27,7 +27,8 @@ pub(super) async fn build(dir: &Path, component: &Path) -> Result<Duration, Fail
         output::note("Installing the packages of package-lock.json into node_modules");
         let mut npm = command(Path::new(""), "npm");
         npm.args(["ci", "--include=dev", "--no-audit", "--no-fund"]);
-        let advice = "after editing package.json, run `npm install`; otherwise check that npm can reach its registry";
+        let advice =
+            "after editing package.json, run `npm install`; otherwise check that npm can reach its registry";
         tools::run(&mut npm, INSTALL_NODE, advice).await
     };
     let mut pins = vec![dir.join("package.json"), dir.join("package-lock.json")];

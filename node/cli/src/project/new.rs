@@ -30,5 +30,7 @@ pub(crate) async fn run_new(NewArgs { name, lang, template }: NewArgs) -> Result
             return Err(file_failure("write", &path, &error));
         }
     }
-    output::print(&format!("Created {name}. Its README.md describes the files. To run it:\n  cd {name}\n  orbweave dev\n"))
+    output::print(&format!(
+        "Created {name}. Its README.md describes the files. To run it:\n  cd {name}\n  orbweave dev\n"
+    ))
 }

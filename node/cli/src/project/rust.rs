@@ -55,15 +55,19 @@ pub(super) async fn build(dir: &Path, component: &Path, is_debug: bool) -> Resul
 /// Debian 12. Fails with the missing part if that is not possible.
 async fn build_std_from_source(cargo: &mut Command, dir: &Path, sysroot: &Path) -> Result<(), Failure> {
     let lacks_target = |fix: &str| {
-        Failure::new(format!("the Rust toolchain in {} lacks the target {TARGET}", sysroot.display())).fix(fix)
+        Failure::new(format!("the Rust toolchain in {} lacks the target {TARGET}", sysroot.display()))
+            .fix(fix)
     };
     if sysroot != Path::new("/usr") {
-        return Err(lacks_target("run `rustup target add wasm32-wasip2`, or select another toolchain with CARGO and RUSTC"));
+        return Err(lacks_target(
+            "run `rustup target add wasm32-wasip2`, or select another toolchain with CARGO and RUSTC",
+        ));
     }
     let has_sources = sysroot.join("lib/rustlib/src/rust/library/std").is_dir();
     let has_libc = Path::new(WASI_LIBC_DIR).join("libc.a").is_file();
     let path = env::var_os("PATH").unwrap_or_default();
-    let Some(wasm_ld) = find_program(env::split_paths(&path), "wasm-ld").filter(|_| has_sources && has_libc) else {
+    let Some(wasm_ld) = find_program(env::split_paths(&path), "wasm-ld").filter(|_| has_sources && has_libc)
+    else {
         return Err(lacks_target(&format!(
             "on Debian 12, run `apt-get install rustc-web rust-web-src lld-19 wasi-libc`; elsewhere, {INSTALL_RUST}"
         )));
@@ -74,8 +78,9 @@ async fn build_std_from_source(cargo: &mut Command, dir: &Path, sysroot: &Path) 
     let hosts = sysroots.flat_map(|sysroot| fs::read_dir(sysroot.join("lib/rustlib"))).flatten().flatten();
     let dirs = hosts.map(|host| host.path().join("bin")).chain(env::split_paths(&path));
     let linker = find_program(dirs, "wasm-component-ld").ok_or_else(|| {
-        Failure::new("the Rust toolchain lacks the linker wasm-component-ld")
-            .fix("run `cargo install --locked wasm-component-ld@0.5.30`, and add Cargo's bin directory to PATH")
+        Failure::new("the Rust toolchain lacks the linker wasm-component-ld").fix(
+            "run `cargo install --locked wasm-component-ld@0.5.30`, and add Cargo's bin directory to PATH",
+        )
     })?;
 
     let inherited = env::var("RUSTFLAGS").unwrap_or_default();

@@ -31,12 +31,27 @@ macro_rules! wit_packages {
 
 /// Every project has all of these packages, so that a new import needs only a line in its world.
 const WIT_PACKAGES: [File; 13] = wit_packages!(
-    "blobstore", "cli", "clocks", "config", "filesystem", "http", "io", "keyvalue-draft2", "logging", "mesh",
-    "messaging", "random", "sockets"
+    "blobstore",
+    "cli",
+    "clocks",
+    "config",
+    "filesystem",
+    "http",
+    "io",
+    "keyvalue-draft2",
+    "logging",
+    "mesh",
+    "messaging",
+    "random",
+    "sockets"
 );
 
 /// Returns the path and the text of each file of a new project.
-pub(super) fn render(name: &WorkloadName, language: Language, template: Template) -> Vec<(&'static str, String)> {
+pub(super) fn render(
+    name: &WorkloadName,
+    language: Language,
+    template: Template,
+) -> Vec<(&'static str, String)> {
     let (sources, instructions, memory) = match language {
         Language::Rust => (rust(template), asset!("rust/instructions.txt"), "64Mi"),
         Language::Python => (python(template), asset!("python/instructions.txt"), "128Mi"),
@@ -46,14 +61,20 @@ pub(super) fn render(name: &WorkloadName, language: Language, template: Template
     };
     let extension = if language == Language::Typescript { "ts" } else { "js" };
     let fill = |text: &str| {
-        text.replace("{{name}}", name.as_str()).replace("{{memory}}", memory).replace("{{extension}}", extension)
+        text.replace("{{name}}", name.as_str())
+            .replace("{{memory}}", memory)
+            .replace("{{extension}}", extension)
     };
-    let readme = [asset_of!(template, "common", "introduction.txt"), instructions, asset!("common/files.txt")];
+    let readme =
+        [asset_of!(template, "common", "introduction.txt"), instructions, asset!("common/files.txt")];
     let mut files = vec![
         ("README.md", fill(&readme.concat())),
         ("orbweave.yaml", fill(asset_of!(template, "common", "orbweave.yaml.txt"))),
     ];
-    let common = [(".gitignore", asset!("common/gitignore")), ("wit/world.wit", asset_of!(template, "common", "world.wit"))];
+    let common = [
+        (".gitignore", asset!("common/gitignore")),
+        ("wit/world.wit", asset_of!(template, "common", "world.wit")),
+    ];
     let input = (template == Template::Job).then_some(("input.txt", asset!("common/job/input.txt")));
     let unchanged = sources.into_iter().chain(common).chain(input).chain(WIT_PACKAGES);
     files.extend(unchanged.map(|(path, text)| (path, text.to_owned())));
@@ -89,7 +110,8 @@ fn python(template: Template) -> Vec<File> {
 /// A TypeScript project differs in the application. The code that connects it to WASI is JavaScript with type
 /// annotations in both.
 fn javascript(template: Template, language: Language) -> Vec<File> {
-    let (test, config) = (asset_of!(template, "javascript", "app.test.js"), asset!("javascript/tsconfig.json"));
+    let (test, config) =
+        (asset_of!(template, "javascript", "app.test.js"), asset!("javascript/tsconfig.json"));
     let mut files = if language == Language::Typescript {
         let app = asset_of!(template, "typescript", "app.ts");
         vec![("src/app.ts", app), ("src/app.test.ts", test), ("tsconfig.json", config)]

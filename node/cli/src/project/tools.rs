@@ -18,7 +18,11 @@ pub(super) async fn run(command: &mut Command, if_missing: &str, if_failed: &str
 }
 
 /// Like [`run`], but returns the command's standard output.
-pub(super) async fn read(command: &mut Command, if_missing: &str, if_failed: &str) -> Result<String, Failure> {
+pub(super) async fn read(
+    command: &mut Command,
+    if_missing: &str,
+    if_failed: &str,
+) -> Result<String, Failure> {
     wait_for(command.stdout(Stdio::piped()), if_missing, if_failed).await
 }
 

@@ -3,6 +3,7 @@
 use orbweave_core::messages::TopicFilter;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_input::manifest::EACH_NODE;
+use orbweave_input::manifest::extensions::program::ARGUMENTS_VARIABLE;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
 use orbweave_trust::{Release, Strict};
 use serde::Serialize;
@@ -135,7 +136,12 @@ fn manifest_fields(spec: &WorkloadSpec) -> BTreeMap<String, String> {
         insert("spec.route.idempotent", route.idempotent.to_string());
         insert("spec.route.deadline", span(route.deadline_ms));
     }
-    spec.env.iter().for_each(|(name, value)| insert(&format!("{ENV_FIELD_PREFIX}{name}"), value.clone()));
+    for (name, value) in &spec.env {
+        match name.as_str() {
+            ARGUMENTS_VARIABLE => insert("spec.args", value.clone()),
+            _ => insert(&format!("{ENV_FIELD_PREFIX}{name}"), value.clone()),
+        }
+    }
     all
 }
 

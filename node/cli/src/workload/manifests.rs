@@ -3,7 +3,7 @@
 
 use crate::output;
 use orbweave_failure::Failure;
-use orbweave_input::manifest::jobs::Jobs;
+use orbweave_input::manifest::jobs::{Jobs, OutputDirs};
 use orbweave_input::manifest::{self, Environment, ManifestError, ManifestFile};
 use std::path::{Path, PathBuf};
 
@@ -14,11 +14,16 @@ pub fn read_workloads(path: &Path, expand_env: bool) -> Result<Vec<ManifestFile>
     Ok(files)
 }
 
-/// Reads the jobs of a manifest, and returns them with the directory that their paths are relative to.
-pub fn read_jobs(path: &Path, expand_env: bool) -> Result<(Jobs, PathBuf), Failure> {
-    let (jobs, base_dir, warnings) = manifest::read_jobs_with(path, env_var_lookup(expand_env))?;
+/// Reads the jobs of a manifest. Returns them with their `outputDir` fields, and with the directory that their
+/// paths are relative to.
+pub fn read_jobs_and_output_dirs(
+    path: &Path,
+    expand_env: bool,
+) -> Result<(Jobs, OutputDirs, PathBuf), Failure> {
+    let (jobs, output_dirs, base_dir, warnings) =
+        manifest::read_jobs_and_output_dirs(path, env_var_lookup(expand_env))?;
     print_warnings(&warnings);
-    Ok((jobs, base_dir))
+    Ok((jobs, output_dirs, base_dir))
 }
 
 fn env_var_lookup(expand_env: bool) -> Option<&'static Environment<'static>> {

@@ -65,7 +65,7 @@ pub fn has_revision_fully_settled(before: Option<&Rollout>, view: Option<&Rollou
 
 /// Gives a workload its own application generation, so that its change is rolled back independently of the
 /// application's other workloads.
-fn with_independent_rollback(part: Option<PartOf>) -> Option<PartOf> {
+pub(crate) fn with_independent_rollback(part: Option<PartOf>) -> Option<PartOf> {
     // The current time gives a generation number that no other change uses.
     part.map(|part| PartOf { generation: output::now_ms().max(part.generation + 1), ..part })
 }

@@ -8,7 +8,7 @@ use crate::catalogue::Catalogue;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::event::{Event, EventKind};
-use crate::io::{ExecutorEvent, Output, Start};
+use crate::io::{ExecutorEvent, Output, PROGRAM_ENDED_PREFIX, Start};
 use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, InstanceId, Mono};
 use orbweave_scheduler::contract::Replace;
@@ -64,6 +64,10 @@ impl Agent {
         let Ok(release) = wanted.release else { return };
         let (run_key, generation, statement) = (wanted.revision_hash, wanted.generation, release.statement());
         let Some(slot) = self.slots.get_mut(key) else { return };
+        // A new generation may fix a program, so it does not wait for the backoff.
+        if slot.last_attempted_generation != generation && slot.program_exits.take().is_some() {
+            slot.retry_at = None;
+        }
         // Do not restart the instance for a generation that does not affect it.
         let is_older = |current: &&mut Box<Instance>| {
             current.revision_hash == run_key && current.generation != generation
@@ -234,10 +238,9 @@ impl Agent {
         has_contact: bool,
     ) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        let ended = slot
-            .current_instance
-            .take_if(|current| current.id == instance)
-            .map(|current| current.revision_hash);
+        let ended = slot.current_instance.take_if(|current| current.id == instance);
+        let run_time = ended.as_ref().map_or(Duration::ZERO, |ended| ctx.now.mono.since(ended.started_at));
+        let ended = ended.map(|ended| ended.revision_hash);
         let next = slot.next_instance.as_ref().map(|next| (next.id, next.revision_hash));
         if ended.is_some() {
             if slot.phase == Phase::Draining {
@@ -261,6 +264,9 @@ impl Agent {
         if failed.is_some_and(|run_key| self.record_rollout_failure(ctx, catalogue, key, run_key, reason)) {
             self.slots.entry(key.clone()).and_modify(|slot| slot.next_instance = None);
             return;
+        }
+        if reason.starts_with(PROGRAM_ENDED_PREFIX) {
+            return self.schedule_program_restart(ctx.now.mono, key, run_time, reason);
         }
         self.on_start_failed(ctx, catalogue, key, reason, has_contact);
     }

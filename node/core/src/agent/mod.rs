@@ -14,6 +14,7 @@ mod application;
 mod claims;
 mod instances;
 mod prefetch;
+mod programs;
 mod progress;
 mod review;
 pub mod rollout;

@@ -1,5 +1,6 @@
 //! A slot that is assigned to this node, and its instances.
 
+use super::programs::ProgramExits;
 use orbweave_model::{Hash, InstanceId, Mono, PublicKey, Resources};
 use orbweave_scheduler::rivals::Phase;
 
@@ -50,6 +51,8 @@ pub(crate) struct AssignedSlot {
     /// Number of consecutive failures of the most recently attempted generation.
     pub(super) consecutive_failures: u32,
     pub(super) last_attempted_generation: u64,
+    /// The recent exits of that generation, if it is a program.
+    pub(super) program_exits: Option<Box<ProgramExits>>,
     /// When the instance will count as settled, if a rollout is waiting for it.
     pub(super) settles_at: Option<Mono>,
     /// The [mark](super::rollout::mark) that identifies the revision that has settled in this slot.
@@ -77,6 +80,7 @@ impl AssignedSlot {
             drain_deadline: None,
             consecutive_failures: 0,
             last_attempted_generation: 0,
+            program_exits: None,
             settles_at: None,
             settled_revision_mark: None,
             failed_revision_mark: None,

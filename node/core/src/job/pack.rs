@@ -1,5 +1,7 @@
 //! The content of a pack: a blob with the standard input, or the results, of each task in a batch.
 
+#[doc(hidden)]
+pub mod files;
 pub mod pieces;
 
 use minicbor::bytes::ByteVec;

@@ -70,8 +70,14 @@ impl JobsView<'_> {
         if let Some(tick) = Tick::open(bytes, ctx.mesh, &*ctx.signature_verifier) {
             let plan = tick.schedule.plan.as_ref();
             let calendar = plan.and_then(|plan| Calendar::new(&plan.cron, &plan.time_zone).ok());
-            if tick.time > ctx.latest_plausible_timestamp() || !calendar.is_some_and(|c| c.is_tick(tick.time)) {
+            if tick.time > ctx.latest_plausible_timestamp() || !calendar.is_some_and(|c| c.is_tick(tick.time))
+            {
                 return Err(TicketError::NotDue);
+            }
+            // Any member can derive a tick's ticket, so the schedule must not outlast its author's delegation.
+            let is_authorized_at = |time| self.authority.may(&examined.1.id().author, Roles::OPERATE, time);
+            if !is_authorized_at(tick.time) && !is_authorized_at(ctx.wall_time()) {
+                return Err(TicketError::DelegationExpired);
             }
         }
         Ok(examined)

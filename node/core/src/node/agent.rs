@@ -141,6 +141,12 @@ impl Node {
         !self.is_on_scheduled_links() || self.links.is_attached_to_ground_node()
     }
 
+    /// Returns the workload, number of exits and last exit reason of each local program that keeps exiting.
+    #[doc(hidden)]
+    pub fn exiting_programs(&self) -> Vec<(WorkloadName, u32, String)> {
+        self.replica_agent.exiting_programs(self.ctx.now.mono)
+    }
+
     /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
     pub(super) fn advance_slots(&mut self) {
         let now = self.ctx.now.mono;

@@ -36,7 +36,9 @@ impl Calendar {
     /// Parses a cron expression with five fields, and looks up an IANA time zone.
     pub fn new(cron: &str, time_zone: &str) -> Result<Self, CalendarError> {
         if cron.len() > CRON_BYTES_MAX || !cron.is_ascii() {
-            return Err(CalendarError::Cron(format!("it may have at most {CRON_BYTES_MAX} ASCII characters")));
+            return Err(CalendarError::Cron(format!(
+                "it may have at most {CRON_BYTES_MAX} ASCII characters"
+            )));
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
         let cron = parser.fixed_time_rule(FixedTimeRule::NoWildcard).build().parse(cron);

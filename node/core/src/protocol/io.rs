@@ -203,6 +203,11 @@ pub enum Input {
     Leave,
 }
 
+/// The start of the failure reason of an instance whose program exited or trapped. Such an instance is restarted
+/// on the same node.
+#[doc(hidden)]
+pub const PROGRAM_ENDED_PREFIX: &str = "the program ended: ";
+
 /// The parameters with which the executor starts an instance.
 #[derive(Debug, Clone)]
 pub struct Start {

@@ -186,7 +186,8 @@ impl Schedule {
             field.ok().map(|field| field.schedule).filter(Self::is_well_formed).ok_or(())
         };
         // Timestamps cannot be in the future, so no operator can use up the generations.
-        let schedule = record.read(decode).ok().filter(|schedule| schedule.term.generation <= record.hlc().wall.0);
+        let schedule =
+            record.read(decode).ok().filter(|schedule| schedule.term.generation <= record.hlc().wall.0);
         schedule.filter(|schedule| Self::record_key(&schedule.name) == record.id().key)
     }
 
@@ -246,7 +247,11 @@ pub fn ticket_of_tick(record: &Record, tick: Wall) -> Vec<u8> {
 
 /// Decodes a record, or expands the ticket of a tick, and verifies its signature. Does not check that the tick
 /// is due.
-pub fn open_ticket(bytes: &[u8], mesh: MeshId, opener: &(impl Opener + ?Sized)) -> Result<Record, RecordError> {
+pub fn open_ticket(
+    bytes: &[u8],
+    mesh: MeshId,
+    opener: &(impl Opener + ?Sized),
+) -> Result<Record, RecordError> {
     let Some(tick) = Tick::open(bytes, mesh, opener) else { return Record::open(bytes, mesh, opener) };
     let why = "the schedule has no job at that time".to_owned();
     tick.expand(bytes).ok_or(WireError::Malformed { what: "the ticket of a tick", why }.into())
@@ -262,7 +267,8 @@ pub fn job_of_tick(schedule: &WorkloadName, tick: Wall) -> Option<WorkloadName> 
 pub(crate) fn tick_of_job(schedule: &WorkloadName, job: &WorkloadName) -> Option<Wall> {
     let text = job.as_str().strip_prefix(schedule.as_str()).filter(|rest| rest.len() == 15)?;
     let field = |at: usize| text.get(at..at + 2)?.parse::<i8>().ok();
-    let time = DateTime::new(text.get(1..5)?.parse().ok()?, field(5)?, field(7)?, field(10)?, field(12)?, 0, 0);
+    let time =
+        DateTime::new(text.get(1..5)?.parse().ok()?, field(5)?, field(7)?, field(10)?, field(12)?, 0, 0);
     let time = time.ok()?.to_zoned_datetime(TimeZone::UTC).ok()?.timestamp();
     let tick = Wall(u64::try_from(time.as_millisecond()).ok()?);
     (job_of_tick(schedule, tick)? == *job).then_some(tick)

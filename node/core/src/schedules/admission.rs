@@ -43,7 +43,12 @@ impl Current {
 
     /// Returns whether the overlap policy keeps a tick's job from starting. The majorities of two jobs share a
     /// coordinator, so its refusal suffices.
-    pub(super) fn is_blocked_by_other_jobs(&self, ctx: &Context, tick: Wall, jobs: &[(Wall, LocalJob)]) -> bool {
+    pub(super) fn is_blocked_by_other_jobs(
+        &self,
+        ctx: &Context,
+        tick: Wall,
+        jobs: &[(Wall, LocalJob)],
+    ) -> bool {
         let may_run = |(at, job): &&(Wall, LocalJob)| {
             if *at == tick || job.is_finished || !job.is_durable {
                 return false;

@@ -15,8 +15,8 @@ mod ticking;
 
 pub use crate::protocol::calendar::{Calendar, CalendarError};
 pub use crate::protocol::job_schedule::{
-    Plan, SCHEDULE_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, Schedule, ScheduleStatus, Term, job_of_tick, open_ticket,
-    ticket_of_tick,
+    Plan, SCHEDULE_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, Schedule, ScheduleStatus, Term, job_of_tick,
+    open_ticket, ticket_of_tick,
 };
 pub use report::{Problem, ScheduleReport};
 pub use succession::{Change, ChangeError};

@@ -145,12 +145,21 @@ impl Current {
             problems.push(Problem::Invalid(error.to_string()));
         }
         problems.extend(keys.into_iter().filter_map(|(key, role)| {
-            Some(Problem::DelegationExpires(key, role, imminent_expiry(view.jobs.authority, &key, role, now)?))
+            Some(Problem::DelegationExpires(
+                key,
+                role,
+                imminent_expiry(view.jobs.authority, &key, role, now)?,
+            ))
         }));
         problems
     }
 
-    fn coordinator_problems(&self, ctx: &Context, view: &SchedulesView<'_>, statuses: &Statuses) -> Vec<Problem> {
+    fn coordinator_problems(
+        &self,
+        ctx: &Context,
+        view: &SchedulesView<'_>,
+        statuses: &Statuses,
+    ) -> Vec<Problem> {
         let term = &self.schedule.term;
         let of_version = |node: &NodeId| statuses.get(node).filter(|status| status.version == self.version);
         if !view.has_live_majority(ctx, &term.coordinators) {
@@ -178,7 +187,8 @@ impl Current {
     fn tick_without_job(&self, ctx: &Context, statuses: &Statuses, after: Wall) -> Option<Problem> {
         let Some(Ok(calendar)) = &self.calendar else { return None };
         let coordinators = self.schedule.term.coordinators.iter().filter_map(|node| statuses.get(node));
-        let skipped = coordinators.filter_map(|status| status.last_skipped).max().filter(|tick| *tick > after);
+        let skipped =
+            coordinators.filter_map(|status| status.last_skipped).max().filter(|tick| *tick > after);
         // Without a latest tick, the search could be long.
         self.window?.latest?;
         let missed = calendar.latest(skipped.unwrap_or(after), ctx.wall_time() - PUNCTUAL_WITHIN);

@@ -85,7 +85,9 @@ impl Schedules {
         if change.is_removal && !is_listed {
             return Err(ChangeError::Unknown);
         }
-        if !is_listed && self.by_name.values().filter(|other| other.calendar.is_some()).count() >= SCHEDULES_MAX {
+        if !is_listed
+            && self.by_name.values().filter(|other| other.calendar.is_some()).count() >= SCHEDULES_MAX
+        {
             return Err(ChangeError::TooMany);
         }
         let newest = earlier.last().cloned().unwrap_or_default();

@@ -24,7 +24,8 @@ impl Schedules {
             current.advance_window(ctx.wall_time());
             current.keep_blobs(ctx);
             let term = &current.schedule.term;
-            let is_involved = term.predecessors.iter().chain([&term.coordinators]).any(|s| s.contains(&ctx.me));
+            let is_involved =
+                term.predecessors.iter().chain([&term.coordinators]).any(|s| s.contains(&ctx.me));
             if is_involved && !view.jobs.is_leaving {
                 current.coordinate(ctx, view);
             }
@@ -35,7 +36,8 @@ impl Schedules {
 impl Current {
     fn advance_window(&mut self, now: Wall) {
         let Some(Ok(calendar)) = &self.calendar else { return };
-        let is_valid = |window: Window| window.computed_at <= now && window.next.is_none_or(|next| now < next);
+        let is_valid =
+            |window: Window| window.computed_at <= now && window.next.is_none_or(|next| now < next);
         if !self.window.is_some_and(is_valid) {
             let start = self.schedule.term.starts_after;
             let next = calendar.next_after(now.max(start));
@@ -117,14 +119,16 @@ impl Current {
         statuses: &Statuses,
         status: &mut ScheduleStatus,
     ) {
-        let (Some(plan), Some(tick)) = (&self.schedule.plan, self.window.and_then(|window| window.latest)) else {
+        let (Some(plan), Some(tick)) = (&self.schedule.plan, self.window.and_then(|window| window.latest))
+        else {
             return;
         };
         if status.last_started == Some(tick) || status.active_after.is_none_or(|after| tick <= after) {
             return;
         }
         let (now, jobs) = (ctx.wall_time(), view.jobs_of(ctx, &self.schedule.name));
-        let accepted = jobs.iter().filter(|(at, job)| job.is_accepted && *at <= tick).map(|(at, _)| *at).max();
+        let accepted =
+            jobs.iter().filter(|(at, job)| job.is_accepted && *at <= tick).map(|(at, _)| *at).max();
         status.last_started = accepted.max(status.last_started);
         let Some(quorum_since) = self.quorum_since else { return };
         let is_ready = status.has_blobs && view.has_caught_up && ctx.may_expire_records();
@@ -135,7 +139,8 @@ impl Current {
         }
         if now > tick + PUNCTUAL_WITHIN {
             let mut others = self.schedule.term.coordinators.iter().filter_map(|node| statuses.get(node));
-            let is_missed = !others.any(|other| [other.last_started, other.last_skipped].contains(&Some(tick)));
+            let is_missed =
+                !others.any(|other| [other.last_started, other.last_skipped].contains(&Some(tick)));
             if !(plan.runs_missed_tick && is_missed && ctx.now.mono >= quorum_since + CATCH_UP_DELAY) {
                 return;
             }

@@ -54,7 +54,8 @@ fn schedule() -> Schedule {
 #[test]
 fn schedule_is_a_cordon_for_older_releases_and_expands_to_tickets() {
     let operator = SecretKey::from_bytes([7; 32]);
-    let record = Record::open(&pinned!("schedule", &schedule().sign(&operator, MESH)), MESH, &Strict).unwrap();
+    let record =
+        Record::open(&pinned!("schedule", &schedule().sign(&operator, MESH)), MESH, &Strict).unwrap();
     assert_eq!(Schedule::of(&record).as_deref(), Some(&schedule()));
     assert!(record.id().kind == RecordKind::CORDON && record.id().key.parse::<NodeId>().is_ok());
     assert_eq!(Cordon::decode(record.body()), Ok(Cordon { generation: START.0, service: Service::Open }));
@@ -92,7 +93,9 @@ fn status_keeps_its_encoding() {
 fn every_day_of_a_year_has_each_fixed_time_once() {
     let end = Wall(START.0 + 365 * 86_400_000);
     for time_zone in ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"] {
-        for (cron, per_day) in [("15 2 * * *", 1), ("15 2,14 * * *", 2), ("30 1,23 * * *", 2), ("0 0 * * *", 1)] {
+        for (cron, per_day) in
+            [("15 2 * * *", 1), ("15 2,14 * * *", 2), ("30 1,23 * * *", 2), ("0 0 * * *", 1)]
+        {
             let calendar = Calendar::new(cron, time_zone).unwrap();
             let ticks = std::iter::successors(Some(START), |tick| calendar.next_after(*tick)).skip(1);
             let ticks: Vec<Wall> = ticks.take_while(|tick| *tick <= end).collect();

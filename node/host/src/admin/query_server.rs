@@ -12,7 +12,7 @@ use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
 use crate::queries::zones::{self, ZoneQueries};
-use crate::queries::{ProviderQueries, migration, outages};
+use crate::queries::{ProviderQueries, migration, outages, plugins};
 use minicbor::Encode;
 use orbweave_api::log::LogEntry;
 use orbweave_ingress::frame;
@@ -137,6 +137,10 @@ async fn handle_request(
         12 | 13 => {
             let failing = outages::local_outages(&handle.providers, (what == 12).then_some(&workload)).await;
             send_header_response(send, failing, outages::RESPONSE_BYTES_MAX).await
+        }
+        plugins::PLUGINS_QUERY => {
+            let reports = plugins::local_reports(&handle.providers).await;
+            send_header_response(send, reports, plugins::RESPONSE_BYTES_MAX).await
         }
         _ => frame::close_body(send, false).await,
     }

@@ -17,7 +17,7 @@ use crate::ingress::{IngressHandle, SharedRouteTable};
 use crate::journal::{EventLog, SharedFailureReason};
 use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
-use crate::queries::{ProviderQueries, outages};
+use crate::queries::{ProviderQueries, outages, plugins};
 use crate::secrets::{self, SecretsHandle};
 use crate::view;
 use expiry::ExpiringCredentials;
@@ -116,6 +116,8 @@ struct HealthFacts {
     workload_stop_reasons: RevocationStopReasons,
     expiring_credentials: ExpiringCredentials,
     contact_findings: Vec<Finding>,
+    schedule_findings: Vec<Finding>,
+    program_findings: Vec<Finding>,
 }
 
 impl HealthFacts {
@@ -144,7 +146,9 @@ impl HealthFacts {
             voter_groups: view::groups::monitored_voter_groups(node),
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
+            program_findings: crate::doctor::programs::findings(&node.exiting_programs()),
             contact_findings: contacts::findings(node, &members),
+            schedule_findings: crate::schedules::findings(node),
             member_versions: others().map(|m| (m.name.clone(), m.info.version.clone())).collect(),
             member_addresses: others().flat_map(|m| m.info.socket_addresses()).collect(),
             own_certificate: own.map(|own| verify(&own.info.certificate)),
@@ -254,10 +258,12 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     }
     found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
+    found.extend(facts.schedule_findings.iter().cloned());
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
+    found.extend(plugins::findings(&plugins::list_local(&handle.providers).await));
     found.extend(links::stationless(&facts.satellites_without_station));
     found.extend(handle.contacts_file_fault.get().map(|reason| unusable_file_finding(&reason)));
-    found.extend(facts.contact_findings.iter().cloned());
+    found.extend(facts.contact_findings.iter().chain(&facts.program_findings).cloned());
     found.extend(mesh::crowded(&facts.message_queues, facts.has_scheduled_links));
     // The link to a killed process stays up after the watchers have declared the node down. An isolated node
     // cannot determine whether other members are down.
@@ -285,16 +291,18 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         .into_iter()
         .take(PROBE_PEERS_MAX)
         .map(|peer| request_probe(handle, peer));
-    let (outcomes, pairs, (), copies, mut failing) = tokio::join!(
+    let (outcomes, pairs, (), copies, remote_plugins, mut failing) = tokio::join!(
         join_all(probes),
         diagnosis::find_unreachable_pairs(&handle.network),
         handle.network.state.wait_for_first_lookup_grace_period(),
         secrets::list_secret_copies(&handle.secrets),
+        plugins::list_remote(&handle.providers),
         outages::query_remote_outages(&handle.providers, None)
     );
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::report_paths(&handle.network));
     found.extend(pairs);
+    found.extend(plugins::findings(&remote_plugins));
     failing.extend(outages::local_outages(&handle.providers, None).await);
     found.retain(|finding| finding.code != providers::PROVIDER_FAILING_FINDING_CODE);
     found.extend(providers::findings(failing));

@@ -14,6 +14,7 @@ pub mod mesh;
 #[doc(hidden)]
 pub mod pairs;
 pub(crate) mod paths;
+pub(crate) mod programs;
 #[doc(hidden)]
 pub mod providers;
 pub(crate) mod store_events;

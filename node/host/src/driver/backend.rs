@@ -87,7 +87,14 @@ impl Backend for NodeHandle {
 
     fn extra_routes(&self) -> orbweave_api::backend::Routes {
         let (parts, tickets) = (&self.0, self.gate().tickets());
-        routes::of(&parts.drain_queries, &parts.provider_queries, &parts.store_driver, &parts.clock, tickets)
+        routes::of(
+            &parts.drain_queries,
+            &parts.provider_queries,
+            &parts.store_driver,
+            &parts.clock,
+            tickets,
+            self.gate().large_files(),
+        )
     }
 
     async fn zones(&self) -> Vec<ZoneView> {

@@ -193,6 +193,7 @@ async fn run_node(
         unused_blob_retention: reclaim_after,
         listeners: front_options,
         contacts,
+        plugins,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -211,6 +212,7 @@ async fn run_node(
     let mut provider_options = orbweave_providers::Options::default();
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
         (policy, dir.secrets(), folders.clone());
+    provider_options.plugins = plugins.clone();
     let has_files = scratch_bytes != Some(0);
     provider_options.files =
         has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
@@ -240,7 +242,7 @@ async fn run_node(
         admission: read_admission_key(&dir)?,
         seed: random_bytes().map_err(DriverError::Random)?,
         zone: options.zone.clone(),
-        labels: uses::advertised_labels(&options.labels, has_files, folders.keys()),
+        labels: uses::advertised_labels(&options.labels, has_files, folders.keys(), plugins.keys()),
         capacity: options.capacity,
         // The network layer discovers the remaining addresses once it runs.
         addresses: Some(ports.mesh).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),

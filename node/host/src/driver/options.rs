@@ -9,6 +9,7 @@ use orbweave_core::link_plan::LinkPlan;
 use orbweave_ingress::certificate::{CertificateError, CertificateFiles};
 use orbweave_ingress::proxies::TrustedProxies;
 use orbweave_ingress::tls::Tls;
+use orbweave_model::uses::PluginInterface;
 use orbweave_model::{Labels, Resources};
 use orbweave_net::PeerAddress;
 use orbweave_providers::Policy;
@@ -80,6 +81,9 @@ pub struct Setup {
     /// The contacts file, which replaces [`UpOptions::plan`] and is reloaded when it changes.
     #[doc(hidden)]
     pub contacts: Option<ContactsFile>,
+    /// The socket of each plugin.
+    #[doc(hidden)]
+    pub plugins: BTreeMap<PluginInterface, PathBuf>,
 }
 
 impl UpOptions {

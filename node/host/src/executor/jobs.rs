@@ -302,7 +302,8 @@ impl RunningBatch<'_> {
         let mut files = None;
         if let (None, Some(task_files), Some(dir)) = (&failure, task_files, batch.uses.output_dir.clone()) {
             let bytes_max = batch.output_bytes_max;
-            let collect = tokio::task::spawn_blocking(move || ReturnedFiles::collect(task_files, &dir, bytes_max));
+            let collect =
+                tokio::task::spawn_blocking(move || ReturnedFiles::collect(task_files, &dir, bytes_max));
             match collect.await.map_err(|e| e.to_string())?.map_err(files_error)? {
                 Ok(collected) => files = Some(collected),
                 Err(why) => failure = Some(why),
@@ -366,12 +367,7 @@ impl RunningBatch<'_> {
 
     /// Adds a task's outcome to the batch's combined output, together with the task's output streams if they
     /// fit. Returns whether the task succeeded.
-    async fn record_result(
-        &self,
-        number: u32,
-        end: TaskOutput,
-        outputs: TaskData,
-    ) -> Result<bool, String> {
+    async fn record_result(&self, number: u32, end: TaskOutput, outputs: TaskData) -> Result<bool, String> {
         let (pack, total_max) = (Arc::clone(&self.combined_output_file), self.batch.outputs_bytes_max);
         let append = move || {
             let mut pack = pack.lock().unwrap_or_else(PoisonError::into_inner);

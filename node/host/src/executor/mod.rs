@@ -137,7 +137,8 @@ impl Executor {
         let task = tokio::spawn(async move {
             let (workload, path) = (start.workload.clone(), start.health.clone());
             let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
-            let reason = match (start_instance(&runtime, &handle, start, &stopped, &resources).await, program) {
+            let reason = match (start_instance(&runtime, &handle, start, &stopped, &resources).await, program)
+            {
                 (Ok(service), Ok(Some(program))) => {
                     program.run(&service, &handle.providers, report_running()).await
                 }

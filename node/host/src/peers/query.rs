@@ -35,6 +35,7 @@ pub struct Request {
     /// - 13: the failing providers of all workloads
     /// - 14: an offer of the [ticket ledger](super::tickets), in a second frame
     /// - 15: a forwarded join request, in a second frame
+    /// - 20: the health of the node's plugins
     #[n(0)]
     pub kind: u8,
     #[n(1)]

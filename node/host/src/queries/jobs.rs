@@ -14,6 +14,7 @@ use orbweave_api::backend::Pieces;
 use orbweave_api::job::{JobState, JobView, LotView, ReceiptView};
 use orbweave_core::job::outcome::{Conclusion, JobReport, Receipt, concluded};
 use orbweave_core::job::ticket::JobSpec;
+use orbweave_core::schedules::open_ticket;
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_net::Net;
@@ -85,7 +86,7 @@ struct VerifiedReport {
 /// Verifies that an operator signed the job's ticket and that the report comes from one of the job's
 /// coordinators.
 fn verify_report(handle: &JobQueries, report: JobReport) -> Option<VerifiedReport> {
-    let ticket = Record::open(&report.ticket, handle.actor.mesh_id(), &Strict).ok()?;
+    let ticket = open_ticket(&report.ticket, handle.actor.mesh_id(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok().filter(|spec| spec.flaw().is_none())?;
     let is_valid = ticket.id().kind == RecordKind::JOB
         && handle.authorizer.was_operator(&ticket.id().author)

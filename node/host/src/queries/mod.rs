@@ -5,6 +5,7 @@ pub mod jobs;
 pub mod logs;
 pub mod migration;
 pub mod outages;
+pub mod plugins;
 pub mod replicas;
 pub mod zones;
 
@@ -12,7 +13,7 @@ use crate::inbox::ActorHandle;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
 
-/// The handles needed to query the state of providers, for [`migration`] and [`outages`].
+/// The handles needed to query the state of providers, for [`migration`], [`outages`] and [`plugins`].
 #[derive(Clone)]
 pub struct ProviderQueries {
     pub actor: ActorHandle,

@@ -148,7 +148,12 @@ fn other_nodes_with_plugins(node: &Node) -> Vec<PluginNode> {
     let nodes = others.map(|member| PluginNode {
         id: member.node,
         is_alive: node.counts(member.node),
-        interfaces: member.info.labels.iter().filter_map(|(key, _)| PluginInterface::name_in_label(key)).collect(),
+        interfaces: member
+            .info
+            .labels
+            .iter()
+            .filter_map(|(key, _)| PluginInterface::name_in_label(key))
+            .collect(),
         name: member.name,
     });
     nodes.filter(|node| !node.interfaces.is_empty()).collect()
@@ -172,7 +177,8 @@ mod tests {
 
     #[test]
     fn report_encoding_is_stable() {
-        let report = |failure| PluginReport { interface: "a:b/c".to_owned(), socket: "/s".to_owned(), failure };
+        let report =
+            |failure| PluginReport { interface: "a:b/c".to_owned(), socket: "/s".to_owned(), failure };
         pinned!("plugin-reports", &wire::encode(&vec![report(None), report(Some("no".to_owned()))]));
     }
 }

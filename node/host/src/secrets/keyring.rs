@@ -422,6 +422,11 @@ impl Secrets for Keyring {
         self.0.state.borrow().latest_available_value(name).map(|value| value.text().into())
     }
 
+    fn version(&self, name: &str) -> Option<u64> {
+        let hash = self.0.state.borrow().latest_available_value(name)?.hash;
+        hash.as_bytes().first_chunk().copied().map(u64::from_le_bytes)
+    }
+
     fn wait(&self, name: &str) -> Later<Arc<str>> {
         let (keyring, name) = (self.clone(), name.to_owned());
         Box::pin(async move { keyring.wait_for_secret(&name, PROVIDER_CREDENTIAL_WAIT_TIMEOUT).await })

@@ -53,8 +53,10 @@ impl Assembly {
         let nested: Vec<_> = sections::nested_components(composed).map(|c| (Hash::of(c), c)).collect();
         let find = |hash: Hash| match nested.iter().find(|(found, _)| *found == hash) {
             Some((_, bytes)) => Ok(composed.slice_ref(bytes)),
-            None => Err(Failure::new(format!("the component was changed after composition: it lacks {hash}"))
-                .fix("deploy its manifest again")),
+            None => {
+                Err(Failure::new(format!("the component was changed after composition: it lacks {hash}"))
+                    .fix("deploy its manifest again"))
+            }
         };
         let mut parts = Vec::new();
         for PartInfo { name, version, role, hash, release, .. } in recipe.parts {
@@ -127,7 +129,9 @@ fn check_input(bytes: &[u8]) -> Result<(), Failure> {
     orbweave_wasm::unmet_imports(bytes).map_err(|e| Failure::new(e).fix("rebuild the component"))?;
     // Parts of parts would be missing from `part ls`.
     match Recipe::of(bytes)? {
-        Some(_) => Err(Failure::new("it already has parts").fix("list each of its parts in `compose` instead")),
+        Some(_) => {
+            Err(Failure::new("it already has parts").fix("list each of its parts in `compose` instead"))
+        }
         None => Ok(()),
     }
 }

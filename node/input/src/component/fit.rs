@@ -35,7 +35,8 @@ pub fn check(
     if let Some(field) = http_field
         && let Some((why, fix)) = interfaces.unroutable()
     {
-        let fix = if is_program { "remove that field: the program then runs as a service without it" } else { fix };
+        let fix =
+            if is_program { "remove that field: the program then runs as a service without it" } else { fix };
         return Err(Failure::new(format!("{manifest}: {field} is set for {path}, but {why}")).fix(fix));
     }
     if !is_program && !file.extensions().args.is_empty() {
@@ -75,7 +76,8 @@ pub fn check(
         ))
         .fix(format!("the component imports {}", interfaces.imports_in_words())));
     }
-    let is_linked = |name: &&String| spec.links.iter().any(|link| link.import.0.split('@').next() == Some(name.as_str()));
+    let is_linked =
+        |name: &&String| spec.links.iter().any(|link| link.import.0.split('@').next() == Some(name.as_str()));
     if let Some(import) = plugins.iter().find(is_linked) {
         return Err(Failure::new(format!("{manifest}: both spec.links and spec.uses.plugins name {import}"))
             .fix("remove it from one of them"));

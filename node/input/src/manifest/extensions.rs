@@ -5,7 +5,7 @@
 
 pub mod composition;
 mod plugins;
-mod program;
+pub mod program;
 mod reuse;
 
 use super::de;
@@ -102,7 +102,6 @@ impl Extensions {
             spec.route.as_ref().and_then(|route| route.path.as_ref()).filter(|_| self.route.strip_prefix);
         let prefix = path.map(|path| path.without_wildcard().trim_end_matches('/'));
         uses.stripped_prefix = prefix.filter(|prefix| !prefix.is_empty()).map(str::to_owned);
-        uses.program = self.is_program.then(|| self.args.to_settings());
     }
 
     /// Returns the labels that a node needs to run the service. Older nodes run it without reusing instances.
@@ -118,6 +117,7 @@ pub(super) fn fields_beside(known: &[&str]) -> &'static [&'static str] {
     match known {
         ["component", "version", "replicas", ..] => &SPEC_FIELDS,
         ["host", "path", ..] => &["stripPrefix"],
+        ["component", "args", ..] => &["outputDir"],
         ["config", "http", ..] => &["plugins"],
         _ => &[],
     }

@@ -157,8 +157,9 @@ pub(super) fn parse_with_output_dirs(
     let (mut jobs, mut dirs) = (parse(tree)?, OutputDirs::new());
     for (name, job) in &mut jobs.spec.jobs {
         let Some((name, (dir, field, position))) = declared.remove_entry(name.as_str()) else { continue };
-        job.mount_output_dir(&dir)
-            .map_err(|why| ManifestError::new(why).with_field_prefix(&format!("{field}.outputDir"), position))?;
+        job.mount_output_dir(&dir).map_err(|why| {
+            ManifestError::new(why).with_field_prefix(&format!("{field}.outputDir"), position)
+        })?;
         dirs.insert(name, dir);
     }
     Ok((jobs, dirs))
@@ -265,17 +266,24 @@ impl Job {
     pub fn mount_output_dir(&mut self, dir: &str) -> Result<(), String> {
         let files = &mut self.uses.files;
         if !is_guest_path(dir) {
-            return Err("the output directory is a path in the guest: write an absolute path, such as /out, \
+            return Err(
+                "the output directory is a path in the guest: write an absolute path, such as /out, \
                         without `..` or a trailing slash"
-                .to_owned());
+                    .to_owned(),
+            );
         }
         if let Some(path) = files.keys().find(|path| lies_in(path, dir)) {
-            return Err(format!("`uses.files` mounts {path} in the output directory: remove or move that entry"));
+            return Err(format!(
+                "`uses.files` mounts {path} in the output directory: remove or move that entry"
+            ));
         }
         if files.len() >= FILES_MAX {
-            return Err(format!("the output directory is one of at most {FILES_MAX} mounts: shorten `uses.files`"));
+            return Err(format!(
+                "the output directory is one of at most {FILES_MAX} mounts: shorten `uses.files`"
+            ));
         }
-        let bytes = self.max_output.map_or(PACK_BYTES_MAX, |max| max.0).saturating_add(OUTPUT_DIR_SLACK_BYTES);
+        let bytes =
+            self.max_output.map_or(PACK_BYTES_MAX, |max| max.0).saturating_add(OUTPUT_DIR_SLACK_BYTES);
         files.insert(dir.to_owned(), FileSource::Scratch(Memory(bytes)));
         Ok(())
     }

@@ -13,7 +13,7 @@ mod expand;
 pub mod extensions;
 pub mod field;
 mod files;
-mod foreign;
+pub(crate) mod foreign;
 mod host;
 pub mod jobs;
 pub mod links;
@@ -99,8 +99,18 @@ pub fn read_jobs_with(
     path: &Path,
     environment: Option<&Environment<'_>>,
 ) -> Result<(jobs::Jobs, PathBuf, Vec<ManifestError>), ManifestError> {
-    let (jobs, warnings) = read_manifest(path, environment, |tree| parse_jobs(tree))?;
-    Ok((jobs, parent_dir(path), warnings))
+    read_jobs_and_output_dirs(path, environment).map(|(jobs, _, dir, warnings)| (jobs, dir, warnings))
+}
+
+/// Like [`read_jobs_with`], but also returns the jobs' `outputDir` fields.
+#[doc(hidden)]
+pub fn read_jobs_and_output_dirs(
+    path: &Path,
+    environment: Option<&Environment<'_>>,
+) -> Result<(jobs::Jobs, jobs::OutputDirs, PathBuf, Vec<ManifestError>), ManifestError> {
+    let ((jobs, output_dirs), warnings) =
+        read_manifest(path, environment, |tree| jobs::parse_with_output_dirs(tree, parse_jobs))?;
+    Ok((jobs, output_dirs, parent_dir(path), warnings))
 }
 
 impl Manifest {
@@ -158,6 +168,8 @@ impl ManifestFile {
         origin: NodeId,
     ) -> Result<WorkloadSpec, LabelError> {
         let mut spec = self.manifest.workload(generation, release, origin);
+        let arguments = self.extensions.is_program.then(|| self.extensions.args.encode());
+        spec.env.extend(arguments.map(|value| (extensions::program::ARGUMENTS_VARIABLE.to_owned(), value)));
         self.extensions.required_labels().iter().try_for_each(|label| spec.requires.and(label))?;
         Ok(spec)
     }

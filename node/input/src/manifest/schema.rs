@@ -36,9 +36,12 @@ pub fn schema_text(kind: SchemaOf) -> String {
 
 fn render_schema<T: JsonSchema>(kind: &str) -> String {
     let mut generator = SchemaSettings::draft2020_12().into_generator();
-    let extensions = (kind != "jobs").then(|| super::extensions::schemas(&mut generator));
+    let extensions = match kind {
+        "jobs" => vec![("Job", super::jobs::JobExtensions::json_schema(&mut generator))],
+        _ => super::extensions::schemas(&mut generator).into(),
+    };
     let mut schema = generator.into_root_schema_for::<T>();
-    for (name, extension) in extensions.into_iter().flatten() {
+    for (name, extension) in extensions {
         let properties = schema.pointer_mut(&format!("/$defs/{name}/properties"));
         if let (Some(Value::Object(properties)), Some(Value::Object(added))) =
             (properties, extension.get("properties"))

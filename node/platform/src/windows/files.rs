@@ -107,6 +107,10 @@ pub fn open_without_following(_path: &Path) -> io::Result<File> {
     unsupported()
 }
 
+pub fn open_dir_entry(_dir: &File, _name: &str) -> io::Result<File> {
+    unsupported()
+}
+
 pub fn list_open_dir(_dir: &File) -> io::Result<Vec<(String, DirEntryType)>> {
     unsupported()
 }

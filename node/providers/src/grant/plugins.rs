@@ -16,7 +16,8 @@ impl NodeProviders {
     /// and sockets the calls then use.
     pub fn plugin_links(&self, workload: &str, uses: &Uses) -> Vec<Link> {
         // A new grant does not restart replicas, so a plugin must already take the place of a stub.
-        let instead_of_stubs = self.0.plugins.interfaces().filter(|_| uses.stubs_unknown_imports == Some(true));
+        let instead_of_stubs =
+            self.0.plugins.interfaces().filter(|_| uses.stubs_unknown_imports == Some(true));
         let interfaces: BTreeSet<&String> = uses.plugins.iter().chain(instead_of_stubs).collect();
         let link = |interface: &String| Link {
             import: interface.clone(),
@@ -46,7 +47,8 @@ struct PluginCaller {
 
 impl PluginCaller {
     fn is_granted(&self) -> bool {
-        let grants = self.providers.lock_workloads().get(&self.workload).map(|own| own.granted_resources.load());
+        let grants =
+            self.providers.lock_workloads().get(&self.workload).map(|own| own.granted_resources.load());
         grants.is_some_and(|grants| grants.declared_uses.plugins.contains(&self.interface))
     }
 }
@@ -61,7 +63,9 @@ impl Answer for PluginCaller {
     fn call_import(&self, function: Arc<ImportedFunction>, params: Vec<u8>, within: Duration) -> Answered {
         let Self { workload, interface, .. } = self;
         let plugin = match self.providers.0.plugins.get(interface) {
-            _ if !self.is_granted() => Err(format!("`uses.plugins` of {workload} does not grant {interface}")),
+            _ if !self.is_granted() => {
+                Err(format!("`uses.plugins` of {workload} does not grant {interface}"))
+            }
             Some(plugin) => Ok(plugin),
             None => Err(format!("this node has no plugin for {interface}")),
         };

@@ -42,8 +42,9 @@ impl Plugin {
             }
         });
 
-        let calls =
-            server.serve_values::<(String,), (Result<String, String>,)>(INSTANCE, "text", Arc::default()).await;
+        let calls = server
+            .serve_values::<(String,), (Result<String, String>,)>(INSTANCE, "text", Arc::default())
+            .await;
         let (mut calls, log) = (calls.unwrap().boxed(), Arc::clone(&received));
         tasks.spawn(async move {
             let mut unanswered = Vec::new();

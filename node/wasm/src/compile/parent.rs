@@ -1,8 +1,8 @@
 //! Spawns and supervises the compiler child process.
 
 use super::child::COMPILE_ARGUMENT;
-use super::progress;
 use super::engine::SOURCE_LINES_VARIABLE;
+use super::progress;
 use super::request::CompileRequest;
 use crate::config::RuntimeConfig;
 use crate::error::{LoadError, truncate_text};

@@ -213,7 +213,8 @@ pub(crate) fn needs_concurrency(import: &str) -> bool {
 
 /// Returns whether `import` is an interface of the WASI 0.3 release candidate that the host provides.
 pub(crate) fn is_provided_release_candidate(import: &str) -> bool {
-    import.split_once('@').is_some_and(|(_, version)| version == RELEASE_CANDIDATE) && needs_concurrency(import)
+    import.split_once('@').is_some_and(|(_, version)| version == RELEASE_CANDIDATE)
+        && needs_concurrency(import)
 }
 
 impl UnmetImport {
@@ -272,7 +273,10 @@ impl fmt::Display for UnmetImport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (", truncate_text(&self.name, IMPORT_NAME_BYTES_MAX))?;
         match &self.lacks {
-            Lacking::Link => write!(f, "no workload is linked to this import: see `links` in the manifest")?,
+            Lacking::Link => write!(
+                f,
+                "no workload is linked to this import: see `links` and `uses.plugins` in the manifest"
+            )?,
             Lacking::Data => write!(
                 f,
                 "the manifest names no store: add `uses: {{ keyvalue: {{ default: memory }} }}`, or make \

@@ -180,7 +180,8 @@ impl ComponentSummary {
             Payload::ComponentImportSection(section) => {
                 for import in section {
                     let ComponentImport { name, ty } = import?;
-                    self.release_candidate_hyphens.extend(release_candidate::hyphen_of_import(file, name.name));
+                    self.release_candidate_hyphens
+                        .extend(release_candidate::hyphen_of_import(file, name.name));
                     let kind = match ty {
                         ComponentTypeRef::Type(bounds) => {
                             types.push(UNKNOWN_TYPE_PROPERTIES);

@@ -35,7 +35,9 @@ pub(super) fn shorten(text: &str) -> String {
         let numbered = line.split_once(": ").filter(|(number, _)| number.parse::<u32>().is_ok());
         if let (Some(location), Some(frame)) = (line.strip_prefix("at "), frames.last_mut()) {
             frame.location = Some(location);
-        } else if let Some(entry) = numbered.map(|(_, entry)| entry).or(line.starts_with("- ").then_some(line)) {
+        } else if let Some(entry) =
+            numbered.map(|(_, entry)| entry).or(line.starts_with("- ").then_some(line))
+        {
             let (offset, name) = entry.split_once("- ").unwrap_or(("", entry));
             frames.push(Frame { offset: offset.trim(), function: without_hashes(name), location: None });
         } else {

@@ -65,6 +65,8 @@ pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>, concurrent: bool
 fn read_variable(state: &InstanceState, name: &str) -> std::result::Result<String, VariableError> {
     let value = state.service().providers.config.as_ref().and_then(|config| config.get(name));
     value.ok_or_else(|| {
-        VariableError::Undefined(format!("no variable named {name:?}: add it to `uses.config` or `uses.secrets`"))
+        VariableError::Undefined(format!(
+            "no variable named {name:?}: add it to `uses.config` or `uses.secrets`"
+        ))
     })
 }

@@ -78,7 +78,8 @@ impl InstanceState {
     fn context_after_releasing_closed_sockets(&mut self) -> WasiSocketsCtxView<'_> {
         use wasmtime_wasi::p2::{TcpSocket, UdpSocket};
         let resources = self.resource_table().iter_mut();
-        let open = resources.filter(|resource| resource.is::<TcpSocket>() || resource.is::<UdpSocket>()).count();
+        let open =
+            resources.filter(|resource| resource.is::<TcpSocket>() || resource.is::<UdpSocket>()).count();
         self.socket_permits().0.truncate(open);
         self.context_for_new_socket()
     }

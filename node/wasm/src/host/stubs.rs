@@ -56,13 +56,16 @@ fn define_stub(
          stub: link or compose an implementation, or remove the call"
     );
     match item {
-        ComponentItem::ComponentFunc(ty) if ty.async_() => linker.func_new_concurrent(name, move |_, _, _, _| {
-            Box::pin(std::future::ready(Err(Error::msg(message.clone()))))
-        }),
+        ComponentItem::ComponentFunc(ty) if ty.async_() => linker
+            .func_new_concurrent(name, move |_, _, _, _| {
+                Box::pin(std::future::ready(Err(Error::msg(message.clone()))))
+            }),
         ComponentItem::ComponentFunc(_) => {
             linker.func_new(name, move |_, _, _, _| Err(Error::msg(message.clone())))
         }
-        ComponentItem::Resource(_) => linker.resource(name, ResourceType::host::<StubResource>(), |_, _| Ok(())),
+        ComponentItem::Resource(_) => {
+            linker.resource(name, ResourceType::host::<StubResource>(), |_, _| Ok(()))
+        }
         ComponentItem::Type(_) => Ok(()),
         _ => Err(Error::msg(format!("{full_name} is not a function or a resource, so it cannot be a stub"))),
     }

@@ -100,7 +100,8 @@ impl Service {
             pending_response: handover,
             termination: Arc::clone(&ending),
         };
-        let guest = Box::pin(handle_request(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
+        let guest =
+            Box::pin(handle_request(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
         let mut driven =
             Box::pin(run_until_deadline(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
@@ -183,7 +184,9 @@ async fn handle_request(
             match &handler {
                 HttpHandler::P2(indices) => serve_p2_request(lease, indices, request, respond).await,
                 // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
-                HttpHandler::P3(indices) => Box::pin(p3::serve_request(lease, indices, request, respond)).await,
+                HttpHandler::P3(indices) => {
+                    Box::pin(p3::serve_request(lease, indices, request, respond)).await
+                }
             }
         });
         handover.run_guest_buffering_body(guest).await

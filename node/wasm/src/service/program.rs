@@ -79,7 +79,8 @@ impl Service {
             instance.set_program_streams(streams);
             *instance.table_and_files().1 = files.map(|files| Box::new(InstanceFiles::new(&files.0)));
         };
-        let guest = Box::pin(run_program_in_fresh_instance(Arc::clone(shared), command, permit, prepare, deadline));
+        let guest =
+            Box::pin(run_program_in_fresh_instance(Arc::clone(shared), command, permit, prepare, deadline));
         // Programs are CPU-bound and many run concurrently, so they never use the threads that serve calls.
         let result = tokio::select! {
             result = run::run_on_pool(shared, deadline, guest) => result.ok(),

@@ -79,7 +79,7 @@ fn links_and_exclusive_work_satisfy_imports() {
     assert_eq!(
         still_unmet(&[], false),
         [
-            "shop:prices/lookup@1.2.0 (no workload is linked to this import: see `links` in the manifest)",
+            "shop:prices/lookup@1.2.0 (no workload is linked to this import: see `links` and `uses.plugins` in the manifest)",
             "wasi:keyvalue/atomics@0.2.0-draft (the manifest names no store: add `uses: { keyvalue: { \
              default: memory } }`, or make the work exclusive)",
         ]

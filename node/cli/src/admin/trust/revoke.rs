@@ -223,7 +223,10 @@ fn format_affected_records(affected: &[AffectedRecord]) -> String {
             DependentKind::Secret => "secret",
             DependentKind::Cordon => "cordon",
             DependentKind::Quota => "quota",
-            DependentKind::DeletedWorkload | DependentKind::DeletedSecret => return None,
+            DependentKind::Schedule => "schedule",
+            DependentKind::DeletedWorkload
+            | DependentKind::DeletedSecret
+            | DependentKind::DeletedSchedule => return None,
         };
         let mut effect = match (&item.error, item.action) {
             (Some(why), _) => format!("failed: {why}"),
@@ -262,7 +265,13 @@ fn format_revocation_summary(
 }
 
 fn print_revocation_advice(key: PublicKey, affected: &[AffectedRecord], certified_nodes: &[String]) {
-    if affected.iter().any(|item| matches!(item.action, Action::Stop | Action::Withhold)) {
+    let stopped = || affected.iter().filter(|item| matches!(item.action, Action::Stop | Action::Withhold));
+    if stopped().any(|item| item.kind == DependentKind::Schedule) {
+        output::note(
+            "To keep using the affected schedules, repeat `orbweave schedule set` with your own keys",
+        );
+    }
+    if stopped().any(|item| item.kind != DependentKind::Schedule) {
         output::note(&format!(
             "To keep using the affected workloads and secrets, sign them with your own keys: `orbweave \
              revoke {key} --resign`"

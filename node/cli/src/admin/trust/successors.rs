@@ -44,8 +44,10 @@ pub enum Action {
 impl Action {
     pub fn for_dependent(dependent: &Dependent, resign: bool) -> Self {
         match dependent.kind {
-            DependentKind::Workload | DependentKind::Secret if resign => Self::Resign,
-            DependentKind::Workload => Self::Stop,
+            DependentKind::Workload | DependentKind::Secret | DependentKind::Schedule if resign => {
+                Self::Resign
+            }
+            DependentKind::Workload | DependentKind::Schedule => Self::Stop,
             DependentKind::Secret => Self::Withhold,
             _ => Self::Keep,
         }
@@ -157,7 +159,11 @@ impl<'a> RecordReplacer<'a> {
         let client = self.client;
         let mesh = client.get::<Status>("/v1/status").await?.mesh;
         let (kind, role, body) = match dependent.kind {
-            DependentKind::Cordon => (RecordKind::CORDON, Roles::OPERATE, dependent.body.clone()),
+            // The revocation itself stops a schedule.
+            DependentKind::Schedule if action == Action::Stop => return Ok(None),
+            DependentKind::Cordon | DependentKind::Schedule | DependentKind::DeletedSchedule => {
+                (RecordKind::CORDON, Roles::OPERATE, dependent.body.clone())
+            }
             DependentKind::Quota => (RecordKind::QUOTA, Roles::ADMIT, dependent.body.clone()),
             DependentKind::Secret | DependentKind::DeletedSecret => {
                 let (secret, revoked) =

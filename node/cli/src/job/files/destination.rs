@@ -43,7 +43,8 @@ impl Destination {
             }
         };
         // Unlike a default temporary file, this one gets the permissions of an ordinary new file.
-        let file = tempfile::Builder::new().make_in(self.staging_dir.insert(dir), |path| File::create_new(path))?;
+        let file =
+            tempfile::Builder::new().make_in(self.staging_dir.insert(dir), |path| File::create_new(path))?;
         Ok(file.into_parts())
     }
 
@@ -78,7 +79,9 @@ impl Destination {
             dir.push(name);
             match fs::create_dir(&dir) {
                 Ok(()) => {}
-                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(write_error(&dir, &error)),
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                    return Err(write_error(&dir, &error));
+                }
                 Err(_) if fs::symlink_metadata(&dir).is_ok_and(|found| found.is_dir()) => {}
                 Err(_) => return Err(conflict_error(&dir, "is a file or a symbolic link")),
             }

@@ -17,7 +17,11 @@ fn can_coordinate(node: &NodeView) -> bool {
 /// For a job with an explicit name, `this` is `None` and the nodes are ranked by the name alone, so that
 /// concurrent submissions on other nodes select the same coordinators. Otherwise the local node, `this`,
 /// comes first and is the first to act. The simulator does not test this selection.
-pub(super) fn select_coordinators(name: &WorkloadName, this: Option<NodeId>, nodes: &[NodeView]) -> Vec<NodeId> {
+pub(super) fn select_coordinators(
+    name: &WorkloadName,
+    this: Option<NodeId>,
+    nodes: &[NodeView],
+) -> Vec<NodeId> {
     let others = nodes.iter().filter(|node| can_coordinate(node) && Some(node.id) != this);
     let (alive, unreachable): (Vec<&NodeView>, Vec<&NodeView>) =
         others.partition(|node| node.state == NodeState::Alive);

@@ -60,8 +60,13 @@ pub(crate) async fn prepare(
 fn read_manifest(path: &Path, expand_env: bool) -> Result<(Job, Option<String>, PathBuf), Failure> {
     let (jobs, output_dirs, base_dir) = manifests::read_jobs_and_output_dirs(path, expand_env)?;
     match jobs.spec.jobs.values().collect::<Vec<_>>()[..] {
-        [job] if job.from.is_none() => Ok((job.within(&base_dir), output_dirs.into_values().next(), base_dir)),
-        _ => Err(Failure::new(format!("{}: a schedule runs one job, which reads no other job", path.display()))
-            .fix("keep one job in the manifest, without `from`")),
+        [job] if job.from.is_none() => {
+            Ok((job.within(&base_dir), output_dirs.into_values().next(), base_dir))
+        }
+        _ => Err(Failure::new(format!(
+            "{}: a schedule runs one job, which reads no other job",
+            path.display()
+        ))
+        .fix("keep one job in the manifest, without `from`")),
     }
 }

@@ -109,7 +109,9 @@ impl Publishers {
             _ if !self.contains(&found.publisher) => {
                 ReleaseError::UntrustedPublisher { name, publisher: found.publisher }
             }
-            _ if now < found.not_before => ReleaseError::NotYetValid { name, not_before: found.not_before, now },
+            _ if now < found.not_before => {
+                ReleaseError::NotYetValid { name, not_before: found.not_before, now }
+            }
             _ if found.expires <= now => ReleaseError::Expired { name, expires: found.expires, now },
             _ => return Ok(release),
         };
@@ -136,10 +138,17 @@ pub(super) async fn compose(
     let (manifest, compose) = (&file.manifest, &file.extensions().compose);
     if let Some(release) = main_release {
         let signed = main.clone().with_files(&manifest.spec.uses.files, file.folder())?;
-        publishers.read_verified(release, &manifest.metadata.name, &manifest.spec.version.0, &signed.bytes)?;
+        publishers.read_verified(
+            release,
+            &manifest.metadata.name,
+            &manifest.spec.version.0,
+            &signed.bytes,
+        )?;
     }
     let mut parts = Vec::new();
-    for (role, sources) in [(Role::Middleware, &compose.middleware), (Role::Dependency, &compose.dependencies)] {
+    for (role, sources) in
+        [(Role::Middleware, &compose.middleware), (Role::Dependency, &compose.dependencies)]
+    {
         for part in sources {
             let component = source::within(file.folder(), part.component.file());
             let release = part.component.release().map(|release| file.folder().join(release));
@@ -166,7 +175,10 @@ pub(super) async fn review_changes(
 ) -> Result<(), Failure> {
     let wanted = PartList::of_component(component, &[])?;
     for before in running.parts.iter().filter(|part| wanted.find(&part.name).is_none()) {
-        output::note(&format!("the manifest removes the part {} {} from {workload}", before.name, before.version));
+        output::note(&format!(
+            "the manifest removes the part {} {} from {workload}",
+            before.name, before.version
+        ));
     }
     let is_running = |hash: Hash| running.parts.iter().any(|part| part.hash == hash);
     let added: Vec<_> = wanted.parts.iter().filter(|part| !is_running(part.hash)).collect();
@@ -188,14 +200,17 @@ pub(super) async fn review_changes(
             }));
         }
         if let Some(current) = current {
-            output::note(&format!("the manifest changes the part {name} of {workload} from {current} to {version}"));
+            output::note(&format!(
+                "the manifest changes the part {name} of {workload} from {current} to {version}"
+            ));
         }
     }
     if added.is_empty() {
         return Ok(());
     }
     let others = fetch_all_specs(client).await?;
-    let others: Vec<_> = others.iter().map(|(name, spec)| (name, PartList::of_release(&spec.release))).collect();
+    let others: Vec<_> =
+        others.iter().map(|(name, spec)| (name, PartList::of_release(&spec.release))).collect();
     for part in added {
         if let Some((other, _)) = others.iter().find(|(_, list)| list.replaced.contains(&part.hash)) {
             let (name, version) = (&part.name, &part.version);

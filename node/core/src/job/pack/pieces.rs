@@ -8,6 +8,8 @@ use std::convert::Infallible;
 
 /// Maximum length, in bytes, of a task's failure reason.
 const FAILURE_REASON_BYTES_MAX: u64 = 1 << 20;
+/// The key of the [archive](super::files) of a task's files. Earlier releases skip it.
+const FILES_KEY: u64 = 5;
 
 /// Returns the encoded header of a batch's output blob, for a batch of `tasks` tasks. The header precedes the
 /// first task.
@@ -30,7 +32,15 @@ impl Frame {
     /// Creates the frame for a task with the result `end` and outputs of the given sizes. The `stdout` and
     /// `stderr` fields of `end` are ignored.
     pub fn new(end: &TaskOutput, stdout_bytes: u64, stderr_bytes: u64) -> Self {
-        let fields = 3 + u64::from(end.status.is_some()) + u64::from(end.failure.is_some());
+        Self::with_files(end, stdout_bytes, stderr_bytes, 0)
+    }
+
+    /// Like [`Self::new`], for a task whose files follow the frame as an archive of `archive_bytes`.
+    #[doc(hidden)]
+    pub fn with_files(end: &TaskOutput, stdout_bytes: u64, stderr_bytes: u64, archive_bytes: u64) -> Self {
+        let has_files = archive_bytes > 0;
+        let fields =
+            3 + u64::from(end.status.is_some()) + u64::from(end.failure.is_some()) + u64::from(has_files);
         let before = encode_cbor(|e| {
             e.map(fields)?;
             if let Some(status) = end.status {
@@ -42,7 +52,14 @@ impl Frame {
             e.u8(2)?.bytes_len(stdout_bytes).map(drop)
         });
         let between = encode_cbor(|e| e.u8(3)?.bytes_len(stderr_bytes).map(drop));
-        Self { before, between, after: encode_cbor(|e| e.u8(4)?.u32(end.runs).map(drop)) }
+        let after = encode_cbor(|e| {
+            e.u8(4)?.u32(end.runs)?;
+            if has_files {
+                e.u64(FILES_KEY)?.bytes_len(archive_bytes)?;
+            }
+            Ok(())
+        });
+        Self { before, between, after }
     }
 
     /// Returns the encoded size of the task, including its outputs.
@@ -123,6 +140,7 @@ enum TaskField {
     Failure,
     Output(Stream),
     RunCount,
+    Files,
     Unknown,
 }
 
@@ -135,6 +153,7 @@ impl TaskField {
             Self::Output(Stream::Stdout) => 1 << 2,
             Self::Output(Stream::Stderr) => 1 << 3,
             Self::RunCount => 1 << 4,
+            Self::Files => 1 << FILES_KEY,
             Self::Unknown => 0,
         }
     }
@@ -173,6 +192,16 @@ impl Reader {
     /// consumed and the part, if any. Call this repeatedly until all bytes are consumed and no part is
     /// returned.
     pub fn feed<'a>(&mut self, bytes: &'a [u8]) -> Result<(usize, Option<Part<'a>>), WireError> {
+        self.feed_with_files(bytes, &mut None)
+    }
+
+    /// Like [`Self::feed`], but stores the chunk of the current task's archive, if one was read, in `files`.
+    #[doc(hidden)]
+    pub fn feed_with_files<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        files: &mut Option<&'a [u8]>,
+    ) -> Result<(usize, Option<Part<'a>>), WireError> {
         let mut read = 0;
         loop {
             if let Some((field, left)) = self.current_string {
@@ -185,6 +214,7 @@ impl Reader {
                     TaskField::Output(stream) if length > 0 => {
                         return Ok((read, Some(Part::Output(stream, chunk))));
                     }
+                    TaskField::Files if length > 0 => *files = Some(chunk),
                     TaskField::Failure => {
                         self.failure_reason_bytes.get_or_insert_default().extend_from_slice(chunk)
                     }
@@ -276,7 +306,7 @@ impl Reader {
                 ExpectedItem::TaskFieldKey
             }
             (ExpectedItem::TaskFieldKey, MAJOR_UNSIGNED)
-                if value < 5 && self.seen_field_bits >> value & 1 == 1 =>
+                if value <= FILES_KEY && self.seen_field_bits >> value & 1 == 1 =>
             {
                 return Err(malformed_pack_error("a task has a duplicate field"));
             }
@@ -286,6 +316,7 @@ impl Reader {
                 2 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stdout)),
                 3 => ExpectedItem::TaskFieldValue(TaskField::Output(Stream::Stderr)),
                 4 => ExpectedItem::TaskFieldValue(TaskField::RunCount),
+                FILES_KEY => ExpectedItem::TaskFieldValue(TaskField::Files),
                 _ => ExpectedItem::UnknownValue { items_left_to_skip: 1, is_inside_task: true },
             },
             (ExpectedItem::TaskFieldValue(field), _) => {
@@ -313,7 +344,7 @@ impl Reader {
                 self.current_task.runs =
                     u32::try_from(value).map_err(|_| malformed_pack_error("a run count is out of range"))?;
             }
-            (TaskField::Output(_), MAJOR_BYTES) => self.start_string(field, value),
+            (TaskField::Output(_) | TaskField::Files, MAJOR_BYTES) => self.start_string(field, value),
             (TaskField::Failure, MAJOR_TEXT) if value <= FAILURE_REASON_BYTES_MAX => {
                 self.failure_reason_bytes = Some(Vec::new());
                 self.start_string(field, value);

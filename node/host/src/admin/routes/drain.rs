@@ -21,11 +21,11 @@ use orbweave_core::durability::{NodeStopRiskKind, VoterState};
 use orbweave_core::job::outcome::JobReport;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::messages::Way;
+use orbweave_core::schedules::open_ticket;
 use orbweave_core::{Node, cordon};
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_net::Net;
-use orbweave_state::record::Record;
 use orbweave_trust::Strict;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -168,7 +168,7 @@ fn job_needing_this_node(
     job: &JobReport,
     alive: &[NodeId],
 ) -> Option<(WorkloadName, bool)> {
-    let ticket = Record::open(&job.ticket, handle.actor.mesh_id(), &Strict).ok()?;
+    let ticket = open_ticket(&job.ticket, handle.actor.mesh_id(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok()?;
     let others = spec.stewards.iter().filter(|node| **node != handle.actor.id() && alive.contains(node));
     let is_finished = spec.cancelled || job.lots.len() >= spec.lots() as usize;

@@ -1,7 +1,9 @@
 //! Admin routes that are not part of the `Backend` trait. Each group has its own state.
 
+mod components;
 mod contacts;
 pub mod drain;
+mod schedules;
 mod store_data;
 mod tickets;
 mod trust;
@@ -10,7 +12,7 @@ mod voters;
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
 use crate::peers::tickets::TicketService;
-use crate::queries::{ProviderQueries, outages};
+use crate::queries::{ProviderQueries, outages, plugins};
 use crate::view;
 use axum::Json;
 use axum::extract::{Path, State};
@@ -18,6 +20,7 @@ use axum::routing::get;
 use drain::DrainQueries;
 use orbweave_api::ApiError;
 use orbweave_api::backend::{RevocationStopReasons, Routes};
+use orbweave_api::plugin::PluginView;
 use orbweave_api::uses::OutageView;
 use orbweave_data::StoreDriver;
 use orbweave_model::{NodeId, WorkloadName};
@@ -32,18 +35,22 @@ pub fn of(
     stores: &StoreDriver,
     clock: &MeshClock,
     tickets: Option<Arc<TicketService>>,
+    blob_dir: std::path::PathBuf,
 ) -> Routes {
     let actor = &drain.actor;
     let mut reading = voters::read_routes()
+        .merge(schedules::read_routes())
         .route("/v1/versions", get(list_node_versions))
         .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())
         .merge(contacts::read_routes(actor.clone()))
         .merge(drain::read_routes().with_state(drain.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
+        .route("/v1/plugins", get(list_plugins).with_state(providers.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
     let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
     let mut writing = store_data::write_routes().with_state(access);
+    writing = writing.merge(components::routes(actor.clone(), drain.net.clone(), blob_dir));
     if let Some(tickets) = tickets {
         reading = reading.merge(tickets::read_routes().with_state(Arc::clone(&tickets)));
         writing = writing.merge(tickets::write_routes().with_state(tickets));
@@ -61,6 +68,10 @@ async fn list_provider_outages(
         outages::query_remote_outages(&handle, Some(&name))
     );
     Ok(Json([own, others].concat()))
+}
+
+async fn list_plugins(State(handle): State<ProviderQueries>) -> Json<Vec<PluginView>> {
+    Json(plugins::list_all(&handle).await)
 }
 
 async fn list_node_versions(State(actor): State<ActorHandle>) -> Json<BTreeMap<NodeId, String>> {

@@ -53,7 +53,14 @@ async fn get_next_version(
     let term = actor.query_node(move |node| node.next_schedule_term(&asked, change)).await;
     let Term { generation, starts_after, zone, origin, coordinators, predecessors } =
         term.ok_or_else(node_stopping_error)?.map_err(|error| change_error(&name, &error))?;
-    Ok(Json(NextVersion { generation, starts_after_ms: starts_after.0, zone, origin, coordinators, predecessors }))
+    Ok(Json(NextVersion {
+        generation,
+        starts_after_ms: starts_after.0,
+        zone,
+        origin,
+        coordinators,
+        predecessors,
+    }))
 }
 
 fn node_stopping_error() -> ApiError {

@@ -120,8 +120,11 @@ impl<'a> RevocationAnalysis<'a> {
                 revoked
             }
             RecordKind::CORDON => {
-                (dependent.kind, dependent.name) =
-                    (DependentKind::Cordon, self.node.name(id.key.parse().ok()?));
+                (dependent.kind, dependent.name) = match orbweave_core::schedules::Schedule::of(record) {
+                    Some(of) if of.plan.is_some() => (DependentKind::Schedule, of.name.to_string()),
+                    Some(of) => (DependentKind::DeletedSchedule, of.name.to_string()),
+                    None => (DependentKind::Cordon, self.node.name(id.key.parse().ok()?)),
+                };
                 None
             }
             _ => None,

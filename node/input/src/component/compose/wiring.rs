@@ -31,7 +31,10 @@ struct Export {
 }
 
 /// Returns the composed component, and the interfaces that each part wraps or serves.
-pub(super) fn connect(main: &[u8], parts: &[(Role, Part)]) -> Result<(Vec<u8>, Vec<BTreeSet<String>>), Failure> {
+pub(super) fn connect(
+    main: &[u8],
+    parts: &[(Role, Part)],
+) -> Result<(Vec<u8>, Vec<BTreeSet<String>>), Failure> {
     let mut graph = CompositionGraph::new();
     let main = Instance::new(&mut graph, "the main component".into(), main)?;
     let mut exports: Vec<Export> =
@@ -57,7 +60,8 @@ pub(super) fn connect(main: &[u8], parts: &[(Role, Part)]) -> Result<(Vec<u8>, V
         graph.export(node, name).map_err(|e| Failure::new(with_causes(&e)))?;
     }
     let conflict = |why: String| {
-        Failure::new(format!("the component and its parts do not fit together: {why}")).fix(SAME_INTERFACE_HINT)
+        Failure::new(format!("the component and its parts do not fit together: {why}"))
+            .fix(SAME_INTERFACE_HINT)
     };
     let options = EncodeOptions { define_components: true, validate: false, processor: None };
     let bytes = graph.encode(options).map_err(|e| conflict(with_causes(&e)))?;
@@ -89,7 +93,8 @@ impl Instance {
             self.open_imports.extract_if(.., |import| are_semver_compatible(import, &export.name)).collect();
         for import in &matching {
             graph.set_instantiation_argument(self.node, import, export.node).map_err(|e| {
-                let (importer, exporter, why) = (&self.label, &export.owner, with_causes(e.source().unwrap_or(&e)));
+                let (importer, exporter, why) =
+                    (&self.label, &export.owner, with_causes(e.source().unwrap_or(&e)));
                 Failure::new(format!(
                     "{importer} imports {import}, but {exporter} exports it with another type: {why}"
                 ))
@@ -100,7 +105,11 @@ impl Instance {
     }
 
     /// Connects this middleware's imports to `exports`, and replaces those that it also exports.
-    fn wrap(&mut self, graph: &mut CompositionGraph, exports: &mut [Export]) -> Result<BTreeSet<String>, Failure> {
+    fn wrap(
+        &mut self,
+        graph: &mut CompositionGraph,
+        exports: &mut [Export],
+    ) -> Result<BTreeSet<String>, Failure> {
         let mut wrapped = BTreeSet::new();
         let both: Vec<String> = self.exports.iter().filter(|name| self.imports(name)).cloned().collect();
         for inner in exports.iter_mut() {
@@ -126,7 +135,11 @@ impl Instance {
     }
 
     /// Connects this dependency's exports to the open imports of `importers`.
-    fn serve(&self, graph: &mut CompositionGraph, importers: &mut [Self]) -> Result<BTreeSet<String>, Failure> {
+    fn serve(
+        &self,
+        graph: &mut CompositionGraph,
+        importers: &mut [Self],
+    ) -> Result<BTreeSet<String>, Failure> {
         let mut served = BTreeSet::new();
         for name in &self.exports {
             for importer in importers.iter_mut().filter(|importer| importer.imports(name)) {

@@ -29,7 +29,9 @@ impl<'de> Deserialize<'de> for PluginInterfaces {
         interfaces.dedup();
         if interfaces.len() > PLUGINS_MAX {
             let given = interfaces.len();
-            return Err(D::Error::custom(format!("too many plugins: {given}, but the limit is {PLUGINS_MAX}")));
+            return Err(D::Error::custom(format!(
+                "too many plugins: {given}, but the limit is {PLUGINS_MAX}"
+            )));
         }
         Ok(Self(interfaces.iter().map(ToString::to_string).collect()))
     }

@@ -17,7 +17,8 @@ const REQUESTS_MAX: u32 = 1_000_000;
 /// Maximum time for which an idle instance is kept.
 const IDLE_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 /// The default limits. There is one instance for each call that the default `concurrency` admits.
-const DEFAULT_LIMITS: InstanceReuse = InstanceReuse { instances_max: 64, requests_max: 1_000, idle_ms: 30_000 };
+const DEFAULT_LIMITS: InstanceReuse =
+    InstanceReuse { instances_max: 64, requests_max: 1_000, idle_ms: 30_000 };
 
 /// Whether, and within which limits, an instance handles several requests.
 #[derive(Debug, Clone, Default)]

@@ -50,7 +50,9 @@ pub(crate) fn add_to_linker(linker: &mut Linker<InstanceState>) -> Result<()> {
     let mut interface = linker.instance("wasi:blobstore/types")?;
     types::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)?;
     let mut interface = linker.instance("wasi:blobstore/container")?;
-    container::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)?;
+    container::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| {
+        state
+    })?;
     let mut interface = linker.instance("wasi:blobstore/blobstore")?;
     blobstore::add_to_linker_instance::<InstanceState, HasSelf<InstanceState>>(&mut interface, |state| state)
 }

@@ -89,9 +89,14 @@ fn link_common_functions(interface: &mut LinkerInstance<'_, InstanceState>, is_a
             Ok(store.get(vec![key], timeout).await?.pop().flatten().is_some())
         })
     })?;
-    link(interface, is_async, "[method]store.set", |state, (handle, key, value): (Handle, String, Vec<u8>)| {
-        on_store(state, &handle, move |store, timeout| store.set(vec![(key, Some(value))], timeout))
-    })?;
+    link(
+        interface,
+        is_async,
+        "[method]store.set",
+        |state, (handle, key, value): (Handle, String, Vec<u8>)| {
+            on_store(state, &handle, move |store, timeout| store.set(vec![(key, Some(value))], timeout))
+        },
+    )?;
     link(interface, is_async, "[method]store.delete", |state, (handle, key): (Handle, String)| {
         on_store(state, &handle, move |store, timeout| store.set(vec![(key, None)], timeout))
     })

@@ -15,6 +15,7 @@ use orbweave_api::line::{Missing, Skipped};
 use orbweave_api::log::LogEntry;
 use orbweave_api::message::QueueView;
 use orbweave_api::paths::Paths;
+use orbweave_api::plugin::PluginView;
 use orbweave_api::secret::{SecretCopies, SecretView};
 use orbweave_api::shutdown::ShutdownResponse;
 use orbweave_api::sky::{LinkView, Sky};
@@ -33,9 +34,20 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 const WORKLOAD: Parameter = Parameter::new::<WorkloadName>("name", "The workload's name.");
 
 pub(super) fn all() -> impl Iterator<Item = Operation> {
-    [nodes(), contacts(), workloads(), jobs(), stores(), store_data(), secrets(), monitoring(), dashboard()]
-        .into_iter()
-        .flatten()
+    [
+        nodes(),
+        contacts(),
+        workloads(),
+        jobs(),
+        schedules(),
+        stores(),
+        store_data(),
+        secrets(),
+        monitoring(),
+        dashboard(),
+    ]
+    .into_iter()
+    .flatten()
 }
 
 fn get(path: &'static str, token: Token, summary: &'static str) -> Operation {
@@ -54,6 +66,7 @@ fn nodes() -> Vec<Operation> {
         get("/v1/paths", Read, "Get this node's addresses and its paths to peers").json::<Paths>(),
         get("/v1/links", Read, "List round-trip times between nodes").json::<Vec<LinkView>>(),
         get("/v1/sky", Read, "Get node locations, orbits and passes").json::<Sky>(),
+        get("/v1/plugins", Read, "List the plugins of this zone's nodes").json::<Vec<PluginView>>(),
         get("/v1/zones", Read, "List the zones").json::<Vec<ZoneView>>(),
         get("/v1/nodes", Read, "List the nodes of this zone").json::<Vec<NodeView>>(),
         get("/v1/nodes/everywhere", Read, "List the nodes of all zones").json::<Vec<NodeView>>(),
@@ -111,6 +124,9 @@ fn workloads() -> Vec<Operation> {
         get("/v1/workloads/{name}/spec", Admin, "Get a workload's specification")
             .with(&[WORKLOAD])
             .returns(Bytes("The specification, in CBOR.")),
+        get("/v1/workloads/{name}/components/{hash}", Admin, "Download the component of a revision")
+            .with(&[WORKLOAD, Parameter::new::<orbweave_model::Hash>("hash", "The component's BLAKE3 hash.")])
+            .returns(Bytes("The component of the current or the previous revision.")),
         get("/v1/instances", Read, "List all replicas").with(&[everywhere]).json::<Vec<InstanceView>>(),
         get("/v1/rollouts", Read, "List rolling updates").json::<Vec<WorkloadRollout>>(),
         get("/v1/quotas", Read, "List the quota and usage of each namespace").json::<Vec<QuotaView>>(),
@@ -199,6 +215,26 @@ fn store_data() -> Vec<Operation> {
             .with(&[owner, store, container])
             .takes_json::<Vec<String>>()
             .json::<()>(),
+    ]
+}
+
+fn schedules() -> Vec<Operation> {
+    let name = Parameter::new::<orbweave_model::WorkloadName>("name", "The schedule's name.");
+    let remove = Parameter::new::<bool>("remove", "Whether the next version removes the schedule.");
+    let force =
+        Parameter::new::<bool>("force", "Whether the unreachable coordinators are switched off for good.");
+    vec![
+        get("/v1/schedules", Read, "List all schedules").json::<Vec<orbweave_api::schedule::ScheduleView>>(),
+        get("/v1/schedules/{name}", Read, "Get a schedule, even a removed one")
+            .with(&[name])
+            .json::<orbweave_api::schedule::ScheduleView>(),
+        get(
+            "/v1/schedules/{name}/next",
+            Read,
+            "Choose the coordinators and the start of a schedule's next version",
+        )
+        .with(&[name, remove, force])
+        .json::<orbweave_api::schedule::NextVersion>(),
     ]
 }
 
