@@ -73,13 +73,15 @@ pub(crate) async fn wait_and_print_job_result(
     save_to: Option<&Path>,
 ) -> Result<(), Failure> {
     let job = wait_until_finished(client, name).await?;
-    match format {
-        Format::Json => json::print_job_json(client, &job).await?,
-        Format::Text => print_task_outputs(client, &job, None).await?,
-    }
+    let printed = match format {
+        Format::Json => json::print_job_json(client, &job).await,
+        Format::Text => print_task_outputs(client, &job, None).await,
+    };
+    // The files are saved even if the reader of the output has left.
     if save_to.is_some() {
         files::fetch(client, &job, None, save_to).await?;
     }
+    printed?;
     ensure_job_succeeded(&job)
 }
 

@@ -61,6 +61,10 @@ impl Replacement {
             return Err(Failure::new(format!("its publisher {publisher} has no right to publish"))
                 .fix("deploy its manifest with the new part"));
         }
+        if statement.expires.0 <= output::now_ms() {
+            return Err(Failure::new(format!("its release expired at {} UTC", statement.expires))
+                .fix("deploy its manifest with the new part"));
+        }
         let others = list.parts.iter().filter(|part| part.name != self.part.name);
         for part in others.filter(|part| !self.publishers.contains(&part.publisher)) {
             output::warn(&format!("{name} keeps the part {}, whose publisher is not trusted", part.name));

@@ -18,8 +18,8 @@ use tokio::time::sleep;
 
 /// Time for which a program must run before it counts as started.
 const STARTUP_DURATION: Duration = Duration::from_secs(1);
-/// Interval between checks for changed stores, containers and files.
-const STORAGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks for changed stores, containers, files and allowed hosts.
+const GRANT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The slots in which programs run on this node.
 #[derive(Default)]
@@ -99,8 +99,8 @@ impl ProgramInstance {
                 }
                 () = &mut startup => continue,
                 () = self.wait_until_newest(false) => "stopping the program, because another revision is starting",
-                () = self.wait_for_storage_change(providers, &uses) => {
-                    "restarting the program, because its stores, containers or files have changed"
+                () = self.wait_for_grant_change(providers, &uses) => {
+                    "restarting the program, because its stores, files or allowed hosts have changed"
                 }
             };
             service.log_host_message(interruption.to_owned());
@@ -115,13 +115,20 @@ impl ProgramInstance {
     }
 
     /// Waits for a change to the grants that an instance keeps once it has opened them.
-    async fn wait_for_storage_change(&self, providers: &NodeProviders, before: &Uses) {
+    async fn wait_for_grant_change(&self, providers: &NodeProviders, before: &Uses) {
         let has_changed = |now: Uses| {
-            (&now.stores, &now.containers, &now.files, &now.migration)
-                != (&before.stores, &before.containers, &before.files, &before.migration)
+            (&now.stores, &now.containers, &now.files, &now.migration, &now.tcp, &now.http)
+                != (
+                    &before.stores,
+                    &before.containers,
+                    &before.files,
+                    &before.migration,
+                    &before.tcp,
+                    &before.http,
+                )
         };
         while !providers.uses(self.workload.as_str()).is_some_and(has_changed) {
-            sleep(STORAGE_CHECK_INTERVAL).await;
+            sleep(GRANT_CHECK_INTERVAL).await;
         }
     }
 }
