@@ -15,3 +15,10 @@ expect 3 grep -c . output
 placeholders[--fast]='env ORBWEAVE_TASK'
 doc 'orbweave job run sweep'
 expect 10000 grep -c . output
+cp "$repo/components/toolchains/dist/c-files.wasm" render.wasm
+placeholders['--output-dir /out']='--output-dir /out -- put /out/frame.txt pixels'
+doc 'orbweave job run render'
+expect pixels cat frames/99/frame.txt
+doc 'orbweave job files frames  ' frame.txt
+doc 'orbweave job files frames --task'
+expect pixels cat again/7/frame.txt

@@ -35,6 +35,7 @@ macro_rules! pages {
 }
 
 pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
+pages!(composition, migrating, plugins, schedules);
 
 #[tokio::test]
 async fn dashboard() {
