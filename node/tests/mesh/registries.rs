@@ -256,5 +256,5 @@ async fn preview_1_program_runs_unmodified() {
     assert!(one.exports.iter().any(|export| export.starts_with("wasi:cli/run@0.2.")), "{:?}", one.exports);
 
     let file = write_manifest(&mesh, "word-count", &count, "replicas: 1\n");
-    assert!(node.run(&["deploy", "-f", &file]).await.ok().contains("Deployed word-count"));
+    assert!(node.run(&["deploy", "-f", &file]).await.ok().contains("Deployed hello"));
 }

@@ -11,7 +11,7 @@ const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["run"], &["job run", "deploy"]),
     (&["rm", "remove", "destroy", "undeploy", "uninstall"], &["delete"]),
     (&["ls", "list"], &["get", "ps"]),
-    (&["inspect", "show"], &["describe"]),
+    (&["show"], &["describe"]),
     (&["exec", "invoke"], &["call"]),
     (&["agent", "server", "serve"], &["start", "up"]),
     (&["stop", "leave"], &["down"]),

@@ -102,8 +102,8 @@ fn every_day_of_a_year_has_each_fixed_time_once() {
             assert_eq!(ticks.len(), 365 * per_day, "{cron} in {time_zone}");
             for pair in ticks.windows(2) {
                 // A search that starts within a repeated hour finds the same tick.
-                let later = (0..6).map(|n| Wall(pair[0].0 + n * 900_000));
-                assert!(later.into_iter().all(|time| calendar.next_after(time) == Some(pair[1])), "{pair:?}");
+                let mut later = (0..6).map(|n| Wall(pair[0].0 + n * 900_000)).filter(|time| *time < pair[1]);
+                assert!(later.all(|time| calendar.next_after(time) == Some(pair[1])), "{pair:?}");
                 assert!(calendar.is_tick(pair[1]), "{cron} in {time_zone}: {}", pair[1]);
             }
             assert_eq!(calendar.latest(START, end), ticks.last().copied());

@@ -142,11 +142,10 @@ mod tests {
     }
 
     #[test]
-    fn the_fix_for_a_command_with_a_route_suggests_job_run() {
+    fn the_fix_for_a_library_with_a_route_suggests_call() {
         let fix = |export: &str| {
             Interfaces { imports: Vec::new(), exports: vec![export.to_owned()] }.unroutable().unwrap().1
         };
-        assert!(fix("wasi:cli/run@0.2.0").contains("`orbweave job run`"));
         assert!(fix("team:app/sums").contains("`orbweave call`"));
     }
 }

@@ -98,7 +98,8 @@ fn unknown_field_is_rejected_with_a_suggestion() {
     assert_eq!(
         error_with("  env:", "  colour: red\n  env:"),
         "manifest:13:3: spec: unknown field `colour`; expected one of: component, version, replicas, \
-         placement, resources, limits, env, route, links, messages, uses, update, partition, health"
+         placement, resources, limits, env, route, links, messages, uses, update, partition, health, reuse, \
+         compose, stubUnknownImports, args"
     );
 }
 

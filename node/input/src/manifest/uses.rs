@@ -431,7 +431,9 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
     fn errors_give_the_field_and_fix_but_never_a_password() {
         for (text, place, expected) in [
             ("http: [\"https://api.example.com/v1\"]", "1:8: http[0]", "write api.example.com"),
-            ("http: [a, \"*\"]", "1:11: http[1]", "write `*.example.com`"),
+            ("http: [a, \"*a\"]", "1:11: http[1]", "write `*.example.com`"),
+            ("tcp: [\"*:5432\"]", "tcp", "allowed only in `uses.http`"),
+            ("secrets: [{ name: a, hosts: [\"*\"] }]", "secrets", "allowed only in `uses.http`"),
             ("tcp: [db.internal]", "tcp", "write `db.internal:5432`"),
             ("secrets: [token=battery]", "secrets", "`orbweave secret set NAME`"),
             ("secrets: [a, { name: a, hosts: [b] }]", "secrets", "listed twice"),
