@@ -75,6 +75,7 @@ fn a_short_job_goes_before_a_long_one_only_if_that_has_time_to_spare() {
         sky.run_to(25);
         sky.submit("short", SMALL, 1_000);
         sky.expect_result("short", expected);
+        sky.expect_result("long", 80..95);
         sky.finish();
     }
 }
