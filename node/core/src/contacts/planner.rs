@@ -180,7 +180,10 @@ impl Contacts {
         let total_ms = |all: &[Option<Itinerary>]| all.iter().map(wait_ms).fold(0, u64::saturating_add);
         let can_yield = |(index, other): (usize, &&Assignment)| {
             let allowed_ms = wait_ms(&in_turn[index]).max(other.deadline.0.saturating_sub(now.0) / 2);
-            in_front[index].is_some() && wait_ms(&in_front[index]) <= allowed_ms
+            // In turn, the new batch may already make this one late.
+            let was_in_time = other.result_at().is_some_and(|at| at <= other.deadline);
+            let is_harmless = |after: &Itinerary| !was_in_time || after.result_at <= other.deadline;
+            in_front[index].as_ref().is_some_and(is_harmless) && wait_ms(&in_front[index]) <= allowed_ms
         };
         let gain = Duration::from_millis(total_ms(&in_turn).saturating_sub(total_ms(&in_front)));
         if gain <= SLIP_TOLERANCE || !others.iter().enumerate().all(can_yield) {

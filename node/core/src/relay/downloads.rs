@@ -184,8 +184,9 @@ impl Downloads {
             view.contacts.assignment(batch).filter(|assignment| assignment.worker == download.worker)
         };
         let mut by_urgency: Vec<(&BatchRef, &mut Download)> = self.0.iter_mut().collect();
-        by_urgency
-            .sort_by_key(|(batch, download)| assignment_of(batch, download).map_or(Wall(0), |a| a.deadline));
+        by_urgency.sort_by_key(|(batch, download)| {
+            assignment_of(batch, download).map_or(Wall(0), Assignment::queue_key)
+        });
         for (batch, download) in by_urgency {
             let (assignment, is_complete) =
                 (assignment_of(batch, download), download.missing_bytes == Some(0));
