@@ -72,9 +72,10 @@ fn a_short_job_goes_before_a_long_one_only_if_that_has_time_to_spare() {
     for (long_deadline_s, expected) in [(450, 31..40), (115, 80..95)] {
         let mut sky = Sky::new(4, &[&[pass(1, 30, 150)]]);
         sky.submit("long", JobShape { input_bytes: 5_000_000, ..SMALL }, long_deadline_s);
-        sky.run_to(20);
+        sky.run_to(25);
         sky.submit("short", SMALL, 1_000);
         sky.expect_result("short", expected);
+        sky.expect_result("long", 80..95);
         sky.finish();
     }
 }
