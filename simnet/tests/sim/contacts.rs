@@ -1,8 +1,10 @@
 //! Tests of nodes on scheduled links whose passes are configured by the operator.
 
+use crate::satellite_jobs::sky::{Sky, pass};
 use crate::{assert_no_violations, secs};
 use orbweave_core::link_plan::{LinkPlan, PlannedPass};
-use orbweave_simnet::{Cluster, Faults, check};
+use orbweave_scheduler::rank;
+use orbweave_simnet::{Cluster, Faults, World, check};
 use orbweave_state::membership::MemberState;
 
 #[test]
@@ -37,5 +39,30 @@ fn new_passes_are_discovered_after_the_last_known_pass() {
         cluster.run(secs(60));
         assert_eq!(observed_state(&cluster), Some(MemberState::Alive), "seed {seed}");
         assert_no_violations(&cluster);
+    }
+}
+
+fn running_instances(cluster: &Cluster) -> usize {
+    cluster.up().flat_map(|(_, host)| host.instances.values()).filter(|instance| instance.running).count()
+}
+
+#[test]
+fn a_station_waits_for_higher_ranked_placers_when_a_pass_starts() {
+    const STATIONS: usize = 20;
+    for seed in 0..3 {
+        let world = World::new(seed);
+        let id = |station: usize| world.node_key(&format!("node-{station}")).node_id();
+        let mut by_rank: Vec<usize> = (0..STATIONS).collect();
+        by_rank.sort_by_key(|station| rank::rank_of(id(*station), "eye", 0, (0..STATIONS).map(id)));
+        // The first placer and the last four each meet a satellite just after the deployment.
+        let tables = [0, 16, 17, 18, 19].map(|rank| [pass(by_rank[rank], 30, 90)]);
+        let mut sky = Sky::with_stations(seed, STATIONS, &tables.each_ref().map(|table| &table[..]), None);
+        sky.run_to(29);
+        let mut spec = sky.cluster.spec("eye", 1);
+        spec.requires = "tier=orbit".parse().unwrap();
+        sky.cluster.submit(by_rank[0], "eye", &spec);
+        assert!(sky.cluster.until(secs(6), |c| running_instances(c) > 0).is_some(), "{}", sky.story());
+        assert_eq!(sky.cluster.until(secs(15), |c| running_instances(c) != 1), None, "{}", sky.story());
+        assert_no_violations(&sky.cluster);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of jobs on nodes on scheduled links, whose passes are given as tables.
 
-mod sky;
+pub(crate) mod sky;
 
 use crate::{assert_no_violations, secs};
 use orbweave_core::job::outcome::Conclusion;

@@ -120,15 +120,15 @@ impl Node {
         }
     }
 
-    /// Places the vacant slots that a node on scheduled links may take without further delay, because its
-    /// contact is short.
+    /// Retries the vacant slots that a node on scheduled links may take without waiting for their backoff,
+    /// because its contact is short.
     pub(super) fn retry_placement_on(&mut self, node: NodeId) {
         let Some(info) = self.nodes.get(&node) else { return };
         let fits = |name: &WorkloadName| {
             let requires = self.catalogue.workloads().get(name).map(|desired| &desired.spec.requires);
             requires.is_some_and(|requires| !requires.is_empty() && requires.matches(&info.labels))
         };
-        self.placer.retry_now(self.ctx.now.mono, node, fits);
+        self.placer.reset_backoff(self.ctx.now.mono, node, fits);
     }
 
     /// Sends a node on scheduled links the workloads that it was offered. A reconciliation would take longer.

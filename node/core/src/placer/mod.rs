@@ -121,9 +121,12 @@ impl Placer {
         self.vacancies.iter().map(|((name, _), _)| name)
     }
 
-    /// Makes the vacant slots of the selected workloads due, unless an offer is pending, and forgets that
-    /// `node` refused them.
-    pub fn retry_now(&mut self, now: Mono, node: NodeId, is_selected: impl Fn(&WorkloadName) -> bool) {
+    /// Cancels the backoff of the selected workloads' vacant slots, unless an offer is pending, and forgets
+    /// that `node` refused them.
+    ///
+    /// The wait for higher-ranked placers still applies. Without it, several nodes would offer the same slots
+    /// to different candidates, and each candidate would start a replica.
+    pub fn reset_backoff(&mut self, now: Mono, node: NodeId, is_selected: impl Fn(&WorkloadName) -> bool) {
         let selected = self
             .vacancies
             .iter()
@@ -132,7 +135,7 @@ impl Placer {
             self.vacancies.update(&batch, |vacancy| {
                 vacancy.refusals_by_node.remove(&node);
                 vacancy.last_refuser_with_outdated_records = None;
-                (vacancy.next_attempt_at, vacancy.attempt_count) = (now, 0);
+                (vacancy.next_attempt_at, vacancy.attempt_count) = (now.max(vacancy.rank_delay_ends_at), 0);
             });
         }
     }

@@ -99,6 +99,7 @@ impl Placer {
                     let next_at = now + placement_delay(ctx, rank, review.is_isolation_suspected);
                     let known = self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.next_attempt_at) = (slots, next_at);
+                        vacancy.rank_delay_ends_at = next_at;
                     });
                     if known.is_none() {
                         self.vacancies.insert(key, Vacancy::new(slots, next_at));

@@ -15,6 +15,8 @@ pub(crate) struct Vacancy {
     pub(super) slots: SlotRange,
     /// Time of this node's next placement attempt.
     pub(super) next_attempt_at: Mono,
+    /// End of the wait for higher-ranked placers. No attempt is made earlier.
+    pub(super) rank_delay_ends_at: Mono,
     /// ID and recipient of the pending offer.
     pub(super) pending_offer: Option<(u64, NodeId)>,
     /// Whether the pending offer was accepted, so that a claim is expected.
@@ -33,6 +35,7 @@ impl Vacancy {
         Self {
             slots,
             next_attempt_at: next_at,
+            rank_delay_ends_at: next_at,
             pending_offer: None,
             is_offer_accepted: false,
             refusals_by_node: BTreeMap::new(),

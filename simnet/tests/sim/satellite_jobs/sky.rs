@@ -1,4 +1,4 @@
-//! A mesh of four stations and some satellites. Times are seconds since the start of the run.
+//! A mesh of stations, four by default, and some satellites. Times are seconds since the start of the run.
 
 use crate::{assert_no_violations, secs};
 use orbweave_core::contacts::LinkCapacity;
@@ -48,9 +48,19 @@ impl Sky {
     }
 
     pub fn with_budget(seed: u64, tables: &[&[Pass]], pass_bytes_max: Option<u64>) -> Self {
+        Self::with_stations(seed, SAT, tables, pass_bytes_max)
+    }
+
+    /// Like `with_budget`, but the first satellite's host is `stations` instead of [`SAT`].
+    pub fn with_stations(
+        seed: u64,
+        stations: usize,
+        tables: &[&[Pass]],
+        pass_bytes_max: Option<u64>,
+    ) -> Self {
         let world = World::new(seed);
-        let (mut hosts, mut links) = (vec![HostOptions::default(); SAT], BTreeMap::new());
-        for (satellite, table) in (SAT..).zip(tables) {
+        let (mut hosts, mut links) = (vec![HostOptions::default(); stations], BTreeMap::new());
+        for (satellite, table) in (stations..).zip(tables) {
             let planned = |pass: &Pass| PlannedPass {
                 begins: BEGIN + secs(pass.begins),
                 ends: BEGIN + secs(pass.ends),
@@ -80,7 +90,7 @@ impl Sky {
             downlink_bytes_per_s: Some(200_000),
             pass_bytes_max,
         };
-        (SAT..cluster.hosts.len()).for_each(|i| cluster.set_link_capacity(i, capacity));
+        (stations..cluster.hosts.len()).for_each(|i| cluster.set_link_capacity(i, capacity));
         cluster.preload_satellite_records();
         (0..cluster.hosts.len()).for_each(|i| cluster.join(i));
         cluster.run(secs(20));
