@@ -1,15 +1,18 @@
-//! Tests `orbweave new` and `orbweave build`. The real toolchains run only by night.
+//! Tests `orbweave new` and `orbweave build`. The real toolchains run only by night, also under `dev`.
 
 use crate::support::{
-    CommandOutput, Mesh, ORBWEAVE, acquire_permit, http_put, http_request, http_with_method, is_nightly,
+    CommandOutput, Mesh, ORBWEAVE, acquire_all_permits, http_put, http_request, http_with_method, is_nightly,
     secs, wait_for,
 };
 use orbweave_input::manifest::{ManifestFile, read_jobs};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use tokio::process::Command;
+use std::time::Instant;
+use tokio::process::{Child, Command};
 
 const LANGUAGES: [&str; 4] = ["rust", "python", "javascript", "typescript"];
 
@@ -41,6 +44,10 @@ async fn run(command: &mut Command) -> CommandOutput {
 async fn create(root: &Path, name: &str, language: &str, template: &str) -> PathBuf {
     run(&mut command(root, ORBWEAVE, &["new", name, "--lang", language, "--template", template])).await.ok();
     root.join(name)
+}
+
+fn interrupt(child: &Child) {
+    kill_process(Pid::from_raw(child.id().unwrap().try_into().unwrap()).unwrap(), Signal::INT).unwrap();
 }
 
 fn write_script(path: &Path, body: &str) {
@@ -148,8 +155,7 @@ async fn interrupted_build_ends_the_children_of_the_toolchain() {
     let mut build = build_with_fake_cargo(&project, "sleep 300 & touch started; wait");
     let child = build.stderr(Stdio::piped()).spawn().unwrap();
     wait_for("the compiler", secs(60), async || project.join("started").exists().then_some(())).await;
-    let pid = rustix::process::Pid::from_raw(child.id().unwrap().try_into().unwrap()).unwrap();
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    interrupt(&child);
     // Standard error stays open while `sleep` runs.
     let output = tokio::time::timeout(secs(60), child.wait_with_output()).await.unwrap().unwrap();
     assert_eq!(output.status.code(), Some(130));
@@ -173,23 +179,77 @@ fn examples_have_current_copies_of_the_wit_packages_and_pinned_tools() {
     }
 }
 
-/// Creates, builds, tests and runs each template of a language, as its README says.
-async fn check_templates(language: &str, test: &[&str]) {
+/// Runs a new HTTP project with `dev`, saves a syntax error, and changes the greeting to "Hello, mesh!". Prints
+/// the time from saving that change to the new response.
+async fn develop(project: &Path, language: &str, source: &str) {
+    let log_path = project.with_file_name("dev.log");
+    let log_file = fs::File::create(&log_path).unwrap();
+    let log = || String::from_utf8_lossy(&fs::read(&log_path).unwrap()).into_owned();
+    let mut dev = command(project, ORBWEAVE, &["dev"]);
+    // A cache from an earlier run would hide the node's compilation.
+    dev.envs(rust_toolchain()).env("ORBWEAVE_CACHE", project.with_file_name("dev-cache"));
+    let mut dev = dev.stdout(log_file.try_clone().unwrap()).stderr(log_file).spawn().unwrap();
+    let url = wait_for("the address of `dev`", secs(90), async || {
+        assert!(dev.try_wait().unwrap().is_none(), "{}", log());
+        Some(log().split_once("Serving on ")?.1.split_once('\n')?.0.to_owned())
+    })
+    .await;
+    // A request waits for the build, which can take longer than `http_request` allows.
+    let expect = async |path: &str, flags: &[&str], expected: &str| {
+        let mut curl = command(project, "curl", &["-sSi", "--noproxy", "*", "--max-time", "1500"]);
+        let CommandOutput { stdout, stderr, .. } = run(curl.args(flags).arg(format!("{url}{path}"))).await;
+        assert!(stdout.contains(expected), "expected {expected:?}: {stdout}{stderr}\n{}", log());
+    };
+    expect("/", &[], "Hello, world!").await;
+    expect("/notes/a", &["-X", "PUT", "-d", "buy milk"], "HTTP/1.1 204").await;
+
+    let (file, printed) = (project.join("src").join(source), log().len());
+    let original = fs::read_to_string(&file).unwrap();
+    fs::write(&file, format!("{original}oops ((\n")).unwrap();
+    expect("/", &[], "orbweave-error: build-failed").await;
+    assert!(log()[printed..].replace(&format!("{source} changed"), "").contains(source), "{}", log());
+
+    let saved_at = Instant::now();
+    fs::write(&file, original.replace("Hello, world", "Hello, mesh")).unwrap();
+    expect("/", &[], "Hello, mesh!").await;
+    let total = saved_at.elapsed().as_secs_f64();
+    expect("/notes/a", &[], "buy milk").await;
+
+    interrupt(&dev);
+    assert!(tokio::time::timeout(secs(60), dev.wait()).await.unwrap().unwrap().success(), "{}", log());
+    let log = log();
+    let is_other_change = |line: &str| line.ends_with(" changed") && !line.contains(source);
+    assert!(!log.lines().any(is_other_change), "the toolchain's own files restarted the build:\n{log}");
+    let toolchain = log.rsplit_once("after the change (toolchain: ").expect(&log).1.split_once(')').unwrap().0;
+    let line = format!("{language}: {total:.2} s from saving to the new response; toolchain: {toolchain}\n");
+    // Unlike `eprintln!`, this bypasses the harness's capture.
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
+}
+
+/// Creates, builds, tests and runs each template of a language, as its README says. `source` is the file with
+/// the application, and `test` the command that tests it.
+async fn check_templates(language: &str, source: &str, test: &[&str]) {
     if !is_nightly() {
         return;
     }
-    let _permit = acquire_permit().await;
+    // Other meshes and builds would distort the times.
+    let _permits = acquire_all_permits().await;
     let mesh = Mesh::start(&[("a", &[])]).await;
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+    assert!(!mesh.root.path().starts_with(checkout), "set TMPDIR to a directory outside the checkout");
     let node = &mesh.nodes[0];
     let build = async |template: &str| {
         let project = create(mesh.root.path(), template, language, template).await;
+        if template == "http" {
+            develop(&project, language, source).await;
+        }
         run(command(&project, ORBWEAVE, &["build"]).envs(rust_toolchain())).await.ok();
         run(&mut command(&project, "env", test)).await.ok();
         project.join("orbweave.yaml").to_str().unwrap().to_owned()
     };
 
     node.run(&["deploy", "-f", &build("http").await, "--wait", "--timeout=10m"]).await.ok();
-    assert_eq!(node.wait_for_response("http.mesh", secs(60)).await.trim_end(), "Hello, world!");
+    assert_eq!(node.wait_for_response("http.mesh", secs(60)).await.trim_end(), "Hello, mesh!");
     let (at, note) = (node.ingress(), "é".repeat(100_000));
     assert_eq!(http_request(at, "http.mesh", "/notes/a", "").await.unwrap().status, 404);
     assert_eq!(http_put(at, "http.mesh", "/notes/a", note.clone().into()).await.unwrap().status, 204);
@@ -213,20 +273,21 @@ async fn check_templates(language: &str, test: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rust_templates_run() {
-    check_templates("rust", &["cargo", "test", "--locked"]).await;
+    check_templates("rust", "app.rs", &["cargo", "test", "--locked"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_templates_run() {
-    check_templates("python", &["target/venv/bin/python", "-m", "unittest", "discover", "src"]).await;
+    let test = ["target/venv/bin/python", "-m", "unittest", "discover", "src"];
+    check_templates("python", "app.py", &test).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn javascript_templates_run() {
-    check_templates("javascript", &["npm", "test"]).await;
+    check_templates("javascript", "app.js", &["npm", "test"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn typescript_templates_run() {
-    check_templates("typescript", &["npm", "test"]).await;
+    check_templates("typescript", "app.ts", &["npm", "test"]).await;
 }

@@ -71,7 +71,9 @@ async fn run_steps(steps: Vec<(&str, &str)>, language: &str) {
     let output = tokio::time::timeout(secs(1_800), output).await.unwrap().unwrap();
 
     let stdout = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    let dev_log = std::fs::read_to_string(root.join("tutorial/dev.log")).unwrap_or_default();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{language}: {stdout}\n{stderr}\n{dev_log}");
     assert_eq!(stdout.matches(SEPARATOR).count(), steps.len());
     for (printed, (commands, expected)) in stdout.split(SEPARATOR).skip(1).zip(steps) {
         assert!(printed.trim_end().ends_with(expected.trim_end()), "{commands}\nprinted {printed}");
