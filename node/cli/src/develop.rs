@@ -14,8 +14,9 @@ use crate::args::develop::DevArgs;
 use crate::args::{LogsArgs, OutputArg};
 use crate::logs::follow;
 use crate::output::{self, Format, TextColour, failure, hints};
+use crate::project::OutputTail;
 use deployment::Deployment;
-use front::{Front, Outcome};
+use front::{BuildError, Front, Outcome};
 use node::TemporaryNode;
 use orbweave_api::Client;
 use orbweave_core::workload::Route;
@@ -105,30 +106,30 @@ impl Builder {
                 output::note(&format!("{} changed", output::sanitise_for_terminal(&path.to_string_lossy())));
             }
             self.deployment.cancel_jobs().await;
-            if let Err(error) = self.apply(&change).await {
+            let mut toolchain_output = String::new();
+            if let Err(error) = self.apply(&change, &mut toolchain_output).await {
                 failure::report_failure(&error);
                 output::note("Waiting for a change");
                 let fix = error.way_out().map(|fix| format!("\n  fix: {}", hints::with_dir_flag(fix)));
-                let (message, fix) = (error.message(), fix.unwrap_or_default());
-                let text =
-                    format!("error: {message}{fix}\nThe terminal of `orbweave dev` has the full output.");
-                self.publish(&change, Err(text));
+                let summary = format!("error: {}{}", error.message(), fix.unwrap_or_default());
+                self.publish(&change, Err(BuildError { toolchain_output, summary }));
             }
             self.watcher.changed_since(&change).await;
         }
     }
 
-    /// Builds the project and runs it. Returns early, without an outcome, if the files change again.
-    async fn apply(&mut self, change: &Change) -> Result<(), Failure> {
+    /// Builds the project and runs it. Returns early, without an outcome, if the files change again. If the
+    /// toolchain fails, sets `toolchain_output` to the end of its output.
+    async fn apply(&mut self, change: &Change, toolchain_output: &mut String) -> Result<(), Failure> {
         let watcher = Arc::clone(&self.watcher);
         let source = Source::open(&self.dir)?;
         // The watcher cannot report that there are too many files.
         source.files()?;
         let mut toolchain = String::new();
         if let Ok(project) = &source.project {
-            let Some(time) = unless_changed(&watcher, change, project.build(self.is_debug)).await? else {
-                return Ok(());
-            };
+            let tail = OutputTail::default();
+            let built = unless_changed(&watcher, change, tail.record(project.build(self.is_debug))).await;
+            let Some(time) = built.inspect_err(|_| *toolchain_output = tail.text())? else { return Ok(()) };
             toolchain = format!(" (toolchain: {:.2} s)", time.as_secs_f64());
         }
         let report = |paint, state: &str, suffix: &str| {
@@ -164,7 +165,7 @@ impl Builder {
         Ok(())
     }
 
-    fn publish(&self, change: &Change, routes: Result<Vec<Route>, String>) {
+    fn publish(&self, change: &Change, routes: Result<Vec<Route>, BuildError>) {
         self.outcomes.send_replace(Outcome { change: change.number, routes });
     }
 }

@@ -2,12 +2,14 @@
 
 mod javascript;
 mod new;
+mod output_tail;
 mod python;
 mod rust;
 mod templates;
 mod tools;
 
 pub(crate) use new::run_new;
+pub(crate) use output_tail::OutputTail;
 
 use crate::args::project::BuildArgs;
 use crate::output;

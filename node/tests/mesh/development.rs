@@ -162,7 +162,7 @@ async fn a_revision_that_does_not_start_is_not_replaced_by_the_previous_one() {
 /// Stands in for Cargo. The "source" is the path of a component, or a word that selects a failure.
 const CARGO_SCRIPT: &str = r#"case $(cat source) in
     slow) echo "compiling as process $$" >&2; exec sleep 600 ;;
-    wrong) echo "error: expected a component" >&2; exit 1 ;;
+    wrong) seq -f 'warning %g' 9000 >&2; printf '\033[1;31merror\033[0m: expected a component\r\n' >&2; exit 1 ;;
     *) echo unchanged > Cargo.lock; echo "{\"filenames\":[\"$(cat source)\"]}" ;;
 esac"#;
 
@@ -194,7 +194,14 @@ async fn a_change_restarts_the_build_and_requests_wait_for_it() {
 
     dev.write("source", "wrong");
     let failed = dev.get("/").await;
-    assert!(failed.status == 500 && failed.text().contains("cargo failed"), "{}", failed.text());
+    assert_eq!((failed.status.as_u16(), failed.header("content-type")), (500, "text/plain; charset=utf-8"));
+    let text = failed.text();
+    assert!(text.contains("warning 9000\nerror: expected a component\nerror: cargo failed"), "{text}");
+    assert!(text.len() < 17 << 10 && text.contains("the earlier output)\nwarning "), "{text}");
+    assert!(dev.output().contains("warning 1\n"), "the terminal has all output");
+    let address = dev.line_after("Serving on http://").await.parse().unwrap();
+    let text = http_request(address, "other.example", "/", "").await.unwrap().text();
+    assert!(text.starts_with("error: cargo failed"), "{text}");
     dev.stop(Signal::TERM).await;
 }
 

@@ -29,8 +29,17 @@ type Body = Either<Incoming, Full<Bytes>>;
 pub(super) struct Outcome {
     /// The number of the change that was built, or 0 before the first build.
     pub change: u64,
-    /// The routes that serve it, or the error's text.
-    pub routes: Result<Vec<Route>, String>,
+    /// The routes that serve it, or the error.
+    pub routes: Result<Vec<Route>, BuildError>,
+}
+
+/// The reason why a state of the project's files was not built or deployed.
+#[derive(Clone)]
+pub(super) struct BuildError {
+    /// The last lines that the toolchain printed, if it failed.
+    pub toolchain_output: String,
+    /// The error and its fix.
+    pub summary: String,
 }
 
 /// The server's shared state.
@@ -74,7 +83,15 @@ impl Front {
             Err(_) => {
                 error_response(StatusCode::SERVICE_UNAVAILABLE, "stopping", "`orbweave dev` is stopping")
             }
-            Ok(Err(text)) => error_response(StatusCode::INTERNAL_SERVER_ERROR, "build-failed", &text),
+            Ok(Err(BuildError { toolchain_output, summary })) => {
+                // The output quotes source code, which a web page must not read by pointing its own name here.
+                let text = if requested_authority(&request).is_none_or(|given| is_local_host(given.host())) {
+                    format!("{toolchain_output}{summary}")
+                } else {
+                    format!("{summary}\nThe terminal of `orbweave dev` has the full output.")
+                };
+                error_response(StatusCode::INTERNAL_SERVER_ERROR, "build-failed", &text)
+            }
             Ok(Ok(routes)) if routes.is_empty() => {
                 error_response(StatusCode::NOT_FOUND, "no-route", "orbweave.yaml has no `route`")
             }
@@ -90,8 +107,7 @@ impl Front {
         mut request: Request<Incoming>,
         routes: &[Route],
     ) -> Result<Response<Body>, Box<dyn Error + Send + Sync>> {
-        let given =
-            request.headers().get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
+        let given = requested_authority(&request);
         // Other names are left alone, so that a web page cannot reach a route by pointing its own name here.
         let is_local = given.as_ref().is_none_or(|given| is_local_host(given.host()));
         let host = host_for_path(routes, request.uri().path()).filter(|_| is_local);
@@ -116,6 +132,10 @@ impl Front {
         }
         Ok(response.map(Either::Left))
     }
+}
+
+fn requested_authority(request: &Request<Incoming>) -> Option<Authority> {
+    request.headers().get(HOST)?.to_str().ok()?.parse().ok()
 }
 
 fn is_local_host(host: &str) -> bool {
