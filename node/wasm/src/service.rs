@@ -153,6 +153,13 @@ impl Service {
         self.state.instance_pool.idle_count()
     }
 
+    /// Returns whether every call gets a fresh instance although the workload requests reuse, because the
+    /// component does not survive reuse.
+    #[doc(hidden)]
+    pub fn has_reuse_failed(&self) -> bool {
+        self.state.has_reuse_failed()
+    }
+
     /// Returns the component's exports.
     pub fn exports(&self) -> &Exports {
         &self.state.export_table.exports

@@ -1,7 +1,8 @@
-//! The health checks of the ingress: its certificates and its limit on connections.
+//! The health checks of the ingress: its certificates, its limit on connections, and its local replicas.
 
 use orbweave_api::finding::{Finding, format_names};
 use orbweave_ingress::tls::CertificateReport;
+use orbweave_model::WorkloadName;
 use std::time::SystemTime;
 
 const CERTIFICATE_FINDING_CODE: &str = "tls-certificate";
@@ -34,5 +35,17 @@ pub fn connection_limit_finding(connections_max: usize) -> Finding {
         ),
         "spread the clients over more nodes; if the node's hard limit on open files is below 16384, raise it \
          (ulimit -Hn, or LimitNOFILE in a systemd unit)",
+    )
+}
+
+/// Reports a workload whose replica on this node has fallen back from reuse to fresh instances.
+pub fn failed_reuse_finding(workload: &WorkloadName) -> Finding {
+    Finding::warning(
+        "reuse-failed",
+        format!("{workload} does not survive reuse, so on this node every call gets a fresh instance"),
+        format!(
+            "find the cause with `orbweave logs {workload}` and deploy a fixed component, or remove `reuse` \
+             from the manifest"
+        ),
     )
 }

@@ -60,7 +60,8 @@ impl IngressHandle {
         let reports = self.0.certificates.iter().flat_map(|certificates| certificates.reports());
         let certificates = reports.map(|report| findings::certificate_finding(&report, SystemTime::now()));
         let limit = self.traffic().reached_connection_limit().map(findings::connection_limit_finding);
-        certificates.chain(limit).collect()
+        let workloads = self.0.local_replicas.workloads_with_failed_reuse();
+        certificates.chain(limit).chain(workloads.iter().map(findings::failed_reuse_finding)).collect()
     }
 }
 

@@ -4,7 +4,7 @@ use arc_swap::ArcSwap;
 use orbweave_ingress::Traffic;
 use orbweave_model::{InstanceId, WorkloadName};
 use orbweave_wasm::Service;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -51,6 +51,13 @@ impl LocalReplicaRegistry {
     pub fn exported_functions(&self, workload: &WorkloadName) -> Vec<String> {
         let service = self.select_local_replica(workload);
         service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
+    }
+
+    /// Returns the workloads of which a replica on this node has fallen back from reuse to fresh instances.
+    pub fn workloads_with_failed_reuse(&self) -> BTreeSet<WorkloadName> {
+        let services = self.0.replicas_by_slot.load();
+        let failed = services.iter().filter(|(_, (_, service))| service.has_reuse_failed());
+        failed.map(|((workload, _), _)| workload.clone()).collect()
     }
 
     /// Registers a replica that has started on this node, so that it receives calls.

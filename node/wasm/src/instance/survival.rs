@@ -71,6 +71,14 @@ impl ReuseSurvival {
     }
 }
 
+impl ServiceState {
+    /// Returns whether the workload requests reuse, but the service has fallen back to fresh instances.
+    pub(crate) fn has_reuse_failed(&self) -> bool {
+        self.instance_pool.survival.has_fallen_back()
+            && self.providers.reuse.as_ref().is_some_and(|policy| policy.current().is_some())
+    }
+}
+
 /// The record of one instance's calls.
 #[derive(Clone, Copy, Default)]
 pub(super) struct InstanceHistory {

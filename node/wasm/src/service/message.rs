@@ -78,8 +78,8 @@ async fn run_handler(
         Ok(outcome) => outcome,
         Err(error) => return Err(lease.fail(&error)),
     };
-    let is_handled = matches!(outcome, DeliveryOutcome::Handled);
-    lease.release(if is_handled { CallEnd::Returned } else { CallEnd::ReportedError });
+    // An error result is the handler's verdict on the message, and is no evidence against reuse.
+    lease.release(CallEnd::Returned);
     let truncate = |reason: String| truncate_text(&reason, limit::TRAP_TEXT_BYTES_MAX);
     match outcome {
         DeliveryOutcome::Handled => Ok(()),
