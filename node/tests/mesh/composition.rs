@@ -225,7 +225,8 @@ async fn update_that_does_not_fit_changes_nothing_and_one_that_fails_is_rolled_b
         (instance (export "greet" (func (param "name" string) (result string)))))"#;
     let needy = write_component(node, "needy", &open_middleware(import));
     let error = update_guard(node, &needy, "2", &[]).await.failed();
-    assert!(error.contains("plain: the new part needs orbweave:examples/greeter"), "{error}");
+    let expected = "plain: with the new part: the component cannot start because it imports orbweave:examples";
+    assert!(error.contains(expected), "{error}");
     assert_eq!(guard_users(node).await, ["linked 1 current", "plain 1 current"]);
     let others = update_guard(node, &needy, "2", &["--except", "plain", "--wait", "-o", "json"]).await;
     assert_eq!(outcomes(others), ["updated"]);
@@ -241,6 +242,52 @@ async fn update_that_does_not_fit_changes_nothing_and_one_that_fails_is_rolled_b
     assert_eq!(status_of(node, "plain", "/.env").await, 403);
     wait_until_settled(node, "plain").await;
     assert_eq!(guard_users(node).await, ["plain 4 current"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn update_accepts_the_same_imports_as_deploy() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mesh.nodes[0];
+    let (audit, http) = ("test:audit/log@0.1.0", "wasi:http/outgoing-handler@0.2.0");
+    let files = "wasi:filesystem/preopens@0.2.0";
+    let link = |import: &str| format!("links: [{{ import: \"{import}\", workload: audit }}]");
+    // The workload's settings, the old and the new import of the part, and the error.
+    let cases = [
+        (link("test:audit/log"), audit, "test:audit/log@0.1.1", None),
+        (link(audit), audit, "test:audit/log@0.1.1", Some("`links` is set")),
+        ("stubUnknownImports: true".into(), audit, "test:other/api@1.0.0", None),
+        ("stubUnknownImports: true".into(), audit, "wasi:keyvalue/store@0.2.0-draft2", None),
+        ("uses: { http: [audit.mesh] }".into(), http, files, Some("`uses.http` is set")),
+        ("uses: { files: { /page: page } }".into(), files, http, Some("`uses.files` is set")),
+    ];
+    std::fs::write(node.dir.path().join("page"), "bundled").unwrap();
+    let main = write_component(node, "main", &digit_appender(None, "test:digits/api@1.0.0", 1));
+    let part = |interface: &str| {
+        let import = format!(r#"(component (import "{interface}" (instance (export "get" (func (result u32)))))"#);
+        let text = digit_appender(Some("test:digits/api@1.0.0"), "test:digits/api@1.0.0", 2);
+        write_component(node, "guard", &text.replacen("(component", &import, 1))
+    };
+    for (index, (settings, old, new, expected)) in cases.into_iter().enumerate() {
+        let name = format!("app{index}");
+        let service = |guard: &str| {
+            let middleware = format!("[{{ name: guard, version: 1, component: {guard} }}]");
+            let spec = format!("compose: {{ middleware: {middleware} }}\n{settings}");
+            manifest(&name, "greeter", &spec).replace(&guest("greeter"), &main)
+        };
+        submit(node, &service(&part(old))).await.ok();
+        let guard = part(new);
+        let updated = update_guard(node, &guard, "2", &["--only", &name, "--dry-run"]).await;
+        let deployed = submit(node, &service(&guard)).await;
+        match expected {
+            None => drop((updated.ok(), deployed.ok())),
+            Some(expected) => {
+                let error = updated.failed();
+                assert!(error.contains(expected), "{error}");
+                deployed.failed();
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

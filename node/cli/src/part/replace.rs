@@ -1,6 +1,7 @@
 //! Builds a workload's next generation, in which one part is replaced.
 
 use super::users::User;
+use crate::client::workloads::fetch_workload_options;
 use crate::output;
 use crate::signing::parts::{ListedPart, PartList};
 use crate::signing::{self, DEPLOY_RELEASE_VALIDITY};
@@ -16,7 +17,6 @@ use orbweave_input::component::{fit, interfaces, unmet};
 use orbweave_model::uses::EXTENSIONS_LABEL;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_trust::{Release, SecretKey, Strict};
-use orbweave_wasm::{Lacking, UnmetImport, unmet_imports};
 use std::path::Path;
 
 /// The new part, and everything that is needed to put it into workloads.
@@ -72,6 +72,10 @@ impl Replacement {
 
         let before = download(client, name, statement.blake3).await?;
         let after = self.recompose(&before)?;
+        let options = fetch_workload_options(client, name).await?;
+        fit::check_replacement(name, (&base, &options), &before, &after).map_err(|failure| {
+            failure.about("with the new part").fix("deploy a manifest whose settings fit the new part")
+        })?;
         let mut replaced = list.replaced.clone();
         replaced.push(old.hash);
         replaced.retain(|hash| *hash != self.identity.hash);
@@ -108,7 +112,7 @@ impl Replacement {
         Ok(Some((spec, after)))
     }
 
-    /// Replaces the part in a composed component. Fails if it does less than the old part, or needs more.
+    /// Replaces the part in a composed component. Fails if it does less than the old part.
     fn recompose(&self, before: &Bytes) -> Result<Bytes, Failure> {
         let mut assembly = Assembly::open(before)?;
         for (_, part) in assembly.parts.iter_mut().filter(|(_, part)| part.name == self.part.name) {
@@ -124,24 +128,7 @@ impl Replacement {
             return Err(Failure::new(format!("the old part provides {lost}, but the new part does not"))
                 .fix("if that is intended, deploy its manifest with the new part"));
         }
-        check_imports(before, &after)?;
         Ok(after)
-    }
-}
-
-/// Fails if `after` has an import that the manifest of `before` does not grant. A manifest grants exactly the
-/// capabilities that its component imports.
-fn check_imports(before: &[u8], after: &[u8]) -> Result<(), Failure> {
-    let granted = unmet_imports(before).map_err(Failure::new)?;
-    let is_granted = |new: &UnmetImport| {
-        let is_capability =
-            matches!(new.lacks, Lacking::Config | Lacking::Data | Lacking::Containers | Lacking::Topics);
-        granted.iter().any(|old| old.name == new.name || (is_capability && old.lacks == new.lacks))
-    };
-    match unmet_imports(after).map_err(Failure::new)?.iter().find(|import| !is_granted(import)) {
-        None => Ok(()),
-        Some(import) => Err(Failure::new(format!("the new part needs {import}"))
-            .fix("deploy its manifest with the new part, and with the settings that the import needs")),
     }
 }
 

@@ -1,11 +1,16 @@
 //! Checks that a component is compatible with its manifest.
 
+mod deployed;
+
+pub use deployed::check_replacement;
+
 use super::Component;
 use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
 use super::unmet::{self, Role};
 use crate::manifest::{ManifestFile, Messages, Uses};
 use orbweave_failure::Failure;
-use orbweave_model::{LabelError, Selector};
+use orbweave_model::uses::Uses as RecordedUses;
+use orbweave_model::{LabelError, Selector, WorkloadName};
 use orbweave_wasm::Lacking;
 use std::path::Path;
 
@@ -89,14 +94,9 @@ pub fn check(
     let mut granted = granted(&spec.uses);
     granted.extend((!spec.messages.is_empty()).then_some(Lacking::Topics));
     let role = Role::Service { links: &links, exclusive };
-    if file.extensions().stub_unknown_imports {
-        for note in unmet::describe_stubs(component, role, &granted)? {
-            crate::words::note(&format!("{}: {note}", file.manifest.metadata.name));
-        }
-    } else {
-        unmet::check_granted(component, role, &granted)
-            .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
-    }
+    let stubs = file.extensions().stub_unknown_imports;
+    check_imports(component, &file.manifest.metadata.name, role, &granted, stubs)
+        .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
     if exclusive && spec.uses.keyvalue.contains_key("default") {
         return Err(Failure::new(format!(
             "{manifest}: spec.uses.keyvalue names the store `default`, which is reserved for an exclusive \
@@ -116,13 +116,34 @@ pub fn check(
     }
 }
 
+/// Fails if an import is not satisfied. With `stubs`, prints notes on such imports instead.
+fn check_imports(
+    component: &Component,
+    workload: &WorkloadName,
+    role: Role<'_>,
+    granted: &[Lacking],
+    stubs: bool,
+) -> Result<(), Failure> {
+    if !stubs {
+        return unmet::check_granted(component, role, granted);
+    }
+    for note in unmet::describe_stubs(component, role, granted)? {
+        crate::words::note(&format!("{workload}: {note}"));
+    }
+    Ok(())
+}
+
 /// Returns the capabilities that a manifest's `uses` section grants, such as stores or configuration. Each
 /// capability is identified by its [`Lacking`] variant.
 pub fn granted(uses: &Uses) -> Vec<Lacking> {
+    granted_capabilities(&uses.as_agreed().unwrap_or_default())
+}
+
+fn granted_capabilities(uses: &RecordedUses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
-        (uses.keyvalue.is_empty(), Lacking::Data),
-        (uses.blobstore.is_empty(), Lacking::Containers),
+        (uses.stores.is_empty(), Lacking::Data),
+        (uses.containers.is_empty(), Lacking::Containers),
     ];
     granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, capability)| capability).collect()
 }
@@ -157,25 +178,44 @@ pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
             .fix(format!("add `http: [\"{host}\"]`")));
         }
     }
-    let granted: [(&str, bool, &[&str]); 7] = [
-        ("secrets", uses.secrets.values().all(|secret| !secret.hosts.is_empty()), CONFIG_INTERFACES),
-        ("config", uses.config.is_empty(), CONFIG_INTERFACES),
-        ("http", uses.http.is_empty(), &["wasi:http/outgoing-handler", "wasi:http/client"]),
-        ("tcp", uses.tcp.is_empty(), &["wasi:sockets/tcp", "wasi:sockets/types"]),
-        ("keyvalue", uses.keyvalue.is_empty(), KEYVALUE_INTERFACES),
-        ("blobstore", uses.blobstore.is_empty(), &["wasi:blobstore/blobstore"]),
-        ("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
-    ];
-    let is_unused = |(_, is_empty, imports): &&(&str, bool, &[&str])| {
-        !is_empty && !imports.iter().any(|import| interfaces.imports(import))
-    };
-    match granted.iter().find(is_unused) {
+    let fields = UsesField::all(&uses.as_agreed().unwrap_or_default());
+    match fields.iter().find(|field| field.is_set && !field.is_imported(interfaces)) {
         None => Ok(()),
-        Some((field, _, imports)) => Err(Failure::new(format!(
-            "`uses.{field}` is set, but the component does not import {}",
+        Some(UsesField { name, imports, .. }) => Err(Failure::new(format!(
+            "`uses.{name}` is set, but the component does not import {}",
             imports[0]
         ))
         .fix("remove that field, or build a component that uses it")),
+    }
+}
+
+/// A field of `uses`, and the interfaces through which a component uses it.
+struct UsesField {
+    name: &'static str,
+    is_set: bool,
+    imports: &'static [&'static str],
+}
+
+impl UsesField {
+    fn all(uses: &RecordedUses) -> [Self; 7] {
+        let field = |name, is_empty: bool, imports: &'static [&'static str]| Self {
+            name,
+            is_set: !is_empty,
+            imports,
+        };
+        [
+            field("secrets", uses.secrets.values().all(|secret| !secret.hosts.is_empty()), CONFIG_INTERFACES),
+            field("config", uses.config.is_empty(), CONFIG_INTERFACES),
+            field("http", uses.http.is_empty(), &["wasi:http/outgoing-handler", "wasi:http/client"]),
+            field("tcp", uses.tcp.is_empty(), &["wasi:sockets/tcp", "wasi:sockets/types"]),
+            field("keyvalue", uses.stores.is_empty(), KEYVALUE_INTERFACES),
+            field("blobstore", uses.containers.is_empty(), &["wasi:blobstore/blobstore"]),
+            field("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
+        ]
+    }
+
+    fn is_imported(&self, interfaces: &Interfaces) -> bool {
+        self.imports.iter().any(|import| interfaces.imports(import))
     }
 }
 
