@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::event::{Event, EventKind};
 use crate::io::{ExecutorEvent, Output, PROGRAM_ENDED_PREFIX, Start};
 use crate::workload::resources_per_replica;
-use orbweave_model::{Hash, InstanceId, Mono};
+use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;
 use std::time::Duration;
@@ -26,6 +26,16 @@ const OUT_OF_CONTACT_RETRY_DELAY: Duration = Duration::from_secs(15);
 const START_FAILURES_MAX: u32 = 3;
 /// The reason reported when a leaving node stops its slots.
 const REASON_NODE_LEAVING: &str = "this node is leaving";
+
+/// A period in which this node refuses the slots of a workload that failed here.
+#[derive(Debug)]
+pub(super) struct WorkloadBackoff {
+    /// Number of slots that were released because of the failures.
+    release_count: u32,
+    pub(super) until: Mono,
+    /// The workload's latest revision at the time, if a failed start caused the backoff.
+    revision_hash: Option<Hash>,
+}
 
 impl Agent {
     /// Carries out the action that was decided for a slot: runs, keeps, suspends or releases it.
@@ -64,8 +74,12 @@ impl Agent {
         let Ok(release) = wanted.release else { return };
         let (run_key, generation, statement) = (wanted.revision_hash, wanted.generation, release.statement());
         let Some(slot) = self.slots.get_mut(key) else { return };
-        // A new generation may fix a program, so it does not wait for the backoff.
-        if slot.last_attempted_generation != generation && slot.program_exits.take().is_some() {
+        // A new revision may fix the failure, so it does not wait for the backoff. For a program that keeps
+        // exiting, so may new options.
+        let had_exits = slot.last_attempted_generation != generation && slot.program_exits.take().is_some();
+        let is_new_revision = generation > slot.last_attempted_generation
+            && slot.last_attempted_revision.is_some_and(|attempted| attempted != run_key);
+        if had_exits || is_new_revision {
             slot.retry_at = None;
         }
         // Do not restart the instance for a generation that does not affect it.
@@ -84,6 +98,7 @@ impl Agent {
         if slot.last_attempted_generation != generation {
             (slot.last_attempted_generation, slot.consecutive_failures) = (generation, 0);
         }
+        slot.last_attempted_revision = Some(run_key);
         self.started_instance_count += 1;
         ctx.is_node_state_entry_dirty = true;
         slot.next_instance = Some(Box::new(Instance {
@@ -300,6 +315,19 @@ impl Agent {
             self.next_slot_deadline = self.next_slot_deadline.min(retry_at);
         } else {
             self.release_slot_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
+            if let Some(backoff) = self.backoff_by_workload.get_mut(&key.0) {
+                backoff.revision_hash = catalogue.workloads().get(&key.0).map(|desired| desired.revision_hash);
+            }
+        }
+    }
+
+    /// Ends the backoff that failed starts have caused, if the workload has a new revision since then.
+    pub(super) fn end_backoff_of_replaced_revision(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
+        let Some(failed) = self.backoff_by_workload.get(name).and_then(|backoff| backoff.revision_hash) else {
+            return;
+        };
+        if catalogue.workloads().get(name).is_some_and(|desired| desired.revision_hash != failed) {
+            self.backoff_by_workload.remove(name);
         }
     }
 
@@ -309,10 +337,12 @@ impl Agent {
         let before = self
             .backoff_by_workload
             .get(&key.0)
-            .filter(|(_, until)| *until + START_RETRY_BACKOFF.max_delay > now);
-        let times = before.map_or(0, |(times, _)| *times);
+            .filter(|backoff| backoff.until + START_RETRY_BACKOFF.max_delay > now);
+        let times = before.map_or(0, |backoff| backoff.release_count);
         let pause = START_RETRY_BACKOFF.delay_after_failures(times.saturating_add(4));
-        self.backoff_by_workload.insert(key.0.clone(), (times.saturating_add(1), now + pause));
+        let backoff =
+            WorkloadBackoff { release_count: times.saturating_add(1), until: now + pause, revision_hash: None };
+        self.backoff_by_workload.insert(key.0.clone(), backoff);
         self.release_slot(ctx, key, EventKind::ClaimReleased, why);
     }
 
@@ -417,7 +447,7 @@ impl Agent {
 
     /// Computes the next slot deadline, and removes expired backoff entries.
     pub fn update_next_deadline(&mut self, now: Mono) {
-        self.backoff_by_workload.retain(|_, (_, until)| *until + START_RETRY_BACKOFF.max_delay > now);
+        self.backoff_by_workload.retain(|_, backoff| backoff.until + START_RETRY_BACKOFF.max_delay > now);
         let next = self.slots.values().filter_map(AssignedSlot::next_deadline);
         self.next_slot_deadline = next.min().unwrap_or(Mono(u64::MAX));
     }

@@ -45,9 +45,8 @@ pub(crate) struct Agent {
     next_slot_deadline: Mono,
     /// Number of instances that this node has started, across restarts. Used to assign unique instance IDs.
     started_instance_count: u64,
-    /// For each workload that failed on this node: how often its failures caused a slot to be released, and
-    /// the end of the backoff. During the backoff, this node refuses the workload's slots.
-    backoff_by_workload: BTreeMap<WorkloadName, (u32, Mono)>,
+    /// The backoff of each workload that failed on this node.
+    backoff_by_workload: BTreeMap<WorkloadName, instances::WorkloadBackoff>,
     /// Components being fetched for slots, each with the workload that needs it.
     component_fetches: BTreeSet<(Hash, WorkloadName)>,
     prefetches: BTreeMap<Hash, PrefetchState>,
@@ -145,7 +144,7 @@ impl Agent {
     /// Returns whether this node is temporarily refusing slots of a workload because the workload failed
     /// here.
     pub fn is_backing_off(&self, now: Mono, name: &WorkloadName) -> bool {
-        self.backoff_by_workload.get(name).is_some_and(|(_, until)| *until > now)
+        self.backoff_by_workload.get(name).is_some_and(|backoff| backoff.until > now)
     }
 
     /// Returns the capacity not used by slots or jobs. Returns zero if the disk is not writable, so that

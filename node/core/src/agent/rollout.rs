@@ -182,6 +182,7 @@ impl Agent {
         name: &WorkloadName,
         state: Option<RolloutState>,
     ) {
+        self.end_backoff_of_replaced_revision(catalogue, name);
         let desired = catalogue.workloads().get(name);
         let rollout = desired.and_then(|desired| Some((desired, desired.rollout()?)));
         let (Some(state), Some((desired, rollout))) = (state, rollout) else {

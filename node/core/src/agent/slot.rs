@@ -51,6 +51,8 @@ pub(crate) struct AssignedSlot {
     /// Number of consecutive failures of the most recently attempted generation.
     pub(super) consecutive_failures: u32,
     pub(super) last_attempted_generation: u64,
+    /// The revision of that generation.
+    pub(super) last_attempted_revision: Option<Hash>,
     /// The recent exits of that generation, if it is a program.
     pub(super) program_exits: Option<Box<ProgramExits>>,
     /// When the instance will count as settled, if a rollout is waiting for it.
@@ -80,6 +82,7 @@ impl AssignedSlot {
             drain_deadline: None,
             consecutive_failures: 0,
             last_attempted_generation: 0,
+            last_attempted_revision: None,
             program_exits: None,
             settles_at: None,
             settled_revision_mark: None,

@@ -76,6 +76,30 @@ fn backoff_grows_when_a_workload_fails_here_repeatedly() {
 }
 
 #[test]
+fn new_revision_does_not_wait_for_the_retry_of_the_old_one() {
+    let mut bench = Bench::new();
+    bench.starts_fail = true;
+    bench.hold(0);
+    bench.starts_fail = false;
+    bench.deploy(|_| {});
+    assert!(bench.running.is_empty(), "the same revision waits");
+    bench.deploy(|spec| spec.env.extend([("FIXED".to_owned(), "1".to_owned())]));
+    assert_eq!(bench.running.len(), 1);
+}
+
+#[test]
+fn new_revision_ends_the_backoff_of_its_workload() {
+    let mut bench = Bench::new();
+    bench.starts_fail = true;
+    bench.hold(0);
+    bench.advance_secs(6);
+    bench.deploy(|_| {});
+    assert!(bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
+    bench.deploy(|spec| spec.env.extend([("FIXED".to_owned(), "1".to_owned())]));
+    assert!(!bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
+}
+
+#[test]
 fn running_instance_that_fails_is_restarted_in_place() {
     let mut bench = Bench::new();
     bench.hold(0);
