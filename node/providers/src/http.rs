@@ -5,6 +5,7 @@ mod buffered;
 mod error;
 pub(crate) mod placeholders;
 mod pool;
+mod relay;
 
 use crate::connect::{AbortOnDropTask, ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
@@ -135,12 +136,9 @@ impl HttpClientInner {
         {
             let response = timeout(timeouts.first_byte, routes.send(request)).await;
             let response = response.map_err(|_| HttpError::HttpResponseTimeout)?;
-            // The body holds the permit, because it also occupies one of the ingress's request slots.
-            let keep_permit = move |error| {
-                let _permit = &permit;
-                error
-            };
-            return Ok(response.map(|body| body.map_err(keep_permit).boxed_unsync()));
+            let egress = Arc::clone(&self.egress);
+            let reserve = move |bytes| egress.resource_quota.try_acquire_buffer_permit(bytes);
+            return Ok(response.map(|body| relay::relay_body(&self.runtime, body, permit, timeouts, reserve)));
         }
         let mut request = to_origin_form(request)?;
         // A pooled connection that has been closed returns the request unsent, so try the next one.

@@ -10,5 +10,6 @@ pub trait MeshRoutes: Send + Sync {
     fn serves(&self, uri: &Uri) -> bool;
 
     /// Sends a request to that service. As for any client, a failure is a response with an error status.
+    /// The response's body must be read within the node's runtime.
     fn send(&self, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>>;
 }

@@ -19,9 +19,8 @@ impl MeshRoutes for IngressHandle {
             (self.clone(), request.map(|body| body.map_err(BodyError::from).boxed_unsync()));
         // In a task of its own, the receiver does not run on the sender's stack.
         let handling = AbortOnDropHandle::new(tokio::spawn(async move {
-            let (parts, body) =
-                orbweave_ingress::handle_workload_request(&ingress, request).await.into_parts();
-            Response::from_parts(parts, read_in_task(body))
+            let response = orbweave_ingress::handle_workload_request(&ingress, request).await;
+            response.map(|body| body.map_err(|_| HttpError::HttpResponseIncomplete).boxed_unsync())
         }));
         Box::pin(async move {
             match handling.await {
@@ -31,22 +30,4 @@ impl MeshRoutes for IngressHandle {
             }
         })
     }
-}
-
-/// Reads a body in a task of the node's runtime, because the threads of CPU-bound guests have no timers.
-fn read_in_task(mut body: orbweave_ingress::body::IngressBody) -> HttpBody {
-    let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
-    let reading = AbortOnDropHandle::new(tokio::spawn(async move {
-        while let Some(frame) = body.frame().await {
-            let is_last = frame.is_err();
-            if sender.send(frame.map_err(|_| HttpError::HttpResponseIncomplete)).await.is_err() || is_last {
-                return;
-            }
-        }
-    }));
-    let frames = futures::stream::poll_fn(move |cx| {
-        let _reading = &reading;
-        receiver.poll_recv(cx)
-    });
-    http_body_util::StreamBody::new(frames).boxed_unsync()
 }

@@ -15,13 +15,13 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum size of a response body that is buffered completely before the guest reads it.
-const BUFFERED_BODY_BYTES_MAX: u64 = 256 * 1024;
+pub(super) const BUFFERED_BODY_BYTES_MAX: u64 = 256 * 1024;
 /// Memory overhead per buffered frame. The first frame is charged `READ_BUFFER_BYTES` instead, because it
 /// keeps the connection's read buffer alive.
 const FRAME_OVERHEAD_BYTES: usize = 128;
-const READ_BUFFER_BYTES: usize = 8 * 1024;
+pub(super) const READ_BUFFER_BYTES: usize = 8 * 1024;
 
-type FrameResult = Result<Frame<Bytes>, HttpError>;
+pub(super) type FrameResult = Result<Frame<Bytes>, HttpError>;
 
 struct BufferState {
     body: ResponseBody,
@@ -68,7 +68,7 @@ fn lock_buffer_state(state: &Mutex<BufferState>) -> MutexGuard<'_, BufferState> 
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn frame_len(item: &FrameResult) -> usize {
+pub(super) fn frame_len(item: &FrameResult) -> usize {
     item.as_ref().ok().and_then(Frame::data_ref).map_or(0, Bytes::len)
 }
 

@@ -5,25 +5,23 @@
 //!
 //! Each socket uses one of the node's file descriptors. Creating a socket is denied if the provider has no
 //! permit left or, without a provider, if all guests together already have [`limit::SOCKETS_MAX`] sockets.
+//! A permit is released when its socket is closed.
 //!
 //! [`Network`]: crate::Network
 
 mod lookup;
+mod streams;
 
-use crate::instance::leftovers::Leftover;
+use crate::instance::sockets::context_for_socket;
 use crate::instance::state::InstanceState;
 use crate::limit;
 use crate::providers::network::SocketPlace;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use wasmtime::Result;
-use wasmtime::component::Linker;
-use wasmtime_wasi::WasiView;
-use wasmtime_wasi::p2::bindings::sockets::{tcp_create_socket, udp_create_socket};
-use wasmtime_wasi::p3::bindings::sockets::types::{
-    self, Host, HostTcpSocket, HostUdpSocket, IpAddressFamily,
-};
-use wasmtime_wasi::p3::sockets::SocketError;
-use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtx, WasiSocketsCtxView, WasiSocketsView};
+use wasmtime::component::{Linker, Resource};
+use wasmtime_wasi::p2::bindings::sockets::{network, tcp_create_socket, udp_create_socket};
+use wasmtime_wasi::p3::bindings::sockets::types::{self, HostTcpSocket, HostUdpSocket};
+use wasmtime_wasi::sockets::{WasiSocketsCtx, WasiSocketsCtxView, WasiSocketsView};
 
 /// Overrides the already linked socket functions, so that each new socket counts against the limits.
 pub(crate) fn link_socket_functions_with_limits(
@@ -31,64 +29,61 @@ pub(crate) fn link_socket_functions_with_limits(
     concurrent: bool,
 ) -> Result<()> {
     linker.allow_shadowing(true);
-    // In WASI 0.3, a stream keeps the file descriptor open after its socket has been dropped.
-    let context: fn(&mut InstanceState) -> WasiSocketsCtxView<'_> = if concurrent {
-        InstanceState::context_for_new_socket
-    } else {
-        InstanceState::context_after_releasing_closed_sockets
-    };
-    tcp_create_socket::add_to_linker::<_, WasiSockets>(linker, context)?;
-    udp_create_socket::add_to_linker::<_, WasiSockets>(linker, context)?;
+    link_wasi_0_2_constructors(linker)?;
     if concurrent {
-        // In WASI 0.3, the constructors share an interface with all other socket functions.
-        let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
-        sockets.func_wrap("[static]tcp-socket.create", |mut store, (family,): (IpAddressFamily,)| {
-            let created = HostTcpSocket::create(&mut store.data_mut().context_for_new_socket(), family);
-            Ok((to_guest_result(store.data_mut(), created)?,))
-        })?;
-        sockets.func_wrap_async(
-            "[static]udp-socket.create",
-            |mut store, (family,): (IpAddressFamily,)| {
-                Box::new(async move {
-                    let created =
-                        HostUdpSocket::create(&mut store.data_mut().context_for_new_socket(), family).await;
-                    Ok((to_guest_result(store.data_mut(), created)?,))
-                })
-            },
-        )?;
+        link_wasi_0_3_constructors(linker)?;
+        streams::add_to_linker(linker)?;
     }
     lookup::add_to_linker(linker, concurrent)?;
     linker.allow_shadowing(false);
     Ok(())
 }
 
-/// Converts the result of creating a socket into the result for the guest: a socket or an error code.
-fn to_guest_result<S>(
-    state: &mut InstanceState,
-    created: std::result::Result<S, SocketError>,
-) -> Result<std::result::Result<S, types::ErrorCode>> {
-    match created {
-        Ok(socket) => Ok(Ok(socket)),
-        Err(error) => Ok(Err(state.sockets().convert_error_code(error)?)),
-    }
+fn link_wasi_0_2_constructors(linker: &mut Linker<InstanceState>) -> Result<()> {
+    let mut tcp = linker.instance("wasi:sockets/tcp-create-socket@0.2.12")?;
+    tcp.func_wrap("create-tcp-socket", |mut store, (family,): (network::IpAddressFamily,)| {
+        let mut new = NewSocket::acquire_permit(store.data_mut());
+        let created = tcp_create_socket::Host::create_tcp_socket(&mut new.view(), family);
+        Ok((new.finish(created, |view, error| network::Host::convert_error_code(view, error))?,))
+    })?;
+    let mut udp = linker.instance("wasi:sockets/udp-create-socket@0.2.12")?;
+    udp.func_wrap_async("create-udp-socket", |mut store, (family,): (network::IpAddressFamily,)| {
+        Box::new(async move {
+            let mut new = NewSocket::acquire_permit(store.data_mut());
+            let created = udp_create_socket::Host::create_udp_socket(&mut new.view(), family).await;
+            Ok((new.finish(created, |view, error| network::Host::convert_error_code(view, error))?,))
+        })
+    })
 }
 
-impl InstanceState {
-    /// Like [`Self::context_for_new_socket`], but first releases the permits of dropped WASI 0.2 sockets.
-    fn context_after_releasing_closed_sockets(&mut self) -> WasiSocketsCtxView<'_> {
-        use wasmtime_wasi::p2::{TcpSocket, UdpSocket};
-        let resources = self.resource_table().iter_mut();
-        let open =
-            resources.filter(|resource| resource.is::<TcpSocket>() || resource.is::<UdpSocket>()).count();
-        self.socket_permits().0.truncate(open);
-        self.context_for_new_socket()
-    }
+fn link_wasi_0_3_constructors(linker: &mut Linker<InstanceState>) -> Result<()> {
+    let mut sockets = linker.instance("wasi:sockets/types@0.3.0")?;
+    sockets.func_wrap("[static]tcp-socket.create", |mut store, (family,): (types::IpAddressFamily,)| {
+        let mut new = NewSocket::acquire_permit(store.data_mut());
+        let created = HostTcpSocket::create(&mut new.view(), family);
+        Ok((new.finish(created, |view, error| types::Host::convert_error_code(view, error))?,))
+    })?;
+    sockets.func_wrap_async("[static]udp-socket.create", |mut store, (family,): (types::IpAddressFamily,)| {
+        Box::new(async move {
+            let mut new = NewSocket::acquire_permit(store.data_mut());
+            let created = HostUdpSocket::create(&mut new.view(), family).await;
+            Ok((new.finish(created, |view, error| types::Host::convert_error_code(view, error))?,))
+        })
+    })
+}
 
-    /// Acquires a permit for a new socket, and returns the WASI context in which to create the socket. If no
-    /// permit is available, the returned context denies socket creation.
-    pub(crate) fn context_for_new_socket(&mut self) -> WasiSocketsCtxView<'_> {
-        let is_at_limit = self.socket_permits().0.len() >= limit::SOCKETS_PER_CALL_MAX;
-        let service = self.service();
+/// A socket that is being created. It has its own WASI context, which denies the creation if no permit was
+/// available.
+struct NewSocket<'a> {
+    state: &'a mut InstanceState,
+    context: WasiSocketsCtx,
+    permit: Option<Weak<SocketPlace>>,
+}
+
+impl<'a> NewSocket<'a> {
+    fn acquire_permit(state: &'a mut InstanceState) -> Self {
+        let is_at_limit = state.socket_permits().count_open() >= limit::SOCKETS_PER_CALL_MAX;
+        let service = state.service();
         let permit = match &service.providers.network {
             _ if is_at_limit => None,
             Some(network) => network.socket(),
@@ -97,13 +92,30 @@ impl InstanceState {
                 file.ok().map(|file| Box::new(file) as SocketPlace)
             }
         };
-        match permit {
-            Some(permit) => self.socket_permits().0.push(permit),
-            None => {
-                *self.ctx().ctx.sockets() = WasiSocketsCtx::default();
-                self.prevent_reuse(Leftover::Socket);
+        let owned = permit.map(Arc::new);
+        let permit = owned.as_ref().map(Arc::downgrade);
+        let context = owned.map_or_else(WasiSocketsCtx::default, |permit| {
+            context_for_socket(permit, service.providers.network.clone(), Arc::clone(&service.logs))
+        });
+        Self { state, context, permit }
+    }
+
+    fn view(&mut self) -> WasiSocketsCtxView<'_> {
+        WasiSocketsCtxView { ctx: &mut self.context, table: self.state.resource_table() }
+    }
+
+    /// Records the socket's permit, and returns the result for the guest: the socket or an error code.
+    fn finish<S: 'static, E, C>(
+        self,
+        created: std::result::Result<Resource<S>, E>,
+        to_error_code: impl FnOnce(&mut WasiSocketsCtxView<'_>, E) -> Result<C>,
+    ) -> Result<std::result::Result<Resource<S>, C>> {
+        match created {
+            Ok(socket) => {
+                self.state.socket_permits().0.extend(self.permit.map(|permit| (socket.rep(), permit)));
+                Ok(Ok(socket))
             }
+            Err(error) => Ok(Err(to_error_code(&mut self.state.sockets(), error)?)),
         }
-        self.sockets()
     }
 }

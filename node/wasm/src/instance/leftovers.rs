@@ -32,7 +32,7 @@ pub(crate) enum Leftover {
     UnfinishedBody,
     #[error("its call left an outgoing request in progress")]
     OutgoingRequest,
-    #[error("its call left a socket open, or exceeded the limit on sockets")]
+    #[error("its call left a socket open")]
     Socket,
     #[error("its call left an upload or a compare-and-swap unfinished")]
     StoreOperation,

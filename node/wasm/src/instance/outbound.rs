@@ -27,6 +27,8 @@ pub(super) struct OutboundHttpAccess {
     /// Upper limit for the timeouts of an outgoing request. It is recomputed from the call's remaining time
     /// whenever the guest uses `wasi:http`.
     pub timeout_max: Duration,
+    /// The workload's limit on the duration of a call.
+    pub call_time: Duration,
 }
 
 static FORBIDDEN_HEADERS: [HeaderName; 9] = DEFAULT_FORBIDDEN_HEADERS;
@@ -49,7 +51,7 @@ impl WasiHttpHooks for OutboundHttpHooks {
         options: Option<RequestOptions>,
         _read: Box<dyn Future<Output = wasmtime_wasi_http::Result<()>> + Send>,
     ) -> Box<dyn Future<Output = SendResult> + Send> {
-        let Some(OutboundHttpAccess { client, logs, timeout_max }) = &self.http_access else {
+        let Some(OutboundHttpAccess { client, logs, timeout_max, call_time }) = &self.http_access else {
             return Box::new(ready(Err(HttpError::HttpRequestDenied)));
         };
         let options = options.unwrap_or_default();
@@ -58,6 +60,7 @@ impl WasiHttpHooks for OutboundHttpHooks {
             connect: cap_timeout(options.connect_timeout),
             first_byte: cap_timeout(options.first_byte_timeout),
             between_bytes: cap_timeout(options.between_bytes_timeout),
+            unread: *call_time,
         };
         request.extensions_mut().insert(self.caller_identity.get_or_insert_default().clone());
         let (sent, logs) = (client.send(request, timeouts), Arc::clone(logs));

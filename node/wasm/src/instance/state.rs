@@ -10,7 +10,7 @@ use super::leftovers::Leftover;
 use super::outbound::{OutboundHttpAccess, OutboundHttpHooks};
 use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
-use super::sockets::{self, SocketPermits};
+use super::sockets::SocketPermits;
 use crate::cpu::slice;
 use crate::error::CallError;
 use crate::limit;
@@ -305,9 +305,7 @@ impl WasiView for InstanceState {
                     wasi.stdout(stdout).stderr(stderr);
                 }
             }
-            // Creating sockets is allowed; each address is checked separately.
-            wasi.max_random_size(limit::RANDOM_BYTES_MAX).allow_tcp(true).allow_udp(true);
-            sockets::restrict_socket_addresses(&mut wasi, service.providers.network.as_ref(), &service.logs);
+            wasi.max_random_size(limit::RANDOM_BYTES_MAX);
             // wasmtime only sees names that are already resolved: see `socket_permits::lookup`.
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
@@ -353,6 +351,7 @@ impl InstanceState {
             client,
             logs: Arc::clone(&service.logs),
             timeout_max: left,
+            call_time: service.limits.call_time,
         });
         self.outbound_http().http_access = granted;
     }

@@ -19,12 +19,15 @@ pub struct Timeouts {
     pub first_byte: Duration,
     /// Timeout between two chunks of the response body.
     pub between_bytes: Duration,
+    /// Time for which the guest may leave a response from the mesh unread. Set by the host.
+    #[doc(hidden)]
+    pub unread: Duration,
 }
 
 impl Timeouts {
     /// Creates a value with all timeouts set to `within`.
     pub fn each(within: Duration) -> Self {
-        Self { connect: within, first_byte: within, between_bytes: within }
+        Self { connect: within, first_byte: within, between_bytes: within, unread: within }
     }
 }
 
