@@ -84,7 +84,7 @@ pub(super) fn count_kept_handles(table: &mut ResourceTable) -> Result<usize, Lef
 #[derive(Clone, Default)]
 pub(crate) struct CallBodies(Arc<Mutex<Vec<Weak<BodySlot>>>>);
 
-/// A body, or `None` once its call has ended.
+/// A body, or `None` if its call has ended before it was read completely.
 type BodySlot = Mutex<Option<WasiBody>>;
 
 impl CallBodies {
@@ -106,7 +106,9 @@ impl CallBodies {
             return Err(Leftover::OutgoingRequest);
         }
         for slot in lock(&self.0).drain(..).filter_map(|slot| slot.upgrade()) {
-            *lock(&slot) = None;
+            // The response may be this body, and its reader may not yet have polled for the end.
+            let mut body = lock(&slot);
+            *body = body.take().filter(Body::is_end_stream).map(|_| WasiBody::default());
         }
         Ok(())
     }

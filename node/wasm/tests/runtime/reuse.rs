@@ -275,6 +275,15 @@ async fn http_instances_of_both_wasi_versions_are_reused_until_a_request_goes_wr
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_body_ends_normally_after_its_call_has_ended() {
+    let replica = Replica::start(&bench(), &verified("serve-async", built_guest("serve-async")), REUSE).await;
+    let mut body = replica.send("/pass", "all").await;
+    assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "all");
+    until(|| replica.service.outstanding() == 0).await;
+    assert!(body.frame().await.is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bodies_and_log_lines_stay_with_their_request() {
     let replica = Replica::start(&bench(), &verified("serve-async", built_guest("serve-async")), REUSE).await;
     for (path, body) in [("/echo", "one"), ("/pass", "two"), ("/pass", ""), ("/echo", "three")].repeat(2) {
