@@ -85,7 +85,7 @@ impl Front {
             }
             Ok(Err(BuildError { toolchain_output, summary })) => {
                 // The output quotes source code, which a web page must not read by pointing its own name here.
-                let text = if requested_authority(&request).is_none_or(|given| is_local_host(given.host())) {
+                let text = if requested_authority(&request).is_some_and(|given| is_local_host(given.host())) {
                     format!("{toolchain_output}{summary}")
                 } else {
                     format!("{summary}\nThe terminal of `orbweave dev` has the full output.")

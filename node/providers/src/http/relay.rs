@@ -12,8 +12,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-/// A frame, and the permit that allows it to wait for the guest.
-type QueuedFrame = (FrameResult, Option<OwnedSemaphorePermit>);
+/// The workload's permit for the request.
+type RequestPermit = Option<Arc<OwnedSemaphorePermit>>;
+/// A frame, and the permit that allows it to wait for the guest. A frame that is outside the buffer budget also
+/// holds the request's permit, which bounds the number of such frames.
+type QueuedFrame = (FrameResult, Option<OwnedSemaphorePermit>, RequestPermit);
 
 /// Reads `body` in a task of `runtime`, because the threads of CPU-bound guests have no timers. The task holds
 /// `request_permit`. `reserve` takes a number of bytes from the workload's buffer budget.
@@ -26,15 +29,15 @@ pub(super) fn relay_body(
 ) -> HttpBody {
     let (sender, mut receiver) = mpsc::unbounded_channel::<QueuedFrame>();
     let task = runtime.spawn(async move {
-        let _request_permit = request_permit;
-        if let Err(error) = queue_frames(body, &sender, timeouts, reserve).await {
-            let _ = sender.send((Err(error), None));
+        let request_permit = request_permit.map(Arc::new);
+        if let Err(error) = queue_frames(body, &sender, request_permit, timeouts, reserve).await {
+            let _ = sender.send((Err(error), None, None));
         }
     });
     let task = AbortOnDropTask(task.abort_handle());
     let frames = futures::stream::poll_fn(move |cx| {
         let _task = &task;
-        receiver.poll_recv(cx).map(|queued| queued.map(|(frame, _)| frame))
+        receiver.poll_recv(cx).map(|queued| queued.map(|(frame, ..)| frame))
     });
     StreamBody::new(frames).boxed_unsync()
 }
@@ -42,6 +45,7 @@ pub(super) fn relay_body(
 async fn queue_frames(
     mut body: HttpBody,
     queue: &mpsc::UnboundedSender<QueuedFrame>,
+    request_permit: RequestPermit,
     timeouts: Timeouts,
     reserve: impl Fn(usize) -> Option<OwnedSemaphorePermit>,
 ) -> Result<(), HttpError> {
@@ -56,11 +60,12 @@ async fn queue_frames(
         // A small frame can keep a whole read buffer alive.
         let is_small = total_bytes <= BUFFERED_BODY_BYTES_MAX;
         let mut permit = if is_small { reserve(bytes.max(READ_BUFFER_BYTES)) } else { None };
+        let held_request_permit = request_permit.clone().filter(|_| permit.is_none());
         if permit.is_none() {
             let acquired = timeout(timeouts.unread, Arc::clone(&window).acquire_owned()).await;
             permit = acquired.map_err(|_| HttpError::HttpResponseTimeout)?.ok();
         }
-        if queue.send((frame, permit)).is_err() {
+        if queue.send((frame, permit, held_request_permit)).is_err() {
             return Ok(());
         }
     }
@@ -76,16 +81,22 @@ mod tests {
     const CHUNK_BYTES: usize = 64 * 1024;
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Relays a body of `chunks` frames. Returns it with the semaphore of its request permit.
-    fn relay(chunks: usize, unread: Duration) -> (HttpBody, Arc<Semaphore>) {
-        let frames = (0..chunks).map(|_| -> FrameResult { Ok(Frame::data(Bytes::from(vec![0; CHUNK_BYTES]))) });
+    /// Relays a body of `chunks` frames. Returns it with the semaphores of its permits: the workload's and the
+    /// ingress's.
+    fn relay(chunks: usize, unread: Duration) -> (HttpBody, Arc<Semaphore>, Arc<Semaphore>) {
+        let ingress = Arc::new(Semaphore::new(1));
+        let ingress_permit = Arc::clone(&ingress).try_acquire_owned().unwrap();
+        let frames = (0..chunks).map(move |_| -> FrameResult {
+            let _held = &ingress_permit;
+            Ok(Frame::data(Bytes::from(vec![0; CHUNK_BYTES])))
+        });
         let body = StreamBody::new(futures::stream::iter(frames)).boxed_unsync();
         let (requests, budget) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(1 << 20)));
         let reserve = move |bytes| Arc::clone(&budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok();
         let mut timeouts = Timeouts::each(HOUR);
         timeouts.unread = unread;
         let permit = Arc::clone(&requests).try_acquire_owned().ok();
-        (relay_body(&Handle::current(), body, permit, timeouts, reserve), requests)
+        (relay_body(&Handle::current(), body, permit, timeouts, reserve), requests, ingress)
     }
 
     async fn wait_for_release(requests: &Semaphore) {
@@ -94,22 +105,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_small_response_releases_its_permit_before_it_is_read() {
-        let (body, requests) = relay(4, HOUR);
+        let (body, requests, ingress) = relay(4, HOUR);
+        wait_for_release(&ingress).await;
         wait_for_release(&requests).await;
         assert_eq!(body.collect().await.unwrap().to_bytes().len(), 4 * CHUNK_BYTES);
     }
 
     #[tokio::test]
-    async fn a_large_response_that_stays_unread_fails_and_releases_its_permit() {
-        let (body, requests) = relay(64, Duration::from_millis(1));
-        wait_for_release(&requests).await;
+    async fn a_large_response_that_stays_unread_fails_and_releases_the_ingress() {
+        let (body, requests, ingress) = relay(64, Duration::from_millis(1));
+        wait_for_release(&ingress).await;
+        assert_eq!(requests.available_permits(), 0, "a frame is still waiting outside the budget");
         assert!(matches!(body.collect().await, Err(HttpError::HttpResponseTimeout)));
     }
 
     #[tokio::test]
     async fn a_large_response_can_be_read_or_dropped() {
         assert_eq!(relay(64, HOUR).0.collect().await.unwrap().to_bytes().len(), 64 * CHUNK_BYTES);
-        let (body, requests) = relay(64, HOUR);
+        let (body, requests, _) = relay(64, HOUR);
         drop(body);
         wait_for_release(&requests).await;
     }

@@ -306,7 +306,7 @@ impl WasiView for InstanceState {
                 }
             }
             wasi.max_random_size(limit::RANDOM_BYTES_MAX);
-            // wasmtime only sees names that are already resolved: see `socket_permits::lookup`.
+            // wasmtime only sees names that are already resolved: see `host::sockets::lookup`.
             wasi.allow_ip_name_lookup(true);
             Box::new(wasi.build())
         });

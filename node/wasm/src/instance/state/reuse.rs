@@ -45,6 +45,10 @@ impl HostState {
         if let Some(reason) = self.obstacle_to_reuse {
             return Err(reason);
         }
+        // The streams of a WASI 0.3 socket keep it open, and are not in the resource table.
+        if self.socket_permits.count_open() > 0 {
+            return Err(Leftover::Socket);
+        }
         let kept_handles = leftovers::count_kept_handles(&mut self.resource_table)?;
         self.outbound_http.call_bodies.as_ref().map_or(Ok(()), CallBodies::close)?;
         let has_upload = self.upload_budget.as_ref().is_some_and(|budget| budget.is_in_use());
@@ -52,7 +56,6 @@ impl HostState {
             return Err(Leftover::StoreOperation);
         }
         self.resource_table.set_max_capacity(limit::RESOURCES_MAX + kept_handles);
-        self.socket_permits.0.clear();
         self.opened_stores_and_containers = Default::default();
         (self.pending_response, self.message_id) = (None, None);
         self.log_outputs.iter().flatten().for_each(|output| output.end_line());
