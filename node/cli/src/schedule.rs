@@ -109,7 +109,7 @@ async fn change(
     let mut term = next_term(client, args, plan.is_none()).await?;
     let all: Vec<ScheduleView> = client.get("/v1/schedules").await?;
     let known = all.iter().find(|known| known.name == args.name).and_then(calendar_of);
-    let now = term.starts_after;
+    let now = Wall(term.generation);
     let near =
         known.and_then(|known| known.next_after(now - TICK_MARGIN)).filter(|at| *at <= now + TICK_MARGIN);
     if let Some(tick) = near {

@@ -41,9 +41,9 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
     let stopped = |code: &str, why: String, fix: String| {
         Finding::error(code, format!("the schedule {name} starts no jobs: {why}"), fix)
     };
-    let set_again = format!("repeat `orbweave schedule set {name}`");
+    let set_again = format!("repeat the full `orbweave schedule set {name}` command");
     let restart_or_force =
-        format!("start those nodes; if they are switched off for good, {set_again} with --force");
+        format!("start those nodes on this release; if they are switched off for good, {set_again} with --force");
     match problem {
         Problem::OperatorRevoked(key) => stopped(
             "schedule-revoked",
@@ -74,6 +74,21 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
             format!("a majority of its coordinators cannot be reached ({})", names(down)),
             restart_or_force,
         ),
+        Problem::MajorityRemoved(removed) => stopped(
+            "schedule-coordinators",
+            format!("a majority of its coordinators is revoked ({})", names(removed)),
+            format!("switch those nodes off, and {set_again} with --force"),
+        ),
+        Problem::TooFewCopies(lacking) => stopped(
+            "schedule-copies",
+            format!("its component or input is missing on {}", names(lacking)),
+            format!("check the disk space there, and {set_again}"),
+        ),
+        Problem::CoordinatorRemoved(id) => Finding::warning(
+            "schedule-coordinators",
+            format!("{}, a coordinator of the schedule {name}, is revoked", node.name(*id)),
+            format!("{set_again}, which chooses new coordinators"),
+        ),
         Problem::HandoverPending(silent) => stopped(
             "schedule-handover",
             format!("its previous coordinators have not confirmed the change ({})", names(silent)),
@@ -81,8 +96,8 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         ),
         Problem::CoordinatorLost(id) => Finding::warning(
             "schedule-coordinators",
-            format!("{}, a coordinator of the schedule {name}, is down or drained", node.name(*id)),
-            format!("put that node back into service, or {set_again}, which replaces it"),
+            format!("{}, a coordinator of the schedule {name}, is down, drained or downgraded", node.name(*id)),
+            format!("put that node back into service, or {set_again} once three other nodes are up in its zone"),
         ),
         Problem::BlobsMissing(id) => Finding::warning(
             "schedule-copies",

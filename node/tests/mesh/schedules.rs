@@ -40,6 +40,10 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
         String::from_utf8_lossy(&findings).contains("a, a coordinator of the schedule digest").then_some(())
     })
     .await;
+    for command in [&["status", "-o", "json"][..], &["schedule", "ls", "-o", "json"]] {
+        let output = String::from_utf8(mesh.nodes[1].run_raw(command).await.stdout).unwrap();
+        assert!(output.contains("a, a coordinator of the schedule digest"), "{output}");
+    }
     assert_eq!(list(&mesh.nodes[1]).await[0]["timing"]["timeZone"], "Asia/Kathmandu");
 
     mesh.nodes[0].up().await;

@@ -1,5 +1,7 @@
 //! Tests that a schedule starts exactly one job per tick, despite failures, partitions and daylight-saving time.
 
+mod changes;
+
 use crate::{assert_no_violations, secs};
 use orbweave_core::Output;
 use orbweave_core::job::message::JobMessage;
@@ -51,6 +53,8 @@ struct Mesh {
     cluster: Cluster,
     runs: Runs,
     plan: Plan,
+    /// Whether a change stores the component on its host.
+    uploads: bool,
 }
 
 fn name() -> WorkloadName {
@@ -89,7 +93,7 @@ impl Mesh {
             job: JobSpec { release, task_ms: 600_000, ..cluster.job(1, 1, &[]) },
             options: wire::encode(&JobOptions::default()).into(),
         };
-        Self { cluster, runs, plan }
+        Self { cluster, runs, plan, uploads: true }
     }
 
     /// Changes the schedule on a host, as the command does, and returns the hosts that coordinate it.
@@ -99,7 +103,9 @@ impl Mesh {
         let term = cluster.hosts[host].up().unwrap().next_schedule_term(&name(), change)?;
         let coordinators = term.coordinators.iter().map(|id| cluster.host_of(id).unwrap()).collect();
         let schedule = Schedule { name: name(), term, plan: (!change.is_removal).then(|| self.plan.clone()) };
-        cluster.store_blob(host, Release::read(&self.plan.job.release, &Strict).unwrap().blake3);
+        if self.uploads {
+            cluster.store_blob(host, Release::read(&self.plan.job.release, &Strict).unwrap().blake3);
+        }
         let id = cluster.submit_record(host, schedule.sign(&cluster.world.operator, cluster.world.mesh));
         cluster.until(secs(5), |c| c.hosts[host].replies.get(&id) == Some(&Ok(()))).unwrap();
         Ok(coordinators)
@@ -317,7 +323,8 @@ fn expiry_is_announced_and_revocation_stops_the_schedule() {
     mesh.cluster.submit_record(0, revocation);
     mesh.run_to(6, 30);
     assert_eq!(mesh.report(2).problems, [Problem::OperatorRevoked(operator)]);
-    mesh.assert_ran([1, 2, 4]);
+    // The renewal came while the third tick was still punctual.
+    mesh.assert_ran(1..=4);
 }
 
 #[test]

@@ -92,7 +92,8 @@ impl Node {
     }
 
     /// Returns the keys of the records that concern a node on scheduled links: trust documents, its own
-    /// records, the workloads that it holds or is offered, and conflicting claims.
+    /// records, the workloads that it holds or is offered, conflicting claims, and all schedules.
+    /// Any member can derive a tick's ticket, so the node must know of every change or removal of a schedule.
     ///
     /// Quotas are not included, so the node's replicas keep running if a quota is lowered.
     pub(crate) fn records_relevant_to(&self, peer: NodeId) -> Vec<Key> {
@@ -125,6 +126,8 @@ impl Node {
                 records.extend(store.get(&record_id(RecordKind::CLAIM, name.as_str(), *holder)));
             }
         }
+        // A transfer has a size limit, so these come last.
+        records.extend(self.schedules.records());
         records.into_iter().map(|r| Key { wall: r.hlc().wall, digest: r.digest() }).collect()
     }
 }

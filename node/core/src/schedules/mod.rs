@@ -7,6 +7,7 @@
 //! A coordinator admits jobs only of the newest version that it has, and publishes that version in a
 //! [`ScheduleStatus`], with the latest tick that it admitted before. New coordinators wait for such a status from
 //! a majority of the previous ones, and start after those ticks. Two sets of coordinators thus never share a tick.
+//! A new version also takes over a tick that has just passed and has no job yet.
 
 mod admission;
 mod report;
@@ -26,6 +27,7 @@ use crate::context::Context;
 use crate::job::ticket::Pack;
 use crate::job_view::JobsView;
 use crate::protocol::job_schedule::tick_of_job;
+use orbweave_model::uses::EXTENSIONS_LABEL;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
@@ -38,6 +40,8 @@ use std::time::Duration;
 pub const SCHEDULES_MAX: usize = 256;
 /// Time after a tick within which its job counts as punctual. After that, the tick is missed.
 const PUNCTUAL_WITHIN: Duration = Duration::from_secs(60);
+/// Time after a change in which the coordinators still start a tick that the change has delayed.
+const TAKEOVER_PERIOD: Duration = Duration::from_secs(600);
 
 /// The schedules that are in effect, and this node's part in them.
 #[derive(Debug, Default)]
@@ -66,6 +70,10 @@ struct Current {
     own_status: Option<ScheduleStatus>,
     /// The time since which a majority of the coordinators has been alive.
     quorum_since: Option<Mono>,
+    /// Whether this process had another version with a plan before this one.
+    replaces_plan: bool,
+    /// The latest time at which this node's takeover from that version advanced.
+    taken_over_at: Option<Wall>,
 }
 
 /// The ticks before and after one moment.
@@ -108,8 +116,9 @@ impl Schedules {
         let previous = known.map(|(name, _)| name.clone()).and_then(|name| self.by_name.remove(&name));
         self.retired_blobs.extend(previous.iter().flat_map(|previous| &previous.blobs).map(|pack| pack.hash));
         if let Some((record, schedule)) = best {
+            let replaces_plan = previous.as_ref().is_some_and(|previous| previous.calendar.is_some());
             let own_status = previous.and_then(|previous| previous.own_status);
-            let current = Current { own_status, ..Current::new(ctx, record.clone(), schedule) };
+            let current = Current { own_status, replaces_plan, ..Current::new(ctx, record.clone(), schedule) };
             self.by_name.insert(current.schedule.name.clone(), current);
         }
     }
@@ -117,6 +126,14 @@ impl Schedules {
     /// Returns whether there is no schedule, and nothing is left to do for an earlier one.
     pub fn is_idle(&self) -> bool {
         self.by_name.is_empty() && self.retired_blobs.is_empty()
+    }
+
+    /// Returns the records of the versions that are in effect, including removals, newest first. Removals
+    /// accumulate, so the result has at most twice [`SCHEDULES_MAX`] records.
+    pub fn records(&self) -> impl Iterator<Item = &Record> {
+        let mut records: Vec<&Record> = self.by_name.values().map(|current| &current.record).collect();
+        records.sort_by_key(|record| std::cmp::Reverse(record.hlc()));
+        records.into_iter().take(2 * SCHEDULES_MAX)
     }
 
     /// Returns the hashes of the components and inputs that this node stores for schedules.
@@ -155,6 +172,8 @@ impl Current {
             next_blob_check_at: Mono(0),
             own_status: None,
             quorum_since: None,
+            replaces_plan: false,
+            taken_over_at: None,
             record,
             schedule,
         }
@@ -169,10 +188,24 @@ impl Current {
         if let Some(known) = term.coordinators.iter().filter_map(|node| status_of(node)?.active_after).min() {
             return Some(known.max(term.starts_after));
         }
+        self.handed_over_after(statuses)
+    }
+
+    /// Returns the time after which no set of previous coordinators can have a job, because a majority of each
+    /// has stopped without admitting a later tick. Further statuses can make that time earlier.
+    fn handed_over_after(&self, statuses: &Statuses) -> Option<Wall> {
+        let term = &self.schedule.term;
+        let status_of = |node: &NodeId| statuses.get(node).filter(|status| status.version == self.version);
         term.predecessors.iter().try_fold(term.starts_after, |after, set| {
-            let fences: Vec<Wall> = set.iter().filter_map(status_of).map(|status| status.fence).collect();
-            (fences.len() >= Quorum(set).majority_size()).then(|| fences.into_iter().fold(after, Wall::max))
+            let mut fences: Vec<Wall> = set.iter().filter_map(status_of).map(|status| status.fence).collect();
+            fences.sort_unstable();
+            Some(after.max(*fences.get(Quorum(set).majority_size() - 1)?))
         })
+    }
+
+    /// Returns the time at which this version was made.
+    fn changed_at(&self) -> Wall {
+        Wall(self.schedule.term.generation)
     }
 
     /// Returns this node's newest status, which may be about another version.
@@ -202,8 +235,14 @@ impl SchedulesView<'_> {
         (self.local_jobs)(name.as_str()).into_iter().filter_map(with_tick).collect()
     }
 
+    /// Returns whether a node is up and able to coordinate. Older releases lack the label.
     fn is_alive(&self, ctx: &Context, node: NodeId) -> bool {
-        node == ctx.me || self.jobs.is_alive(node)
+        let is_able = self.jobs.nodes.get(&node).is_none_or(|info| info.labels.get(EXTENSIONS_LABEL).is_some());
+        node == ctx.me || (self.jobs.is_alive(node) && is_able && !self.is_removed(node))
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.jobs.authority.is_revoked(&node.into())
     }
 
     fn has_live_majority(&self, ctx: &Context, nodes: &[NodeId]) -> bool {

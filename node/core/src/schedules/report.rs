@@ -1,6 +1,7 @@
 //! Describes schedules and their problems.
 
 use super::{Current, PUNCTUAL_WITHIN, Schedule, ScheduleStatus, Schedules, SchedulesView, Statuses};
+use crate::common::Quorum;
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::STEWARDS_MAX;
@@ -47,6 +48,12 @@ pub enum Problem {
     DelegationExpires(PublicKey, Roles, Wall),
     /// The given coordinators are unreachable, and the others are no majority.
     NoMajority(Vec<NodeId>),
+    /// The given coordinators are revoked, and the others are no majority.
+    MajorityRemoved(Vec<NodeId>),
+    /// The given coordinator is revoked.
+    CoordinatorRemoved(NodeId),
+    /// The given coordinators lack the component or the input, and the other live ones are no majority.
+    TooFewCopies(Vec<NodeId>),
     /// The given coordinator is unreachable or drained.
     CoordinatorLost(NodeId),
     /// A majority of previous coordinators, among the given ones, has not stored this version.
@@ -108,9 +115,15 @@ impl Current {
         let involved = term.predecessors.iter().flatten().chain(&term.coordinators);
         let last_started = involved.filter_map(|node| statuses.get(node)?.last_started).max();
         let mut problems = self.authority_problems(ctx, view);
-        if self.schedule.plan.is_some() && term.zone == view.zone && !view.jobs.is_on_scheduled_links {
+        let is_set = self.schedule.plan.is_some();
+        if is_set && !Quorum(&term.coordinators).has_majority(|node| !view.is_removed(*node)) {
+            // Revocations are known in every zone, and the schedule's own zone may have no nodes left.
+            let removed = term.coordinators.iter().copied().filter(|node| view.is_removed(*node));
+            problems.push(Problem::MajorityRemoved(removed.collect()));
+        } else if is_set && term.zone == view.zone && !view.jobs.is_on_scheduled_links {
             problems.extend(self.coordinator_problems(ctx, view, statuses));
-            let after = self.active_after(statuses).map(|after| after.max(last_started.unwrap_or_default()));
+            // This includes the ticks that were left to the previous coordinators.
+            let after = self.active_after(statuses).map(|_| term.starts_after.max(last_started.unwrap_or_default()));
             problems.extend(after.and_then(|after| self.tick_without_job(ctx, statuses, after)));
         }
         ScheduleReport {
@@ -166,15 +179,23 @@ impl Current {
             let down = term.coordinators.iter().copied().filter(|node| !view.is_alive(ctx, *node));
             return vec![Problem::NoMajority(down.collect())];
         }
-        let mut problems = Vec::new();
+        let (mut problems, mut without_blobs) = (Vec::new(), Vec::new());
         for node in &term.coordinators {
-            if !view.is_alive(ctx, *node) || view.jobs.mesh_queries.cordon_state(*node) == Service::Drained {
+            if view.is_removed(*node) {
+                problems.push(Problem::CoordinatorRemoved(*node));
+            } else if !view.is_alive(ctx, *node) || view.jobs.mesh_queries.cordon_state(*node) == Service::Drained {
                 problems.push(Problem::CoordinatorLost(*node));
             } else if !of_version(node).is_some_and(|status| status.has_blobs)
-                && ctx.wall_time() > term.starts_after + PUNCTUAL_WITHIN
+                && ctx.wall_time() > self.changed_at() + PUNCTUAL_WITHIN
             {
-                problems.push(Problem::BlobsMissing(*node));
+                without_blobs.push(*node);
             }
+        }
+        let can_admit = |node: &NodeId| view.is_alive(ctx, *node) && !without_blobs.contains(node);
+        if Quorum(&term.coordinators).has_majority(can_admit) {
+            problems.extend(without_blobs.into_iter().map(Problem::BlobsMissing));
+        } else {
+            problems.push(Problem::TooFewCopies(without_blobs));
         }
         if self.active_after(statuses).is_none() {
             let silent = term.predecessors.iter().flatten().filter(|node| of_version(node).is_none());

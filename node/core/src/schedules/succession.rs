@@ -1,12 +1,12 @@
 //! Chooses the coordinators of a schedule's next version, and the earlier ones that they must wait for.
 
-use super::{SCHEDULES_MAX, Schedules, SchedulesView, Term};
+use super::{Current, PUNCTUAL_WITHIN, SCHEDULES_MAX, Schedules, SchedulesView, Statuses, Term};
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::STEWARDS_MAX;
 use crate::protocol::job_schedule::PREDECESSORS_MAX;
 use orbweave_model::uses::EXTENSIONS_LABEL;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rank;
 use orbweave_state::membership::MemberState;
 
@@ -66,6 +66,7 @@ impl Schedules {
             coordinators: Vec::new(),
             predecessors: Vec::new(),
         };
+        let revoked = self.revoked_version(view, name, &statuses);
         // The sets of coordinators that may be starting jobs. The last one is the newest.
         let mut earlier = Vec::new();
         if let Some(current) = current {
@@ -75,11 +76,14 @@ impl Schedules {
             }
             let active_after = current.active_after(&statuses);
             term.generation = term.generation.max(known.generation.saturating_add(1));
-            term.starts_after = now.max(active_after.unwrap_or(known.starts_after));
+            // Only a majority of the earlier coordinators can rule out that a past tick has a job.
+            let may_inherit = !change.is_forced && !change.is_removal && revoked.is_none();
+            let pending = current.pending_tick(now, &statuses).filter(|_| may_inherit);
+            let start = pending.map_or(now, |tick| Wall(tick.0.saturating_sub(1)));
+            term.starts_after = start.max(active_after.unwrap_or(known.starts_after));
             earlier.extend(known.predecessors.iter().filter(|_| active_after.is_none()).cloned());
             earlier.push(known.coordinators.clone());
         }
-        let revoked = self.revoked_version(view, name, &statuses);
         earlier.extend(revoked.map(|status| status.coordinators.clone()));
         let is_listed = revoked.is_some() || current.is_some_and(|current| current.schedule.plan.is_some());
         if change.is_removal && !is_listed {
@@ -118,6 +122,15 @@ impl Schedules {
             return Err(ChangeError::Pending);
         }
         Ok(Term { predecessors: earlier, ..term })
+    }
+}
+
+impl Current {
+    /// Returns the tick that is still punctual, unless it is known to be started or skipped.
+    fn pending_tick(&self, now: Wall, statuses: &Statuses) -> Option<Wall> {
+        let Some(Ok(calendar)) = &self.calendar else { return None };
+        let tick = calendar.latest(now - PUNCTUAL_WITHIN, now)?;
+        (!self.is_reported_as_handled(tick, statuses)).then_some(tick)
     }
 }
 

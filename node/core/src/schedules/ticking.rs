@@ -1,6 +1,8 @@
 //! The periodic work of a schedule's coordinator: storing the blobs, starting jobs and publishing its status.
 
-use super::{Current, PUNCTUAL_WITHIN, ScheduleStatus, Schedules, SchedulesView, Statuses, Window};
+use super::{
+    Current, PUNCTUAL_WITHIN, ScheduleStatus, Schedules, SchedulesView, Statuses, TAKEOVER_PERIOD, Window,
+};
 use crate::context::Context;
 use crate::io::Output;
 use crate::job::message::JobMessage;
@@ -75,9 +77,13 @@ impl Current {
             earlier => self.first_status(ctx, view, earlier.as_ref()),
         };
         status.operator = self.record.id().author;
+        let is_recent = ctx.wall_time() <= self.changed_at() + TAKEOVER_PERIOD;
+        if is_recent && status.last_started.unwrap_or_default() < status.fence {
+            // A job of the earlier version may be accepted after the change.
+            status.last_started = status.last_started.max(self.latest_accepted(ctx, view, status.fence));
+        }
         if self.schedule.term.coordinators.contains(&ctx.me) {
-            status.active_after = status.active_after.or_else(|| self.active_after(&statuses));
-            status.has_blobs = self.missing_blobs.is_empty();
+            self.take_over(ctx.wall_time(), is_recent, &statuses, &mut status);
             let has_quorum = view.has_live_majority(ctx, &self.schedule.term.coordinators);
             self.quorum_since = has_quorum.then(|| self.quorum_since.unwrap_or(ctx.now.mono));
             self.start_latest_tick(ctx, view, &statuses, &mut status);
@@ -89,6 +95,37 @@ impl Current {
         }
     }
 
+    /// Updates this coordinator's status with its blobs and with the statuses of the previous coordinators.
+    fn take_over(&mut self, now: Wall, is_recent: bool, statuses: &Statuses, status: &mut ScheduleStatus) {
+        let before = (status.has_blobs, status.active_after);
+        status.has_blobs = self.missing_blobs.is_empty();
+        status.active_after = status.active_after.or_else(|| self.active_after(statuses));
+        if is_recent {
+            // The last status may show that only a minority admitted a tick, which then falls to this version.
+            status.active_after = status.active_after.into_iter().chain(self.handed_over_after(statuses)).min();
+            if self.replaces_plan && before != (status.has_blobs, status.active_after) {
+                self.taken_over_at = Some(now);
+            }
+        }
+        // The statuses of the predecessors expire.
+        let previous = self.schedule.term.predecessors.iter().flatten();
+        let started = previous.filter_map(|node| statuses.get(node)?.last_started);
+        let started = started.filter(|tick| Some(*tick) <= status.active_after).max();
+        status.last_started = status.last_started.max(started);
+    }
+
+    /// Returns the latest tick up to `until` whose job this node knows to be accepted.
+    fn latest_accepted(&self, ctx: &Context, view: &SchedulesView<'_>, until: Wall) -> Option<Wall> {
+        let jobs = view.jobs_of(ctx, &self.schedule.name).into_iter();
+        jobs.filter(|(at, job)| job.is_accepted && *at <= until).map(|(at, _)| at).max()
+    }
+
+    /// Returns whether a coordinator has published that it started or skipped a tick.
+    pub(super) fn is_reported_as_handled(&self, tick: Wall, statuses: &Statuses) -> bool {
+        let mut published = self.schedule.term.coordinators.iter().filter_map(|node| statuses.get(node));
+        published.any(|status| [status.last_started, status.last_skipped].contains(&Some(tick)))
+    }
+
     /// Returns this node's status on learning of this version.
     fn first_status(
         &self,
@@ -98,6 +135,7 @@ impl Current {
     ) -> ScheduleStatus {
         let admitted = view.jobs_of(ctx, &self.schedule.name).into_iter().map(|(tick, _)| tick);
         let before = earlier.into_iter().flat_map(|own| [Some(own.fence), own.last_started]).flatten();
+        let accepted = self.latest_accepted(ctx, view, ctx.wall_time());
         ScheduleStatus {
             version: self.version,
             generation: self.schedule.term.generation,
@@ -106,7 +144,7 @@ impl Current {
             fence: admitted.chain(before).max().unwrap_or_default(),
             active_after: None,
             has_blobs: false,
-            last_started: earlier.and_then(|own| own.last_started),
+            last_started: earlier.and_then(|own| own.last_started).max(accepted),
             last_skipped: None,
         }
     }
@@ -137,13 +175,14 @@ impl Current {
         if !is_ready || is_handled || now >= tick + Duration::from_millis(plan.deadline_ms) {
             return;
         }
-        if now > tick + PUNCTUAL_WITHIN {
-            let mut others = self.schedule.term.coordinators.iter().filter_map(|node| statuses.get(node));
-            let is_missed =
-                !others.any(|other| [other.last_started, other.last_skipped].contains(&Some(tick)));
-            if !(plan.runs_missed_tick && is_missed && ctx.now.mono >= quorum_since + CATCH_UP_DELAY) {
-                return;
-            }
+        let is_late = now > tick + PUNCTUAL_WITHIN;
+        if (is_late || tick <= self.changed_at()) && self.is_reported_as_handled(tick, statuses) {
+            return;
+        }
+        let is_delayed_by_change = self.taken_over_at.is_some_and(|at| now <= at + PUNCTUAL_WITHIN);
+        let catches_up = plan.runs_missed_tick && ctx.now.mono >= quorum_since + CATCH_UP_DELAY;
+        if is_late && !is_delayed_by_change && !catches_up {
+            return;
         }
         if self.is_blocked_by_other_jobs(ctx, tick, &jobs) {
             status.last_skipped = Some(tick);
