@@ -128,8 +128,8 @@ impl Deployment {
         let placed: Vec<&InstanceView> = details.instances.iter().filter(|i| i.node.is_some()).collect();
         if let Some(verdict) = details.verdicts.iter().find(|verdict| !verdict.eligible)
             && placed.is_empty()
-            // These obstacles disappear by themselves.
-            && [Verdict::BackingOff, Verdict::Draining].iter().all(|passing| verdict.text != passing.to_string())
+            // In these states, the replica is placed without any change.
+            && [Verdict::Fits, Verdict::BackingOff, Verdict::Draining].iter().all(|passing| verdict.text != passing.to_string())
             && waited > PLACEMENT_TIMEOUT
         {
             return Err(Failure::new(format!("the temporary node cannot run {name}: {}", verdict.text)).fix(
