@@ -42,8 +42,9 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         Finding::error(code, format!("the schedule {name} starts no jobs: {why}"), fix)
     };
     let set_again = format!("repeat the full `orbweave schedule set {name}` command");
-    let restart_or_force =
-        format!("start those nodes on this release; if they are switched off for good, {set_again} with --force");
+    let restart_or_force = format!(
+        "start those nodes on this release; if they are switched off for good, {set_again} with --force"
+    );
     match problem {
         Problem::OperatorRevoked(key) => stopped(
             "schedule-revoked",
@@ -96,8 +97,13 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         ),
         Problem::CoordinatorLost(id) => Finding::warning(
             "schedule-coordinators",
-            format!("{}, a coordinator of the schedule {name}, is down, drained or downgraded", node.name(*id)),
-            format!("put that node back into service, or {set_again} once three other nodes are up in its zone"),
+            format!(
+                "{}, a coordinator of the schedule {name}, is down, drained or downgraded",
+                node.name(*id)
+            ),
+            format!(
+                "put that node back into service, or {set_again} once three other nodes are up in its zone"
+            ),
         ),
         Problem::BlobsMissing(id) => Finding::warning(
             "schedule-copies",

@@ -47,8 +47,12 @@ pub struct Conversion {
 
 type Converter = fn(&Field, &mut Draft) -> Result<(), Failure>;
 
-/// Converts the application in the file at `path`.
+/// Converts the application in the file at `path`. A directory stands for its `spin.toml` or `wadm.yaml`.
 pub async fn convert(path: &Path, options: &Options) -> Result<Conversion, Failure> {
+    options.host.as_deref().map(assemble::check_route_host).transpose()?;
+    let in_directory =
+        ["spin.toml", "wadm.yaml"].iter().map(|name| path.join(name)).find(|file| file.is_file());
+    let path = in_directory.as_deref().unwrap_or(path);
     let documents = read_documents(path)?;
     let about_file = |failure: Failure| failure.about(path.display());
     let found = documents.iter().enumerate().find_map(|(index, root)| Some((index, root, detect(root)?)));

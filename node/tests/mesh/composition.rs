@@ -158,6 +158,8 @@ async fn one_command_replaces_middleware_in_twenty_applications_without_a_failed
         (guard_users(&mesh.nodes[1]).await == expected).then_some(())
     })
     .await;
+    let other = write_component(node, "other", &open_middleware(""));
+    assert!(update_guard(node, &other, "1.0.1", &[]).await.failed().contains("1.0.1 with other content"));
     let repeated = update_guard(node, &fixed, "1.0.1", &["-o", "json"]).await;
     assert_eq!(outcomes(repeated), ["unchanged"; APPLICATIONS]);
 }
@@ -225,7 +227,8 @@ async fn update_that_does_not_fit_changes_nothing_and_one_that_fails_is_rolled_b
         (instance (export "greet" (func (param "name" string) (result string)))))"#;
     let needy = write_component(node, "needy", &open_middleware(import));
     let error = update_guard(node, &needy, "2", &[]).await.failed();
-    let expected = "plain: with the new part: the component cannot start because it imports orbweave:examples";
+    let expected =
+        "plain: with the new part: the component cannot start because it imports orbweave:examples";
     assert!(error.contains(expected), "{error}");
     assert_eq!(guard_users(node).await, ["linked 1 current", "plain 1 current"]);
     let others = update_guard(node, &needy, "2", &["--except", "plain", "--wait", "-o", "json"]).await;
@@ -264,7 +267,8 @@ async fn update_accepts_the_same_imports_as_deploy() {
     std::fs::write(node.dir.path().join("page"), "bundled").unwrap();
     let main = write_component(node, "main", &digit_appender(None, "test:digits/api@1.0.0", 1));
     let part = |interface: &str| {
-        let import = format!(r#"(component (import "{interface}" (instance (export "get" (func (result u32)))))"#);
+        let import =
+            format!(r#"(component (import "{interface}" (instance (export "get" (func (result u32)))))"#);
         let text = digit_appender(Some("test:digits/api@1.0.0"), "test:digits/api@1.0.0", 2);
         write_component(node, "guard", &text.replacen("(component", &import, 1))
     };

@@ -258,6 +258,9 @@ spec:
 ";
     let file = dir.path().join("wadm.yaml");
     let (manifest, differences) = convert(&node, &file, source, &["--host=count.example"]).await;
+    let directory = dir.path().to_str().unwrap();
+    assert_eq!(node.run(&["convert", directory, "--host=count.example"]).await.ok(), manifest);
+    assert!(node.run(&["convert", directory, "--host=count.example:80"]).await.failed().contains("--host"));
     assert_contains(
         &manifest,
         &[

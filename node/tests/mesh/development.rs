@@ -307,6 +307,9 @@ async fn inspect_says_which_imports_nodes_serve() {
     );
     assert_eq!(report["spec"]["links"][0]["workload"], "prices");
 
+    let middleware = orbweave(&["inspect", component_path("hide-dotfiles").to_str().unwrap()]).await.ok();
+    assert!(middleware.contains("under `compose.middleware`"), "{middleware}");
+
     dev.write("app.wasm", "text");
     let error = orbweave(&["inspect", dev.path("project/app.wasm").to_str().unwrap()]).await.failed();
     assert!(error.contains("not WebAssembly"), "{error}");

@@ -220,7 +220,8 @@ async fn develop(project: &Path, language: &str, source: &str) {
     let log = log();
     let is_other_change = |line: &str| line.ends_with(" changed") && !line.contains(source);
     assert!(!log.lines().any(is_other_change), "the toolchain's own files restarted the build:\n{log}");
-    let toolchain = log.rsplit_once("after the change (toolchain: ").expect(&log).1.split_once(')').unwrap().0;
+    let toolchain =
+        log.rsplit_once("after the change (toolchain: ").expect(&log).1.split_once(')').unwrap().0;
     let line = format!("{language}: {total:.2} s from saving to the new response; toolchain: {toolchain}\n");
     // Unlike `eprintln!`, this bypasses the harness's capture.
     std::io::stderr().write_all(line.as_bytes()).unwrap();

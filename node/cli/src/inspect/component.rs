@@ -126,7 +126,11 @@ impl<'a> Report<'a> {
             let prefix = if has_uses { "  # " } else { "#   " };
             text += &format!("{prefix}{field}: {example}   # only if the code uses it\n");
         }
-        if self.imports.iter().any(|import| import.problem.is_some()) {
+        let unserved = || self.imports.iter().filter(|import| import.problem.is_some());
+        let is_passed_on = |import: &Import<'_>| self.exports.iter().any(|export| export.name == import.name);
+        if unserved().any(is_passed_on) {
+            text += "# This is middleware: list it under `compose.middleware` of a service.\n";
+        } else if unserved().next().is_some() {
             text += "# Some imports are not served. Provide them with `compose`, or, if they are never called:\n\
                      # stubUnknownImports: true\n";
         }

@@ -54,6 +54,10 @@ impl Replacement {
                 .fix(format!("run `orbweave rollout resume {name}` or `orbweave rollout undo {name}`")));
         }
         let Some(old) = old else { return Ok(None) };
+        if old.version == self.identity.version && old.hash != self.identity.hash {
+            return Err(Failure::new(format!("it has the version {} with other content", old.version))
+                .fix("give the new part a new `--version`"));
+        }
         let statement = Release::read(&base.release, &Strict).map_err(Failure::new)?;
         // A new signature would make nodes trust code that no current publisher has signed.
         if !self.publishers.contains(&statement.publisher) {

@@ -316,14 +316,16 @@ impl Agent {
         } else {
             self.release_slot_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
             if let Some(backoff) = self.backoff_by_workload.get_mut(&key.0) {
-                backoff.revision_hash = catalogue.workloads().get(&key.0).map(|desired| desired.revision_hash);
+                backoff.revision_hash =
+                    catalogue.workloads().get(&key.0).map(|desired| desired.revision_hash);
             }
         }
     }
 
     /// Ends the backoff that failed starts have caused, if the workload has a new revision since then.
     pub(super) fn end_backoff_of_replaced_revision(&mut self, catalogue: &Catalogue, name: &WorkloadName) {
-        let Some(failed) = self.backoff_by_workload.get(name).and_then(|backoff| backoff.revision_hash) else {
+        let Some(failed) = self.backoff_by_workload.get(name).and_then(|backoff| backoff.revision_hash)
+        else {
             return;
         };
         if catalogue.workloads().get(name).is_some_and(|desired| desired.revision_hash != failed) {
@@ -340,8 +342,11 @@ impl Agent {
             .filter(|backoff| backoff.until + START_RETRY_BACKOFF.max_delay > now);
         let times = before.map_or(0, |backoff| backoff.release_count);
         let pause = START_RETRY_BACKOFF.delay_after_failures(times.saturating_add(4));
-        let backoff =
-            WorkloadBackoff { release_count: times.saturating_add(1), until: now + pause, revision_hash: None };
+        let backoff = WorkloadBackoff {
+            release_count: times.saturating_add(1),
+            until: now + pause,
+            revision_hash: None,
+        };
         self.backoff_by_workload.insert(key.0.clone(), backoff);
         self.release_slot(ctx, key, EventKind::ClaimReleased, why);
     }

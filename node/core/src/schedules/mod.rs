@@ -118,7 +118,8 @@ impl Schedules {
         if let Some((record, schedule)) = best {
             let replaces_plan = previous.as_ref().is_some_and(|previous| previous.calendar.is_some());
             let own_status = previous.and_then(|previous| previous.own_status);
-            let current = Current { own_status, replaces_plan, ..Current::new(ctx, record.clone(), schedule) };
+            let current =
+                Current { own_status, replaces_plan, ..Current::new(ctx, record.clone(), schedule) };
             self.by_name.insert(current.schedule.name.clone(), current);
         }
     }
@@ -237,7 +238,8 @@ impl SchedulesView<'_> {
 
     /// Returns whether a node is up and able to coordinate. Older releases lack the label.
     fn is_alive(&self, ctx: &Context, node: NodeId) -> bool {
-        let is_able = self.jobs.nodes.get(&node).is_none_or(|info| info.labels.get(EXTENSIONS_LABEL).is_some());
+        let is_able =
+            self.jobs.nodes.get(&node).is_none_or(|info| info.labels.get(EXTENSIONS_LABEL).is_some());
         node == ctx.me || (self.jobs.is_alive(node) && is_able && !self.is_removed(node))
     }
 

@@ -123,7 +123,8 @@ impl Current {
         } else if is_set && term.zone == view.zone && !view.jobs.is_on_scheduled_links {
             problems.extend(self.coordinator_problems(ctx, view, statuses));
             // This includes the ticks that were left to the previous coordinators.
-            let after = self.active_after(statuses).map(|_| term.starts_after.max(last_started.unwrap_or_default()));
+            let after =
+                self.active_after(statuses).map(|_| term.starts_after.max(last_started.unwrap_or_default()));
             problems.extend(after.and_then(|after| self.tick_without_job(ctx, statuses, after)));
         }
         ScheduleReport {
@@ -183,7 +184,9 @@ impl Current {
         for node in &term.coordinators {
             if view.is_removed(*node) {
                 problems.push(Problem::CoordinatorRemoved(*node));
-            } else if !view.is_alive(ctx, *node) || view.jobs.mesh_queries.cordon_state(*node) == Service::Drained {
+            } else if !view.is_alive(ctx, *node)
+                || view.jobs.mesh_queries.cordon_state(*node) == Service::Drained
+            {
                 problems.push(Problem::CoordinatorLost(*node));
             } else if !of_version(node).is_some_and(|status| status.has_blobs)
                 && ctx.wall_time() > self.changed_at() + PUNCTUAL_WITHIN

@@ -102,7 +102,8 @@ impl Current {
         status.active_after = status.active_after.or_else(|| self.active_after(statuses));
         if is_recent {
             // The last status may show that only a minority admitted a tick, which then falls to this version.
-            status.active_after = status.active_after.into_iter().chain(self.handed_over_after(statuses)).min();
+            status.active_after =
+                status.active_after.into_iter().chain(self.handed_over_after(statuses)).min();
             if self.replaces_plan && before != (status.has_blobs, status.active_after) {
                 self.taken_over_at = Some(now);
             }

@@ -45,7 +45,10 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
         descriptions.collect::<Vec<_>>().join("; ")
     ));
     if matches!(role, Role::Service { .. }) && unmet.iter().any(UnmetImport::is_unknown) {
-        return Err(failure.fix("if the component never calls these, set `stubUnknownImports: true`"));
+        return Err(failure.fix(
+            "add the components that provide these to `compose.dependencies`, or, if the component never \
+             calls them, set `stubUnknownImports: true`",
+        ));
     }
     Err(failure)
 }

@@ -164,6 +164,19 @@ fn describe_stubs(component: &Component, file: &ManifestFile) -> Result<Vec<Stri
     unmet::describe_stubs(component, Role::Service { links: &links, exclusive: false }, &granted)
 }
 
+/// Fails if `host` cannot be the host of a route.
+pub(super) fn check_route_host(host: &str) -> Result<(), Failure> {
+    let parsed = parse_spec(&Yaml::map([
+        ("component", "any.wasm".into()),
+        ("version", "0.0.0".into()),
+        ("route", Yaml::map([("host", host.into())])),
+    ]));
+    parsed.map(drop).map_err(|error| {
+        let fix = error.help.unwrap_or_else(|| "give a host name, such as shop.example".to_owned());
+        Failure::new(error.message).about("--host").fix(fix)
+    })
+}
+
 fn parse_spec(spec: &Yaml) -> Result<Vec<ManifestFile>, ManifestError> {
     parse_converted(&document("Service", Yaml::map([("name", "converted".into())]), spec.clone()))
 }

@@ -92,7 +92,8 @@ mod tests {
         });
         let body = StreamBody::new(futures::stream::iter(frames)).boxed_unsync();
         let (requests, budget) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(1 << 20)));
-        let reserve = move |bytes| Arc::clone(&budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok();
+        let reserve =
+            move |bytes| Arc::clone(&budget).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok();
         let mut timeouts = Timeouts::each(HOUR);
         timeouts.unread = unread;
         let permit = Arc::clone(&requests).try_acquire_owned().ok();

@@ -111,7 +111,8 @@ fn socket_imports() -> [String; 2] {
         )
     };
     let old = constructor("create-tcp-socket", format!("(enum{old})"));
-    let new = constructor("[static]tcp-socket.create", format!(r#"(variant{new} (case "other" (option string)))"#));
+    let new =
+        constructor("[static]tcp-socket.create", format!(r#"(variant{new} (case "other" (option string)))"#));
     [
         format!(
             r#"(import "wasi:sockets/tcp@0.2.0" (instance $tcp (export "tcp-socket" (type (sub resource)))))

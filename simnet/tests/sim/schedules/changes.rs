@@ -14,14 +14,17 @@ use std::time::Duration;
 impl Mesh {
     fn set_service(&mut self, host: usize, service: Service) {
         let (world, wall) = (&self.cluster.world, self.cluster.wall());
-        let (key, body) = (self.cluster.hosts[host].id.to_string(), Cordon { generation: wall.0, service }.encode());
-        let record = Record::sign(&world.operator, world.mesh, RecordKind::CORDON, &key, Hlc { wall, count: 0 }, body);
+        let (key, body) =
+            (self.cluster.hosts[host].id.to_string(), Cordon { generation: wall.0, service }.encode());
+        let record =
+            Record::sign(&world.operator, world.mesh, RecordKind::CORDON, &key, Hlc { wall, count: 0 }, body);
         self.cluster.submit_record(host, record);
     }
 
     fn remove_machine(&mut self, host: usize, through: usize) {
         self.cluster.kill(host);
-        let revocation = self.cluster.world.revocation(self.cluster.hosts[host].id.into(), self.cluster.wall());
+        let revocation =
+            self.cluster.world.revocation(self.cluster.hosts[host].id.into(), self.cluster.wall());
         self.cluster.submit_record(through, revocation);
     }
 }
@@ -78,7 +81,10 @@ fn removed_coordinators_are_reported_until_the_advice_is_followed() {
     mesh.run_to(1, 10);
     mesh.remove_machine(first[0], first[2]);
     mesh.run_to(2, 10);
-    assert_eq!(mesh.report(first[2]).problems, [Problem::CoordinatorRemoved(mesh.cluster.hosts[first[0]].id)]);
+    assert_eq!(
+        mesh.report(first[2]).problems,
+        [Problem::CoordinatorRemoved(mesh.cluster.hosts[first[0]].id)]
+    );
     let second = mesh.set(first[2]);
     let survivor = second[2];
     assert_eq!(mesh.report(survivor).problems, []);
