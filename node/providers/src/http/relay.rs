@@ -12,6 +12,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
+/// Maximum number of frames that wait for the guest.
+const QUEUED_FRAMES_MAX: usize = 64;
+
 /// The workload's permit for the request.
 type RequestPermit = Option<Arc<OwnedSemaphorePermit>>;
 /// A frame, and the permit that allows it to wait for the guest. A frame that is outside the buffer budget also
@@ -27,11 +30,11 @@ pub(super) fn relay_body(
     timeouts: Timeouts,
     reserve: impl Fn(usize) -> Option<OwnedSemaphorePermit> + Send + 'static,
 ) -> HttpBody {
-    let (sender, mut receiver) = mpsc::unbounded_channel::<QueuedFrame>();
+    let (sender, mut receiver) = mpsc::channel::<QueuedFrame>(QUEUED_FRAMES_MAX);
     let task = runtime.spawn(async move {
         let request_permit = request_permit.map(Arc::new);
         if let Err(error) = queue_frames(body, &sender, request_permit, timeouts, reserve).await {
-            let _ = sender.send((Err(error), None, None));
+            let _ = sender.send((Err(error), None, None)).await;
         }
     });
     let task = AbortOnDropTask(task.abort_handle());
@@ -44,7 +47,7 @@ pub(super) fn relay_body(
 
 async fn queue_frames(
     mut body: HttpBody,
-    queue: &mpsc::UnboundedSender<QueuedFrame>,
+    queue: &mpsc::Sender<QueuedFrame>,
     request_permit: RequestPermit,
     timeouts: Timeouts,
     reserve: impl Fn(usize) -> Option<OwnedSemaphorePermit>,
@@ -65,7 +68,8 @@ async fn queue_frames(
             let acquired = timeout(timeouts.unread, Arc::clone(&window).acquire_owned()).await;
             permit = acquired.map_err(|_| HttpError::HttpResponseTimeout)?.ok();
         }
-        if queue.send((frame, permit, held_request_permit)).is_err() {
+        let sent = timeout(timeouts.unread, queue.send((frame, permit, held_request_permit))).await;
+        if sent.map_err(|_| HttpError::HttpResponseTimeout)?.is_err() {
             return Ok(());
         }
     }
