@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 const SERVICE: &str = "visits";
 const JOB: &str = "hashes";
+const SCHEDULE: &str = "yearly";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn responses_and_tokens_match_the_openapi_description() {
@@ -25,6 +26,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
     for (template, methods) in description.0["paths"].as_object().unwrap() {
         let path = template
             .replace("/v1/route", "/v1/route?from={id}&to={id}")
+            .replace("/v1/schedules/{name}", &format!("/v1/schedules/{SCHEDULE}"))
             .replace("{name}", if template.starts_with("/v1/jobs/") { JOB } else { SERVICE })
             .replace("{workload}", SERVICE)
             .replace("{id}", &status.node.to_string())
@@ -42,7 +44,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
     assert!(validated >= 30, "only {validated} values were validated");
 }
 
-/// Creates a ticket, a secret, a service with data in a mesh store, and a finished job.
+/// Creates a ticket, a secret, a service with data in a mesh store, a finished job and a schedule.
 async fn populate(node: &Node) {
     node.run(&["ticket", "create"]).await.ok();
     node.set_secret("token", "battery-staple").await;
@@ -59,6 +61,7 @@ async fn populate(node: &Node) {
     std::fs::write(&input, "one\n").unwrap();
     let (program, input) = (program.to_str().unwrap(), input.to_str().unwrap());
     node.run(&["job", "run", program, "--name", JOB, "--input", input]).await.ok();
+    node.run(&["schedule", "set", SCHEDULE, program, "--cron", "0 0 1 1 *", "--input", input]).await.ok();
 }
 
 /// Validates a JSON response, or the lines of a finite stream. Returns the number of values.
