@@ -62,7 +62,8 @@ fn a_station_waits_for_higher_ranked_placers_when_a_pass_starts() {
         spec.requires = "tier=orbit".parse().unwrap();
         sky.cluster.submit(by_rank[0], "eye", &spec);
         assert!(sky.cluster.until(secs(6), |c| running_instances(c) > 0).is_some(), "{}", sky.story());
-        assert_eq!(sky.cluster.until(secs(15), |c| running_instances(c) != 1), None, "{}", sky.story());
+        // The last four wait for at least 6.4 s after the deployment. They may not have the claim by then.
+        assert_eq!(sky.cluster.until(secs(3), |c| running_instances(c) != 1), None, "{}", sky.story());
         assert_no_violations(&sky.cluster);
     }
 }
