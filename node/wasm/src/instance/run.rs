@@ -77,10 +77,7 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
     })
     .await;
     match progress {
-        CallerThreadOutcome::Completed(output) => {
-            shared.call_thread_policy.record_short_call();
-            Ok(output)
-        }
+        CallerThreadOutcome::Completed(output) => Ok(output),
         CallerThreadOutcome::DeadlinePassed => Err(GuestToTerminate::OnCallerThread(guest)),
         CallerThreadOutcome::TimeSliceExhausted => {
             shared.call_thread_policy.record_slice_overrun();
