@@ -132,7 +132,7 @@ fn convert_interface(
                 draft.add_store(service, interface, kind, name, shared.as_deref());
             }
             let message = format!(
-                "starts empty, and the component can open only the names in `uses.{kind}`: \
+                "the store starts empty, and the component can open only the names in `uses.{kind}`: \
                  check them against its source"
             );
             draft.differ_at(&interface.path, message);
