@@ -1,5 +1,7 @@
 // Authenticated requests to the node that served this page.
 
+import { parseJson } from "./json";
+
 const KEY = "orbweave.token";
 
 /** An error response, with a suggested fix if available. */
@@ -35,17 +37,20 @@ export async function request(path: string, init: RequestInit = {}): Promise<Res
   const headers = { ...init.headers, ...(token ? { authorization: `Bearer ${token}` } : {}) };
   const response = await fetch(path, { ...init, headers });
   if (response.ok) return response;
-  const body: { error?: string; fix?: string } = await response.json().catch(() => ({}));
+  const body: { error?: string; fix?: string } = await response
+    .text()
+    .then(parseJson<object>)
+    .catch(() => ({}));
   throw new ApiError(response.status, body.error ?? `the node returned HTTP ${response.status}`, body.fix);
 }
 
 export async function get<T>(path: string, signal?: AbortSignal): Promise<T> {
   const response = await request(path, signal ? { signal } : {});
-  return (await response.json()) as T;
+  return parseJson<T>(await response.text());
 }
 
 export async function post<T>(path: string, body: unknown): Promise<T> {
   const headers = { "content-type": "application/json" };
   const response = await request(path, { method: "POST", headers, body: JSON.stringify(body) });
-  return (await response.json()) as T;
+  return parseJson<T>(await response.text());
 }

@@ -1,27 +1,35 @@
-// The dashboard: health summary, mesh canvas, and either the overview lists or a detail page.
+// The dashboard: the overview or a detail page, beside the topology and the nodes.
 
-import { type MeshSelection, scene } from "./canvas/scene";
-import { MeshCanvas } from "./canvas/view";
+import { pictureSize, scene } from "./canvas/scene";
 import type { LiveStream } from "./live";
-import type { MeshState } from "./mesh-state";
+import type { Polled } from "./poller";
+import { failingWorkloads, findProblems, type Problem, reportProblems } from "./problems";
 import { StatusIcon } from "./shape";
-import { findProblems, summarize } from "./summary";
-import type { Contacts, JobView, Sky } from "./types";
-import { EventSection, LatestEvent } from "./views/events";
+import { type Summary, summarize } from "./summary";
+import type { Traffic } from "./traffic/state";
+import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
+import { Calls } from "./views/calls";
+import { EventSection } from "./views/events";
 import { Header } from "./views/header";
 import { JobPage, Jobs } from "./views/jobs";
-import { Legend } from "./views/legend";
+import { Messages } from "./views/messages";
 import { NodePage } from "./views/node";
 import { Nodes } from "./views/nodes";
 import { AccessDenied, Notice } from "./views/notice";
 import { Passes } from "./views/passes";
 import { Problems } from "./views/problems";
+import { Secrets } from "./views/secrets";
 import { StorePage, Stores } from "./views/stores";
+import { Topology } from "./views/topology";
+import { NodeTraffic, Totals, WorkloadTraffic } from "./views/traffic";
 import { WorkloadPage } from "./views/workload";
 import { Workloads } from "./views/workloads";
 
 interface Props {
   live: LiveStream;
+  traffic: Traffic;
+  secrets: Polled<SecretView[]>;
+  queues: Polled<QueueView[]>;
   sky: Sky | undefined;
   contacts: Contacts | undefined;
   jobs: JobView[];
@@ -29,72 +37,110 @@ interface Props {
   segments: string[];
 }
 
-export function App({ live, sky, contacts, jobs, clock, segments }: Props) {
+export function App(props: Props) {
+  const { live, traffic, sky, contacts, jobs, clock, segments } = props;
   const { mesh, connection } = live;
   if (connection.state === "refused") return <AccessDenied why={connection.why} fix={connection.fix} />;
   if (mesh.at === 0) return <Notice connection={connection} mesh={mesh} clock={clock} />;
-  const [kind, name] = segments;
-  const problems = findProblems(mesh, clock);
-  const { tone, headline, detail } = summarize(mesh, sky, problems, clock);
-  document.title = `${headline} ${mesh.status?.meshName ?? ""}`;
-  const last = mesh.events.at(-1);
-  const activity = {
-    key: last ? `${last.atMs} ${last.text}` : "",
-    nodes: last ? [last.about ?? last.node] : [],
-  };
+  const problems = findProblems(mesh, traffic, clock);
+  const summary = summarize(mesh, traffic, sky, problems, clock);
+  const details = detailPage(props, problems);
+  document.title = `${summary.headline} ${mesh.status?.meshName ?? ""}`;
   return (
     <>
       <Header mesh={mesh} connection={connection} clock={clock} jobs={jobs} />
       <Notice connection={connection} mesh={mesh} clock={clock} />
-      <main class={connection.state === "live" ? "" : "old"}>
-        <section class="mesh" aria-label="The mesh">
-          <h1 aria-live="polite">
-            {(tone === "warning" || tone === "error") && <StatusIcon shape={tone} label={tone} />} {headline}
-          </h1>
-          <p class="detail">
-            {detail} <LatestEvent mesh={mesh} clock={clock} />
-          </p>
-          <MeshCanvas
-            sceneNow={() => scene(live.mesh, sky, Date.now())}
-            selected={selectionFor(mesh, kind, name)}
-            activity={activity}
+      <main
+        class={connection.state === "live" ? "" : "old"}
+        data-picture={pictureSize(scene(mesh, sky, clock))}
+      >
+        <div class="primary">
+          <Headline summary={summary} isBrief={details !== undefined} />
+          {details ?? <Overview {...props} problems={problems} />}
+        </div>
+        <aside aria-label="The mesh">
+          <Topology
+            mesh={mesh}
+            sky={sky}
+            failing={failingWorkloads(problems)}
+            clock={clock}
+            segments={segments}
           />
-          <Legend mesh={mesh} sky={sky} clock={clock} />
-        </section>
-        <section class="things" aria-label={name ? `Details of ${name}` : "Overview"}>
-          {kind === "workloads" && name ? (
-            <WorkloadPage key={name} mesh={mesh} name={name} clock={clock} />
-          ) : kind === "nodes" && name ? (
-            <NodePage key={name} mesh={mesh} sky={sky} id={name} clock={clock} />
-          ) : kind === "stores" && name ? (
-            <StorePage mesh={mesh} name={name} />
-          ) : kind === "jobs" && name ? (
-            <JobPage job={jobs.find((job) => job.name === name)} name={name} clock={clock} />
-          ) : (
-            <>
-              <Problems problems={problems} />
-              {contacts && <Passes mesh={mesh} contacts={contacts} clock={clock} />}
-              <Workloads mesh={mesh} clock={clock} />
-              <Stores mesh={mesh} />
-              <Nodes mesh={mesh} clock={clock} />
-              <Jobs jobs={jobs} clock={clock} />
-              <EventSection mesh={mesh} clock={clock} />
-            </>
-          )}
-        </section>
+          {!details && contacts && <Passes mesh={mesh} contacts={contacts} clock={clock} />}
+          <Nodes mesh={mesh} clock={clock} />
+          {!details && <EventSection mesh={mesh} clock={clock} />}
+        </aside>
       </main>
     </>
   );
 }
 
-/**
- * Returns the selection to highlight: a node, a store's voters, or a workload and the nodes of its replicas.
- */
-function selectionFor(mesh: MeshState, kind: string | undefined, name: string | undefined): MeshSelection {
-  const workload = kind === "workloads" ? name : undefined;
-  if (kind === "nodes" && name) return { nodes: [name], workload };
-  const group = kind === "stores" && name ? mesh.stores.get(name) : undefined;
-  if (group) return { nodes: group.voters.map(({ id }) => id), workload };
-  const holders = [...mesh.instances.values()].filter((instance) => instance.workload === workload);
-  return { nodes: holders.flatMap(({ node }) => node ?? []), workload };
+function Headline({ summary: { tone, headline, detail }, isBrief }: { summary: Summary; isBrief: boolean }) {
+  return (
+    <header class={isBrief ? "brief" : ""}>
+      <h1 aria-live="polite" class={tone === "error" ? "bad" : ""}>
+        {(tone === "warning" || tone === "error") && <StatusIcon shape={tone} label={tone} />} {headline}
+      </h1>
+      {!isBrief && <p class="detail">{detail}</p>}
+    </header>
+  );
+}
+
+function Overview({
+  live: { mesh },
+  traffic,
+  secrets,
+  queues,
+  jobs,
+  clock,
+  problems,
+}: Props & { problems: Problem[] }) {
+  return (
+    <>
+      <Problems problems={problems} />
+      {traffic.now && <Totals activity={traffic.now} />}
+      <Workloads mesh={mesh} traffic={traffic} problems={problems} />
+      <div class="panels">
+        <Stores mesh={mesh} />
+        <Secrets secrets={secrets} now={mesh.now(clock)} />
+        <Messages traffic={traffic} queues={queues} />
+      </div>
+      <Calls edges={traffic.now?.calls ?? []} failing={failingWorkloads(problems)} />
+      <Jobs jobs={jobs} clock={clock} />
+    </>
+  );
+}
+
+/** Returns the page that the route selects, unless that is the overview. */
+function detailPage(
+  { live: { mesh }, traffic, sky, jobs, clock, segments: [kind, name] }: Props,
+  problems: Problem[],
+) {
+  if (!name) return undefined;
+  switch (kind) {
+    case "workloads": {
+      const own = problems.filter(({ workload }) => workload === name);
+      const edges = traffic.now?.calls.filter(({ from, to }) => from === name || to === name) ?? [];
+      return (
+        <WorkloadPage key={name} mesh={mesh} name={name} clock={clock}>
+          <Problems problems={[...own, ...reportProblems(traffic)]} />
+          <WorkloadTraffic traffic={traffic} name={name} />
+          <Calls edges={edges} failing={failingWorkloads(problems)} />
+        </WorkloadPage>
+      );
+    }
+    case "nodes":
+      return (
+        <NodePage key={name} mesh={mesh} sky={sky} id={name} clock={clock}>
+          <Problems problems={reportProblems(traffic)} />
+          <NodeTraffic traffic={traffic} id={name} />
+        </NodePage>
+      );
+    case "stores":
+      return <StorePage mesh={mesh} name={name} />;
+    case "jobs":
+      return <JobPage job={jobs.find((job) => job.name === name)} name={name} clock={clock} />;
+    default:
+      return undefined;
+  }
 }

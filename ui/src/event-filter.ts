@@ -51,12 +51,6 @@ function shapeOf({ kind, text }: MeshEvent): Shape | undefined {
   return kind === "member-down" && text.endsWith(" left") ? "away" : EVENT_SHAPES[kind];
 }
 
-/** Returns whether the event is a state change, as opposed to an intermediate step or a repair. */
-export function isStateChange({ shape, event }: EventEntry): boolean {
-  // The problem list shows `trouble` events until they are fixed.
-  return shape !== "busy" && shape !== "away" && event.kind !== "trouble";
-}
-
 /** Returns the latest events, newest first, with consecutive repetitions merged. */
 export function recentEvents(events: MeshEvent[], showAll: boolean, limit: number): EventEntry[] {
   const entries: EventEntry[] = [];

@@ -85,3 +85,27 @@ export function formatList(names: string[], limit = 3): string {
 export function shortId(id: string): string {
   return id.slice(0, 10);
 }
+
+/** Orders names so that `n2` precedes `n10`. */
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
+
+const NO_VALUE = "–";
+const COMPACT = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** Formats a measurement in at most three digits, and never rounds it to zero: `0.25`, `42`, `12.3K`. */
+export function formatNumber(value: number | null | undefined): string {
+  if (value === null || value === undefined) return NO_VALUE;
+  if (value > 0 && value < 0.01) return "<0.01";
+  return COMPACT.format(Number(value.toFixed(value < 1 ? 2 : value < 10 ? 1 : 0)));
+}
+
+/** Formats a ratio from 0 to 1: `0.4 %`. */
+export function formatPercent(ratio: number | null | undefined): string {
+  return typeof ratio === "number" ? `${formatNumber(100 * ratio)} %` : NO_VALUE;
+}
+
+/** Formats a latency: `0.25 ms`, `1.2 s`. */
+export function formatLatency(ms: number | null | undefined): string {
+  if (typeof ms !== "number") return NO_VALUE;
+  return Math.round(ms) < 1_000 ? `${formatNumber(ms)} ms` : `${formatNumber(ms / 1_000)} s`;
+}

@@ -1,6 +1,7 @@
 // Reads the node's stream of updates while the page is visible.
 
 import { ApiError, request } from "./api";
+import { parseJson } from "./json";
 import { type Line, MeshState } from "./mesh-state";
 
 /** Idle time after which the connection counts as stalled. The node sends a line twice per second. */
@@ -31,6 +32,8 @@ export class LiveStream {
   /** Reads and reconnects until the node denies access. */
   async run(): Promise<void> {
     setInterval(() => this.checkStall(), 500);
+    // A page in the back-forward cache would otherwise keep one of the few connections per origin.
+    addEventListener("pagehide", () => this.reading?.abort());
     while (!this.isRefused()) {
       await untilVisible();
       await this.read().catch((error) => this.handleDisconnect(error));
@@ -100,7 +103,7 @@ export async function* lines<T>(response: Response): AsyncGenerator<T> {
     if (!chunk || chunk.done) return;
     const segments = (rest + chunk.value).split("\n");
     rest = segments.pop() ?? "";
-    for (const line of segments) if (line) yield JSON.parse(line) as T;
+    for (const line of segments) if (line) yield parseJson<T>(line);
   }
 }
 

@@ -7,10 +7,18 @@ import { loadContacts } from "./contacts";
 import { LiveStream } from "./live";
 import { Poller } from "./poller";
 import { routeSegments } from "./router";
-import type { Contacts, JobView, Sky } from "./types";
+import { Traffic } from "./traffic/state";
+import type { Activity } from "./traffic/types";
+import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
 
 /** Polling interval for orbits. A response covers hours of passes and more than one orbit. */
 const SKY_MS = 120_000;
+/** Polling intervals for traffic. Each poll queries all nodes. */
+const ACTIVITY_MS = 1_500;
+const HISTORY_MS = 15_000;
+const ACTIVITY_TIMEOUT_MS = 8_000;
+const SECRETS_MS = 10_000;
+const QUEUES_MS = 5_000;
 const JOBS_MS = 5_000;
 const CONTACTS_MS = 5_000;
 
@@ -24,6 +32,9 @@ function draw(): void {
     render(
       <App
         live={live}
+        traffic={new Traffic(activity, lastHour)}
+        secrets={secrets}
+        queues={queues}
         sky={sky.value}
         contacts={contacts.value}
         jobs={jobs.value ?? []}
@@ -53,14 +64,26 @@ const live = new LiveStream(changed);
 const sky = new Poller<Sky>("/v1/sky", SKY_MS, draw);
 const jobs = new Poller<JobView[]>("/v1/jobs", JOBS_MS, draw);
 const contacts = new Poller(() => loadContacts(live.mesh, get<Contacts>), CONTACTS_MS, draw);
+const activity = new Poller<Activity>("/v1/activity", ACTIVITY_MS, draw, ACTIVITY_TIMEOUT_MS);
+const lastHour = new Poller<Activity>("/v1/activity?history=true", HISTORY_MS, draw);
+const secrets = new Poller<SecretView[]>("/v1/secrets", SECRETS_MS, draw);
+const queues = new Poller<QueueView[]>("/v1/messages", QUEUES_MS, draw);
+
+function refresh(): void {
+  for (const poller of [activity, lastHour, secrets, queues, jobs]) void poller.poll();
+}
 
 root.id = "app";
 document.body.append(root);
 takeToken().then(() => {
   void live.run();
-  void jobs.poll();
+  refresh();
+  document.addEventListener("visibilitychange", refresh);
 });
-addEventListener("hashchange", draw);
+addEventListener("hashchange", () => {
+  scrollTo(0, 0);
+  draw();
+});
 // Keep relative times current.
 setInterval(draw, 1_000);
 draw();

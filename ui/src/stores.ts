@@ -1,11 +1,11 @@
 // The state of stored data, formatted for display.
 
-import { formatBytes, formatCount } from "./format";
+import { compareNames, formatBytes, formatCount } from "./format";
 import type { Shape } from "./shape";
 import type { ChangeView, GroupView, UsageView, VoterView } from "./types";
 
 /** The fill from which a store counts as nearly full, as in `orbweave doctor`. */
-const NEARLY_FULL_PERCENT = 90;
+export const NEARLY_FULL_PERCENT = 90;
 const SEVERITY: Shape[] = ["error", "warning", "busy", "away", "well"];
 
 /** The progress of the slowest new voter, in percent. */
@@ -17,10 +17,15 @@ function fill(store: UsageView): number {
   return store.bytesMax ? Math.floor((store.bytes * 100) / store.bytesMax) : 0;
 }
 
+/** The store that is closest to its limit. */
+export function fullest(group: GroupView): UsageView | undefined {
+  return group.stores.filter(({ bytesMax }) => bytesMax).sort((a, b) => fill(b) - fill(a))[0];
+}
+
 /** The fill of the fullest store, if it is nearly full. */
 function nearlyFull(group: GroupView): number | undefined {
-  const fullest = Math.max(0, ...group.stores.map(fill));
-  return fullest >= NEARLY_FULL_PERCENT && !group.deleted ? fullest : undefined;
+  const percent = Math.max(0, ...group.stores.map(fill));
+  return percent >= NEARLY_FULL_PERCENT && !group.deleted ? percent : undefined;
 }
 
 export function groupShape(group: GroupView): Shape {
@@ -43,9 +48,7 @@ export function groupState(group: GroupView): string {
 
 export function worstFirst(groups: GroupView[]): GroupView[] {
   const rank = (group: GroupView) => SEVERITY.indexOf(groupShape(group));
-  return [...groups].sort(
-    (a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name, "en", { numeric: true }),
-  );
+  return [...groups].sort((a, b) => rank(a) - rank(b) || compareNames(a.name, b.name));
 }
 
 export function voterShape({ state }: VoterView): Shape {

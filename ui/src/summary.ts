@@ -1,26 +1,17 @@
-// Derives the mesh's health summary and its list of problems.
+// Derives the mesh's health summary.
 
-import { formatCount, formatCountdown, formatDuration, formatList } from "./format";
+import { formatCount, formatCountdown, formatList } from "./format";
 import type { MeshState } from "./mesh-state";
+import { failingWorkloads, type Problem } from "./problems";
 import { nextPasses, openPasses } from "./sky";
 import { groupShape, groupState, progress, worstFirst } from "./stores";
+import type { Traffic } from "./traffic/state";
 import type { Sky, WorkloadView } from "./types";
 
-/** Grace period after a deployment, in which missing replicas are not a problem. */
-const STARTUP_GRACE_MS = 60_000;
+/** Number of failing workloads that the headline names. The list below it names all of them. */
+const NAMES_MAX = 3;
 
 export type Tone = "well" | "busy" | "warning" | "error";
-
-/** A problem that needs the operator's attention. */
-export interface Problem {
-  tone: "warning" | "error";
-  title: string;
-  text?: string | undefined;
-  /** A command that diagnoses or fixes the problem. */
-  command?: string | undefined;
-  /** The route of the related detail page. */
-  href?: string | undefined;
-}
 
 export interface Summary {
   tone: Tone;
@@ -28,107 +19,10 @@ export interface Summary {
   detail: string;
 }
 
-/** Returns all problems, errors first. */
-export function findProblems(mesh: MeshState, clock: number): Problem[] {
-  const all = [
-    ...workloadProblems(mesh, clock),
-    ...nodeProblems(mesh, clock),
-    ...zoneProblems(mesh),
-    ...findingProblems(mesh),
-  ];
-  return all.sort((a, b) => Number(b.tone === "error") - Number(a.tone === "error"));
-}
-
-function workloadProblems(mesh: MeshState, clock: number): Problem[] {
-  const problems: Problem[] = [];
-  for (const workload of mesh.workloads.values()) {
-    const { name, running, replicas, generation, rolledBackTo } = workload;
-    if (workload.deleted) continue;
-    const href = `/workloads/${name}`;
-    if (rolledBackTo !== undefined) {
-      const title = `${name} was rolled back to generation ${rolledBackTo}`;
-      const text = `Generation ${generation} failed to start.`;
-      problems.push({ tone: "warning", title, text, command: `orbweave rollout status ${name}`, href });
-    }
-    if (running >= replicas || isStarting(mesh, workload, clock)) continue;
-    const missing = [...mesh.instances.values()].find(
-      (instance) => instance.workload === name && instance.phase !== "Running",
-    );
-    problems.push({
-      tone: running === 0 ? "error" : "warning",
-      title:
-        running === 0 ? `${name} is not running` : `${name} is running ${running} of ${replicas} replicas`,
-      text: missing?.note || undefined,
-      command: `orbweave why ${name}/${missing?.slot ?? 0}`,
-      href,
-    });
-  }
-  return problems;
-}
-
-/** Returns whether the workload is in its grace period, or all its missing replicas are starting. */
-function isStarting(mesh: MeshState, workload: WorkloadView, clock: number): boolean {
-  if (mesh.now(clock) - workload.createdMs < STARTUP_GRACE_MS) return true;
-  const missing = [...mesh.instances.values()].filter(
-    (instance) => instance.workload === workload.name && instance.phase !== "Running",
-  );
-  const isStartupPhase = (phase: string) => ["Claimed", "Fetching", "Compiling", "Starting"].includes(phase);
-  return missing.length > 0 && missing.every((instance) => isStartupPhase(instance.phase));
-}
-
-function nodeProblems(mesh: MeshState, clock: number): Problem[] {
-  const problems: Problem[] = [];
-  for (const node of mesh.nodes.values()) {
-    const href = `/nodes/${node.id}`;
-    const unseenFor =
-      node.lastHeardMs === undefined
-        ? ""
-        : ` for ${formatDuration(clock - node.receivedAt + node.lastHeardMs)}`;
-    if (node.state === "Down") {
-      const text = node.scheduled
-        ? `It missed a scheduled contact and has not been seen${unseenFor}. Its replicas are rescheduled.`
-        : `It has not been seen${unseenFor}. Its replicas are rescheduled. To restart it, run on its machine:`;
-      const command = node.scheduled ? undefined : "orbweave up -d";
-      problems.push({ tone: "warning", title: `${node.name} is down`, text, command, href });
-    } else if (node.state === "Overdue") {
-      const text = `It missed a scheduled contact and has not been seen${unseenFor}. It keeps its replicas for now.`;
-      problems.push({ tone: "warning", title: `${node.name} is overdue`, text, href });
-    }
-  }
-  return problems;
-}
-
-function zoneProblems(mesh: MeshState): Problem[] {
-  const problems: Problem[] = [];
-  for (const { name, state } of mesh.zones.values()) {
-    if (state === "Lost") {
-      const text = "None of its gateways is reachable. Other zones take over its replicas.";
-      problems.push({ tone: "error", title: `Zone ${name} is lost`, text, command: "orbweave zones" });
-    } else if (state === "Split") {
-      const text = "Its gateways disagree on the leader: some of its nodes cannot reach each other.";
-      problems.push({ tone: "warning", title: `Zone ${name} is split`, text, command: "orbweave zones" });
-    }
-  }
-  return problems;
-}
-
-function findingProblems(mesh: MeshState): Problem[] {
-  // Down nodes are already reported individually.
-  const findings = (mesh.status?.findings ?? []).filter((finding) => finding.code !== "member-down");
-  return findings.map(({ level, what, fix }) => ({
-    tone: level === "error" ? "error" : "warning",
-    title: capitalize(what),
-    text: fix ? capitalize(fix) : undefined,
-  }));
-}
-
-function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
-}
-
 /** Returns the headline and a short description of the mesh. */
 export function summarize(
   mesh: MeshState,
+  traffic: Traffic,
   sky: Sky | undefined,
   problems: Problem[],
   clock: number,
@@ -137,6 +31,11 @@ export function summarize(
   const detail = [describeSize(mesh, workloads), sky && describeContacts(mesh, sky, clock)]
     .filter(Boolean)
     .join(" ");
+  const failing = failingWorkloads(problems);
+  if (failing.length > 0) {
+    const subject = failing.length > NAMES_MAX ? `${failing.length} workloads` : formatList(failing);
+    return { tone: "error", headline: `${subject} ${failing.length === 1 ? "is" : "are"} failing.`, detail };
+  }
   const [worst] = problems;
   if (worst) {
     const headline =
@@ -166,6 +65,7 @@ export function summarize(
         }
       : { tone, headline: `The data of ${data.name}: ${groupState(data)}.`, detail };
   }
+  if (!traffic.now) return { tone: "busy", headline: "Checking traffic…", detail };
   const isNew = workloads.length === 0 && mesh.now(clock) > 0;
   return { tone: "well", headline: isNew ? "Ready for work." : "All is well.", detail };
 }

@@ -272,3 +272,18 @@ export interface LogEntry {
   stream: "stdout" | "stderr" | "host";
   text: string;
 }
+
+export interface SecretView {
+  name: string;
+  version: number;
+  deleted: boolean;
+  changedMs: number;
+  usedBy: string[];
+}
+
+export interface QueueView {
+  workload?: string;
+  messages: number;
+  oldestMs: number;
+  way: "Here" | "Node" | "Contact" | "Nowhere";
+}

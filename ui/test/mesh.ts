@@ -1,6 +1,8 @@
 // Test fixtures: stream lines that describe a small mesh.
 
 import { type Line, MeshState } from "../src/mesh-state";
+import { Traffic } from "../src/traffic/state";
+import type { Activity, WorkloadActivity } from "../src/traffic/types";
 import type { InstanceView, NodeView, WorkloadView } from "../src/types";
 
 export const NOW = 1_800_000_000_000;
@@ -61,6 +63,31 @@ export function replica(
 export function zone(name: string, own: boolean, members: number): Line {
   const value = { name, own, members, state: "Alive", gateways: [], replicas: 0, running: 0 };
   return { kind: "zone", id: name, value };
+}
+
+export function serving(name: string, more: Partial<WorkloadActivity> = {}): WorkloadActivity {
+  const load = {
+    requestsPerSecond: 10,
+    failuresPerSecond: 0,
+    p50Ms: 1,
+    p99Ms: 2,
+    cpuCores: 0,
+    memoryBytes: 0,
+  };
+  return { name, ...load, waitingMessages: 0, nodes: [], ...more };
+}
+
+export function failing(name: string): WorkloadActivity {
+  return serving(name, { degraded: { requests: 74, failures: 70, windowSeconds: 5, error: "trap" } });
+}
+
+export function report(...workloads: WorkloadActivity[]): Activity {
+  return { atMs: NOW, workloads, nodes: [], calls: [], missing: [] };
+}
+
+export function traffic(...workloads: WorkloadActivity[]): Traffic {
+  const value = report(...workloads);
+  return new Traffic({ value }, { value });
 }
 
 export function meshState(...lines: Line[]): MeshState {

@@ -1,11 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MeshState } from "../src/mesh-state";
-import { findProblems, summarize } from "../src/summary";
+import { findProblems } from "../src/problems";
+import { summarize } from "../src/summary";
 import type { Finding, GroupView, Sky, VoterView } from "../src/types";
-import { meshState, NOW, node, replica, workload, zone } from "./mesh";
+import { meshState, NOW, node, replica, traffic, workload, zone } from "./mesh";
 
-const summaryOf = (state: MeshState, sky?: Sky) => summarize(state, sky, findProblems(state, NOW), NOW);
+const summaryOf = (state: MeshState, sky?: Sky) =>
+  summarize(state, traffic(), sky, findProblems(state, traffic(), NOW), NOW);
 
 test("a healthy mesh is summarised in two sentences", () => {
   const state = meshState(node("a"), node("b"), workload("hello", 2, 2));
@@ -35,7 +37,7 @@ test("a workload with missing replicas is reported with a diagnostic command", (
     replica("hello", 0, "Running", "a"),
     replica("hello", 1, "Unplaced", undefined, "no node has the label gpu=true"),
   );
-  const [problem, ...others] = findProblems(state, NOW);
+  const [problem, ...others] = findProblems(state, traffic(), NOW);
   assert.equal(others.length, 0);
   assert.deepEqual(
     [problem?.tone, problem?.title, problem?.text, problem?.command],
@@ -62,7 +64,7 @@ test("errors are listed before warnings", () => {
     { kind: "status", id: "", value: { findings } },
     workload("hello", 0, 1),
   );
-  const problems = findProblems(state, NOW);
+  const problems = findProblems(state, traffic(), NOW);
   assert.deepEqual(
     problems.map(({ tone }) => tone),
     ["error", "error", "warning"],
@@ -72,7 +74,9 @@ test("errors are listed before warnings", () => {
     "b is down",
     "hello is not running",
   ]);
-  assert.equal(summaryOf(state).headline, "3 problems need attention.");
+  assert.equal(summaryOf(state).headline, "hello is failing.");
+  state.workloads.clear();
+  assert.equal(summaryOf(state).headline, "2 problems need attention.");
 });
 
 test("the headline reports data that is degraded, nearly full or moving", () => {

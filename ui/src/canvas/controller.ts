@@ -202,6 +202,7 @@ export class CanvasController {
     const hit = this.hit(event);
     const grabs = this.scene?.mode === "globe" ? "grab" : "default";
     this.canvas.style.cursor = hit ? "pointer" : grabs;
+    this.canvas.title = hit?.marker.name ?? "";
   }
 
   private drag(begin: PointerEvent): void {

@@ -7,11 +7,11 @@ import type { MeshSelection, Scene, SceneNode } from "./scene";
 type Context2D = CanvasRenderingContext2D;
 
 /** Margin around the graph, in pixels. */
-const MARGIN = 30;
+const MARGIN = 10;
 /** Minimum radius at which a node is drawn as a circle that contains its replicas. */
-const NODE_RADIUS_MIN = 22;
+const NODE_RADIUS_MIN = 18;
 const NODE_RADIUS_MAX = 46;
-const REPLICA = 5;
+const REPLICA = 3.2;
 
 export function graph(
   ctx: Context2D,
@@ -53,7 +53,7 @@ export function graph(
   if (nodeRadius < NODE_RADIUS_MIN) drawMarkers(ctx, drawn, selected, palette);
   else
     for (const { marker, x, y } of drawn)
-      drawNodeCircle(ctx, marker, { x, y }, nodeRadius, selected, palette);
+      drawNodeCircle(ctx, marker, { x, y }, nodeRadius, scene.failing ?? [], selected, palette);
   ctx.restore();
   return drawn.map(({ marker, x, y }) => ({ marker, x: x + MARGIN, y: y + MARGIN }));
 }
@@ -64,6 +64,7 @@ function drawNodeCircle(
   marker: SceneNode,
   { x, y }: Point,
   r: number,
+  failing: string[],
   selected: MeshSelection,
   palette: Palette,
 ): void {
@@ -79,17 +80,22 @@ function drawNodeCircle(
   ctx.stroke();
   ctx.setLineDash([]);
   const limit = Math.floor((r / REPLICA / 1.9) ** 2);
-  marker.replicas.slice(0, limit).forEach((workload, i) => {
+  const failingFirst = [...marker.replicas].sort(
+    (a, b) => Number(failing.includes(b)) - Number(failing.includes(a)),
+  );
+  failingFirst.slice(0, limit).forEach((workload, i) => {
     const angle = i * Math.PI * (3 - Math.sqrt(5));
     const distance = marker.replicas.length === 1 ? 0 : REPLICA * 1.75 * Math.sqrt(i + 0.6);
     ctx.beginPath();
     ctx.arc(x + distance * Math.cos(angle), y + distance * Math.sin(angle), REPLICA, 0, 2 * Math.PI);
-    ctx.fillStyle = workload === selected.workload ? palette.accent : palette.shapes.well;
+    const colour = workload === selected.workload ? palette.accent : palette.shapes.well;
+    ctx.fillStyle = failing.includes(workload) ? palette.shapes.error : colour;
     ctx.globalAlpha = selected.workload && workload !== selected.workload ? 0.3 : 1;
     ctx.fill();
   });
   ctx.globalAlpha = 1;
   if (!isHealthy) drawIcon(ctx, marker.shape, x, y, palette);
+  ctx.font = FONT;
   const width = ctx.measureText(marker.name).width;
   drawLabel(
     ctx,

@@ -66,6 +66,9 @@ export function setLinkStyle(ctx: CanvasRenderingContext2D, quality: Quality, pa
   ctx.setLineDash(quality === "slow" ? [2, 5] : quality === "relayed" ? [8, 5] : []);
 }
 
+/** Number of nodes above which ordinary, healthy nodes get no label. */
+const LABELS_MAX = 40;
+
 type Box = [left: number, top: number, right: number, bottom: number];
 
 /** Draws nodes, and as many labels as fit, in order of priority. */
@@ -82,9 +85,12 @@ export function drawMarkers(
     ring(ctx, marker, x, y, selected.nodes.includes(marker.id), palette);
     drawIcon(ctx, marker.shape, x, y, palette);
   }
-  const occupied = drawn.map(({ x, y }): Box => [x - 6, y - 6, x + 6, y + 6]);
+  const labelled = order.filter(
+    ({ marker }) => drawn.length <= LABELS_MAX || labelPriority(marker, selected) > 0,
+  );
+  const occupied = labelled.map(({ x, y }): Box => [x - 6, y - 6, x + 6, y + 6]);
   ctx.font = FONT;
-  for (const { marker, x, y } of order) {
+  for (const { marker, x, y } of labelled) {
     const width = ctx.measureText(marker.name).width;
     const free = labelPositions(x, y, width, selected.nodes.includes(marker.id) ? 17 : 11).find(
       (box) =>
@@ -92,6 +98,11 @@ export function drawMarkers(
     );
     if (!free) continue;
     occupied.push(free);
+    if (labelled.length < drawn.length) {
+      // The label may lie over unlabelled nodes.
+      ctx.fillStyle = palette.page;
+      ctx.fillRect(free[0] - 2, free[1], width + 4, free[3] - free[1]);
+    }
     const isProminent = selected.nodes.includes(marker.id) || marker.shape !== "away";
     drawLabel(
       ctx,

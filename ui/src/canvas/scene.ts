@@ -57,6 +57,20 @@ export interface Scene {
   at: number;
   /** Speed of simulated time relative to real time; unset outside the demo. */
   speed?: number;
+  /** The workloads whose replicas are drawn as failing. */
+  failing?: string[];
+}
+
+const SMALL_NODES_MAX = 4;
+const MEDIUM_NODES_MAX = 24;
+
+/** Returns how much of the page a scene needs. */
+export function pictureSize({ mode, markers, zones }: Scene): "small" | "medium" | "large" | "globe" {
+  if (mode === "globe") return "globe";
+  const unlisted = zones.filter(({ name }) => !markers.some(({ zone }) => zone === name));
+  const nodes = unlisted.reduce((sum, { members }) => sum + members, markers.length);
+  if (nodes > MEDIUM_NODES_MAX) return "large";
+  return nodes > SMALL_NODES_MAX || zones.length > 0 || mode === "map" ? "medium" : "small";
 }
 
 /** Upper round-trip limits of the `good` and `fair` classes. */

@@ -6,9 +6,9 @@ import { EventSection } from "../views/events";
 import { NodePage } from "../views/node";
 import { Nodes } from "../views/nodes";
 import { WorkloadPage } from "../views/workload";
-import { Workloads } from "../views/workloads";
 import type { DemoState } from "./state";
 import { Timeline } from "./timeline";
+import { Workloads } from "./workloads";
 
 interface Props {
   mesh: MeshState;
@@ -33,7 +33,7 @@ export function Details({ mesh, state, passes, clock, segments: [kind, name] }: 
       </a>
       <Timeline log={state.log} />
       {passes}
-      <Workloads mesh={mesh} clock={clock} />
+      <Workloads mesh={mesh} />
       <Nodes mesh={mesh} clock={clock} />
       <EventSection mesh={mesh} clock={clock} />
     </>

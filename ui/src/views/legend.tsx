@@ -22,7 +22,7 @@ export function Legend({ mesh, sky, clock }: { mesh: MeshState; sky: Sky | undef
         .filter((shape) => shapes.has(shape))
         .map((shape) => (
           <span key={shape}>
-            <StatusIcon shape={shape} /> {mode === "graph" && shape === "well" ? "replica" : LABELS[shape]}
+            <StatusIcon shape={shape} /> {LABELS[shape]}
           </span>
         ))}
       {contacts.length > 0 && (

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from "preact";
 import { formatAge, formatBytes, formatCores, formatCount, formatCountdown, shortId } from "../format";
 import type { MeshState } from "../mesh-state";
 import { natText, pathText } from "../paths";
@@ -15,9 +16,11 @@ interface Props {
   sky: Sky | undefined;
   id: string;
   clock: number;
+  /** The node's traffic. */
+  children?: ComponentChildren;
 }
 
-export function NodePage({ mesh, sky, id, clock }: Props) {
+export function NodePage({ mesh, sky, id, clock, children }: Props) {
   const node = mesh.nodes.get(id);
   if (!node) {
     return (
@@ -48,6 +51,7 @@ export function NodePage({ mesh, sky, id, clock }: Props) {
       </h2>
       <p class="detail">{describeNode(node, mesh, clock)}</p>
       <Capacity capacity={node.capacity} free={node.free} />
+      {children}
       <dl>
         <dt>Zone</dt>
         <dd>{node.zone}</dd>

@@ -1,14 +1,15 @@
 import { Fragment } from "preact";
-import { formatCount, formatDuration, formatRoundTrip } from "../format";
+import { compareNames, formatCount, formatDuration, formatRoundTrip } from "../format";
 import type { MeshState, Received } from "../mesh-state";
 import { pathSummary } from "../paths";
 import { nodeShape, StatusIcon } from "../shape";
 import type { NodeView, ZoneView } from "../types";
 import { AddNode } from "./change";
 import { Command } from "./command";
+import { useLimit } from "./limit";
 
-/** Maximum number of nodes listed per zone. Search finds the rest. */
-const SHOWN_MAX = 40;
+/** Number of nodes listed at first, divided among the zones. */
+const SHOWN_MAX = 16;
 /** Age from which a remote zone's data is labelled as old. Zones are polled every few seconds. */
 const OLD_MS = 15_000;
 
@@ -61,14 +62,13 @@ function Rows({ nodes, mesh, clock }: { nodes: Received<NodeView>[]; mesh: MeshS
   }
   // List unhealthy nodes first.
   const isUnhealthy = ({ state }: NodeView) => Number(["Down", "Overdue", "Suspect"].includes(state));
-  const sorted = [...nodes].sort(
-    (a, b) => isUnhealthy(b) - isUnhealthy(a) || a.name.localeCompare(b.name, "en", { numeric: true }),
-  );
+  const sorted = [...nodes].sort((a, b) => isUnhealthy(b) - isUnhealthy(a) || compareNames(a.name, b.name));
+  const [shown, more] = useLimit(sorted, Math.ceil(SHOWN_MAX / mesh.zones.size));
   if (nodes.length === 0) return null;
   return (
     <>
       <ul class="rows">
-        {sorted.slice(0, SHOWN_MAX).map((node) => (
+        {shown.map((node) => (
           <li key={node.id}>
             <a href={`#/nodes/${node.id}`} data-node={node.id} data-state={node.state}>
               <b>
@@ -80,7 +80,7 @@ function Rows({ nodes, mesh, clock }: { nodes: Received<NodeView>[]; mesh: MeshS
           </li>
         ))}
       </ul>
-      {nodes.length > SHOWN_MAX && <p class="more">and {nodes.length - SHOWN_MAX} more: search by name</p>}
+      {more}
     </>
   );
 }

@@ -1,39 +1,70 @@
-import { formatList } from "../format";
+import { formatBytes, formatList } from "../format";
 import type { MeshState } from "../mesh-state";
 import { StatusIcon } from "../shape";
-import { groupShape, groupState, progress, usage, voterShape, voterState, worstFirst } from "../stores";
+import {
+  fullest,
+  groupShape,
+  groupState,
+  NEARLY_FULL_PERCENT,
+  progress,
+  usage,
+  voterShape,
+  voterState,
+  worstFirst,
+} from "../stores";
 import type { GroupView, VoterView } from "../types";
+import { useLimit } from "./limit";
 
 /** Groups that the overview lists. */
-const SHOWN_MAX = 50;
+const SHOWN_MAX = 5;
 
 export function Stores({ mesh }: { mesh: MeshState }) {
-  const groups = worstFirst([...mesh.stores.values()]);
+  const [groups, more] = useLimit(worstFirst([...mesh.stores.values()]), SHOWN_MAX);
   if (groups.length === 0) return null;
   return (
     <section>
       <h2>Stored data</h2>
-      <ul class="rows">
-        {groups.slice(0, SHOWN_MAX).map((group) => (
+      <ul class="rows pairs">
+        {groups.map((group) => (
           <li key={group.workload}>
             <a href={`#/stores/${group.workload}`} data-store={group.name} data-health={group.health}>
               <b>
                 <StatusIcon shape={groupShape(group)} /> {group.name}
               </b>
-              <span class="state">{groupState(group)}</span>
+
               <span class="amount">
-                {group.copies} of {group.wanted}
+                {group.copies} of {group.wanted} copies
               </span>
               <small>
-                {group.deleted && "kept after deletion, "}on{" "}
-                {formatList(group.voters.map(({ name }) => name))}
+                {groupState(group)}
+                {group.deleted && ", kept after deletion"}
               </small>
+              <Fill group={group} />
             </a>
           </li>
         ))}
       </ul>
-      {groups.length > SHOWN_MAX && <p class="more">and {groups.length - SHOWN_MAX} more</p>}
+      {more}
     </section>
+  );
+}
+
+/** The fill of the fullest store, or the total size if no store has a limit. */
+function Fill({ group }: { group: GroupView }) {
+  const store = fullest(group);
+  if (group.stores.length === 0) return null;
+  if (!store?.bytesMax)
+    return <small>{formatBytes(group.stores.reduce((sum, { bytes }) => sum + bytes, 0))}</small>;
+  return (
+    <small class="fill">
+      <meter
+        max={store.bytesMax}
+        high={(store.bytesMax * NEARLY_FULL_PERCENT) / 100}
+        value={store.bytes}
+        aria-label="Fill"
+      />
+      {formatBytes(store.bytes)} of {formatBytes(store.bytesMax)}
+    </small>
   );
 }
 

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { get } from "../api";
 import { formatAge, formatCount } from "../format";
@@ -11,7 +12,15 @@ import { Events } from "./events";
 import { Logs } from "./logs";
 import { WorkloadData } from "./stores";
 
-export function WorkloadPage({ mesh, name, clock }: { mesh: MeshState; name: string; clock: number }) {
+interface Props {
+  mesh: MeshState;
+  name: string;
+  clock: number;
+  /** The workload's health and traffic. */
+  children?: ComponentChildren;
+}
+
+export function WorkloadPage({ mesh, name, clock, children }: Props) {
   const workload = mesh.workloads.get(name);
   const [expandedSlot, setExpandedSlot] = useState<number>();
   const events = mesh.events.filter((event: MeshEvent) => event.workload === name);
@@ -43,6 +52,8 @@ export function WorkloadPage({ mesh, name, clock }: { mesh: MeshState; name: str
         {running} of {formatCount(replicas, "replica")} {running === 1 ? "runs" : "run"}.
       </p>
       {stopped && <p class="note">It is {stopped.reason}.</p>}
+      {children}
+      <h3>Replicas</h3>
       {rollout && rollout.state !== "complete" && <Rollout rollout={rollout} replicas={replicas} />}
       <ul class="rows replicas">
         {instances
@@ -108,7 +119,7 @@ function Rollout({ rollout, replicas }: { rollout: RolloutView; replicas: number
     progressing: `Generation ${generation} is replacing generation ${previous}: ${settled} of ${replicas} replicas have settled.`,
     paused: `The rollout of generation ${generation} is paused: ${settled} of ${replicas} replicas have settled.`,
     complete: "",
-    "rolled-back": `Generation ${generation} failed to start: replicas run generation ${previous}.`,
+    "rolled-back": `Generation ${generation} was rolled back: replicas run generation ${previous}.`,
   }[state];
   return (
     <div class="rollout">
