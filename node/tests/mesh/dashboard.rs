@@ -1,7 +1,8 @@
 //! Tests the dashboard in a real browser, against real nodes.
 
 use crate::support::{
-    Browser, Keys, Mesh, Node, acquire_all_permits, component_path, is_nightly, manifest, now_ms, secs,
+    Browser, Keys, Mesh, Node, acquire_all_permits, component_path, http_request, is_nightly, manifest,
+    now_ms, secs,
 };
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_model::{Hlc, Wall};
@@ -9,10 +10,13 @@ use orbweave_node::api::client::Item;
 use orbweave_node::api::types::{NodeState, NodeView, WorkloadView};
 use orbweave_state::record::{Record, RecordKind};
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// Maximum delay before the page shows a change.
 const UPDATE_DELAY_MAX: Duration = secs(2);
+/// Maximum delay from the first failed request until the page shows the service as failing.
+const FAILURE_DELAY_MAX: Duration = secs(10);
 const XSS_PAYLOAD: &str = "<img src=x onerror=window.hit=1>";
 
 /// Returns the URL that `orbweave ui` prints.
@@ -36,6 +40,8 @@ async fn page_matches_the_api_and_updates_when_a_node_is_killed() {
     let url = dashboard_url(&mesh.nodes[0]).await;
     page.open(&url).await;
     page.wait_for("document.querySelector('[data-workload=hello]')?.innerText.includes('3 of 3')").await;
+
+    assert_eq!(page.evaluate("document.querySelector('main').dataset.picture").await, "medium");
 
     // The token has been removed from the URL.
     assert_eq!(page.evaluate("location.hash").await, "#/");
@@ -81,6 +87,61 @@ async fn page_matches_the_api_and_updates_when_a_node_is_killed() {
     println!("the page says that its own node is dead {delay:?} after that was killed");
     assert!(delay < UPDATE_DELAY_MAX, "{delay:?}");
     assert_eq!(page.errors, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn service_that_starts_to_fail_turns_red_with_the_reason_one_click_away() {
+    let Some(mut page) = Browser::start().await else { return };
+    let _permit = acquire_all_permits().await;
+    let mesh = Mesh::start(&[("n1", &[]), ("n2", &[])]).await;
+    // The requests enter at one node, and the other node serves the page.
+    let (viewer, entry) = (&mesh.nodes[0], &mesh.nodes[1]);
+    viewer.deploy(&manifest("shop", "answer-as-asked", "replicas: 1\nroute: { host: shop.mesh }\n")).await;
+    entry.wait_for_response("shop.mesh", secs(30)).await;
+    page.open(&dashboard_url(viewer).await).await;
+
+    let status = Cell::new(200);
+    let row = "document.querySelector('[data-workload=shop]')";
+    let watch = async {
+        page.wait_for(&format!("parseFloat({row}?.querySelector('.metric').innerText) > 0")).await;
+        // Fill the health window with successes, which the failures then have to outweigh.
+        tokio::time::sleep(FAILURE_DELAY_MAX).await;
+        assert_eq!(page.evaluate(&format!("{row}.dataset.health")).await, "well");
+
+        status.set(500);
+        let started = Instant::now();
+        page.wait_for(&format!("{row}.dataset.health === 'error'")).await;
+        let delay = started.elapsed();
+        println!("the page shows the service as failing {delay:?} after it started to fail");
+        assert!(delay < FAILURE_DELAY_MAX, "{delay:?}");
+        let rgb = format!("getComputedStyle({row}.querySelector('b')).color.match(/[0-9]+/g)");
+        let is_red = format!("(([r, g, b]) => r > 1.5 * Math.max(g, b))({rgb})");
+        assert_eq!(page.evaluate(&is_red).await, true);
+        assert_eq!(page.evaluate("document.querySelector('h1').innerText.trim()").await, "shop is failing.");
+
+        page.evaluate(&format!("{row}.click()")).await;
+        let reason = page.wait_for("document.querySelector('article .concerns .error')?.innerText").await;
+        let (_, error) = reason.as_str().unwrap().split_once("most often with: ").unwrap();
+        assert!(error.contains("500"), "{reason}");
+        page.wait_for("document.querySelectorAll('.chart').length === 3").await;
+
+        status.set(200);
+        page.wait_for("!document.querySelector('article .concerns .error')").await;
+    };
+    tokio::select! {
+        () = send_steady_load(entry, &status) => {}
+        () = watch => {}
+    }
+    assert_eq!(page.errors, Vec::<String>::new());
+}
+
+/// Requests responses with the current `status` from `shop.mesh`, until the future is dropped.
+async fn send_steady_load(node: &Node, status: &Cell<u16>) {
+    loop {
+        let path = format!("/?status={}", status.get());
+        http_request(node.ingress(), "shop.mesh", &path, "").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -132,11 +193,14 @@ async fn guest_output_and_user_input_are_not_interpreted_as_html() {
     let node = &mesh.nodes[0];
     node.deploy(&manifest("lines", "print-lines", "replicas: 1\n")).await;
     node.run(&["call", "lines", "run", &format!("\"{XSS_PAYLOAD}\"")]).await.ok();
+    node.run(&["call", "lines", "run", r#""photo\u{202e}gpj.exe""#]).await.ok();
     page.open(&dashboard_url(node).await).await;
     page.wait_for("document.querySelector('[data-workload=lines]')").await;
     page.evaluate("document.querySelector('[data-workload=lines]').click()").await;
     let text = json!(XSS_PAYLOAD);
     page.wait_for(&format!("document.querySelector('.log')?.innerText.includes({text})")).await;
+    let escaped = json!(r"photo\u{202e}gpj.exe");
+    page.wait_for(&format!("document.querySelector('.log').innerText.includes({escaped})")).await;
     // Search terms are also rendered as text.
     let search = format!(
         "(input => {{ input.value = {text}; input.dispatchEvent(new Event('input', {{ bubbles: true }})) }})"
