@@ -134,3 +134,6 @@ pub use protocol::{
 pub use registers::{STORE_ENTRIES, StoreOutput};
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};
+
+#[doc(hidden)]
+pub use agent::serving::ServingReport;

@@ -91,6 +91,12 @@ impl Node {
     fn evaluate_candidates(&self, name: &WorkloadName, slot: u32, desired: &DesiredWorkload) -> Vec<Place> {
         let mut candidates = self.all_candidates(name, &desired.spec);
         self.placer_view().treat_slot_as_vacant(&mut candidates, name, slot, &desired.spec);
+        // The holder has compiled the component too. Without this bonus, every standby would outscore it.
+        for holding in
+            self.claims_on_slot(name, slot).iter().filter(|holding| holding.phase != Phase::Preparing)
+        {
+            candidates.iter_mut().filter(|c| c.node == holding.holder).for_each(|holder| holder.ready = true);
+        }
         if let Some(vacancy) = self.placer.vacancy(&self.catalogue, name, slot) {
             vacancy.apply_refusals(&mut candidates);
         }

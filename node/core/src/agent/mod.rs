@@ -18,6 +18,7 @@ mod programs;
 mod progress;
 mod review;
 pub mod rollout;
+pub(crate) mod serving;
 mod slot;
 pub(crate) mod view;
 mod yielding;
@@ -51,6 +52,7 @@ pub(crate) struct Agent {
     component_fetches: BTreeSet<(Hash, WorkloadName)>,
     prefetches: BTreeMap<Hash, PrefetchState>,
     rollouts: BTreeMap<WorkloadName, RolloutState>,
+    outcomes: serving::OutcomesByRevision,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
     /// For each workload, when this node last published a correction of its claim.
     last_claim_correction_by_workload: BTreeMap<WorkloadName, Mono>,
@@ -86,6 +88,7 @@ impl Agent {
             component_fetches: BTreeSet::new(),
             prefetches: BTreeMap::new(),
             rollouts: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
             pending_claims: BTreeMap::new(),
             last_claim_correction_by_workload: BTreeMap::new(),
             pending_changes: AgentChanges::default(),

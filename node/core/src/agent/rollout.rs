@@ -247,7 +247,7 @@ impl Agent {
         let (name, number) = (&key.0, key.1);
         let desired = catalogue.workloads().get(name).filter(|desired| desired.rollout().is_some());
         let Some(desired) = desired.filter(|desired| desired.revision_hash == run_key) else { return false };
-        let (generation, mark) = (desired.spec.generation, desired.revision_mark());
+        let mark = desired.revision_mark();
         let Some(slot) = self.slots.get_mut(key) else { return false };
         let failures = match slot.revision_mark_and_failure_count {
             Some((failed_mark, failures)) if failed_mark == mark => failures.saturating_add(1),
@@ -262,12 +262,25 @@ impl Agent {
         if failures < ROLLOUT_FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
             return false;
         }
-        (slot.failed_revision_mark, slot.consecutive_failures, slot.retry_at) = (Some(mark), 0, None);
-        let text = format!("generation {generation} of {name} is rolled back");
-        let event = Event::new(EventKind::RolledBack, text).of(name).slot(number);
-        ctx.emit_event(event.because(format!("{failures} failures: {why}")));
+        self.fail_rollout(ctx, desired, key, format!("{failures} failures: {why}"));
+        true
+    }
+
+    /// Reports in a slot's claim that the latest revision has failed, which rolls back all slots.
+    pub(super) fn fail_rollout(
+        &mut self,
+        ctx: &mut Context,
+        desired: &DesiredWorkload,
+        key: &SlotKey,
+        why: String,
+    ) {
+        let (name, number) = (&key.0, key.1);
+        let Some(slot) = self.slots.get_mut(key) else { return };
+        slot.failed_revision_mark = Some(desired.revision_mark());
+        (slot.consecutive_failures, slot.retry_at) = (0, None);
+        let text = format!("generation {} of {name} is rolled back", desired.spec.generation);
+        ctx.emit_event(Event::new(EventKind::RolledBack, text).of(name).slot(number).because(why));
         self.schedule_claim_publication(ctx, name);
         self.pending_changes.workloads_to_evaluate.insert(name.clone());
-        true
     }
 }

@@ -98,6 +98,8 @@ impl Messages {
             body: message.body().to_vec(),
             reply_to: message.reply_to().map(str::to_owned),
             published: message.published,
+            publisher: message.workload.clone(),
+            traceparent: message.traceparent().map(str::to_owned),
         })));
         self.queue.set_stage(number, target, DeliveryStage::Delivering(id));
         let until = ctx.now.mono + view.node_queries.call_timeout(workload) + DELIVERY_TIMEOUT_MARGIN;

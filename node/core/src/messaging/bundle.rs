@@ -48,6 +48,8 @@ struct BundlePayload<'b> {
     reply_to: Option<&'b str>,
     #[cbor(b(2), with = "minicbor::bytes")]
     body: &'b [u8],
+    #[b(3)]
+    traceparent: Option<&'b str>,
 }
 
 /// A published message in its envelope, an RFC 9171 bundle.
@@ -84,6 +86,7 @@ impl Message {
             urgency: publication.urgency as u8,
             reply_to: publication.reply_to.as_deref(),
             body: &publication.body,
+            traceparent: publication.traceparent.as_deref(),
         };
         let destination = match &to {
             MessageAddress::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
@@ -173,6 +176,10 @@ impl Message {
         self.decoded_payload()?.reply_to
     }
 
+    pub(crate) fn traceparent(&self) -> Option<&str> {
+        self.decoded_payload()?.traceparent
+    }
+
     fn decoded_payload(&self) -> Option<BundlePayload<'_>> {
         decode_payload(self.bytes.get(self.payload_range.clone())?).ok()
     }
@@ -249,6 +256,14 @@ mod tests {
     }
 
     #[test]
+    fn the_trace_context_is_an_optional_key_of_the_payload() {
+        let encode =
+            |traceparent| wire::encode(&BundlePayload { urgency: 1, reply_to: None, body: b"", traceparent });
+        assert_eq!(encode(None), b"\xa2\x00\x01\x02\x40");
+        assert_eq!(encode(Some("t")), b"\xa3\x00\x01\x02\x40\x03\x61t");
+    }
+
+    #[test]
     fn a_published_message_round_trips() {
         let inbox = super::super::inbox(NodeId([3; 32]), &"shop".parse().unwrap(), 9);
         for topic in ["orders.new", &inbox] {
@@ -310,7 +325,10 @@ mod tests {
             .add_extension_block(hardy_bpv7::block::Type::BlockIntegrity)
             .unwrap()
             .build(vec![0x80].into())
-            .with_payload(wire::encode(&BundlePayload { urgency: 1, reply_to: None, body: b"" }).into())
+            .with_payload(
+                wire::encode(&BundlePayload { urgency: 1, reply_to: None, body: b"", traceparent: None })
+                    .into(),
+            )
             .build(CreationTimestamp::from_parts(None, 1))
             .unwrap();
         let why = Message::read(&bytes).unwrap_err().to_string();

@@ -75,13 +75,16 @@ pub struct Publication {
     pub lifetime: Duration,
     /// The priority of the message.
     pub urgency: Urgency,
+    /// The W3C `traceparent` of the span that publishes the message.
+    #[doc(hidden)]
+    pub traceparent: Option<String>,
 }
 
 impl Publication {
     /// Creates a publication with normal urgency, no reply address and a lifetime of one day.
     pub fn new(workload: WorkloadName, topic: impl Into<String>, body: Vec<u8>) -> Self {
         let (topic, urgency) = (topic.into(), Urgency::default());
-        Self { workload, topic, body, reply_to: None, lifetime: LIFETIME, urgency }
+        Self { workload, topic, body, reply_to: None, lifetime: LIFETIME, urgency, traceparent: None }
     }
 }
 
@@ -111,6 +114,12 @@ pub struct Delivery {
     pub reply_to: Option<String>,
     /// When the message was published, by the publishing node's clock.
     pub published: Wall,
+    /// The workload that published the message.
+    #[doc(hidden)]
+    pub publisher: WorkloadName,
+    /// The W3C `traceparent` of the span that published the message.
+    #[doc(hidden)]
+    pub traceparent: Option<String>,
 }
 
 /// The reason a message was not published. No part of the message is stored.

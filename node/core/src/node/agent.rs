@@ -1,5 +1,6 @@
 //! Connects the agent to the rest of the node, and applies its decisions.
 
+use crate::agent::serving::ServingReport;
 use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQueries};
 use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
@@ -135,9 +136,22 @@ impl Node {
         });
     }
 
+    /// Records the outcomes of the requests that local instances have handled. Drain [`Node::poll_output`]
+    /// afterwards.
+    #[doc(hidden)]
+    pub fn on_serving_reports(&mut self, now: orbweave_model::Now, reports: &[ServingReport]) {
+        self.advance_clock(now);
+        let mut has_failed = false;
+        self.with_agent(|agent, ctx, catalogue| {
+            has_failed = agent.on_serving_reports(ctx, catalogue, reports)
+        });
+        self.run_pending_work(has_failed);
+    }
+
     /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
     /// is between contacts.
-    fn can_reach_other_nodes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn can_reach_other_nodes(&self) -> bool {
         !self.is_on_scheduled_links() || self.links.is_attached_to_ground_node()
     }
 

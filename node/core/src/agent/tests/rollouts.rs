@@ -1,6 +1,7 @@
 //! Tests how a new revision replaces the previous one.
 
 use super::bench::{Bench, shop};
+use crate::agent::serving::ServingReport;
 use crate::workload::{Rollout, WorkloadSpec};
 
 /// Starts four slots on the first revision, then begins to roll out a second one, one slot at a time with a
@@ -9,6 +10,11 @@ fn rolling_out(starts_fail: bool) -> Bench {
     let mut bench = Bench::new();
     (0..4).for_each(|slot| bench.hold(slot));
     bench.starts_fail = starts_fail;
+    update(&mut bench);
+    bench
+}
+
+fn update(bench: &mut Bench) {
     let previous = Some(bench.spec(|_| {}).revision());
     let rollout = Rollout {
         max_unavailable: 1,
@@ -22,7 +28,6 @@ fn rolling_out(starts_fail: bool) -> Bench {
         spec.concurrency = 7;
         spec.rollout = Some(rollout);
     });
-    bench
 }
 
 /// Returns the generation that each slot runs.
@@ -57,4 +62,41 @@ fn revision_that_fails_to_start_is_rolled_back() {
     let started = bench.started;
     bench.advance_secs(60);
     assert_eq!((bench.started, bench.running.len()), (started, 4), "the previous revision keeps running");
+}
+
+/// Reports successes and failures for the instance in slot 0.
+fn serve(bench: &mut Bench, (successes, failures): (u32, u32)) {
+    let instance = bench.agent.slots()[&(shop(), 0)].running_instance_id().unwrap();
+    let report = ServingReport { instance, successes, failures, error: "status 500".to_owned() };
+    bench.agent.on_serving_reports(&mut bench.ctx, &bench.catalogue, &[report]);
+    bench.run_until_idle();
+}
+
+#[test]
+fn revision_that_fails_far_more_requests_is_rolled_back() {
+    for (case, before, after, delay_s, generation) in [
+        ("all fail", (50, 0), (0, 10), 0, 1),
+        ("a third fails", (50, 0), (40, 20), 0, 1),
+        ("all slots have settled", (50, 0), (0, 10), 30, 1),
+        ("the probation is over", (50, 0), (0, 10), 61, 2),
+        ("too few failures", (50, 0), (0, 9), 0, 2),
+        ("slightly worse", (50, 0), (90, 10), 0, 2),
+        ("the previous one failed too", (20, 30), (0, 50), 0, 2),
+        ("too few requests before", (9, 0), (0, 50), 0, 2),
+    ] {
+        let mut bench = Bench::new();
+        (0..4).for_each(|slot| bench.hold(slot));
+        serve(&mut bench, before);
+        update(&mut bench);
+        bench.advance_secs(delay_s);
+        serve(&mut bench, after);
+        bench.advance_secs(10);
+        assert_eq!(generations(&bench), [Some(generation); 4], "{case}");
+        let cause = bench.last_cause("is rolled back");
+        assert_eq!(
+            cause.is_some_and(|cause| cause.ends_with("0 % before: status 500")),
+            generation == 1,
+            "{case}"
+        );
+    }
 }
