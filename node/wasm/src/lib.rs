@@ -45,6 +45,7 @@ mod providers;
 mod runtime;
 mod service;
 mod stdio;
+mod trace;
 
 pub use compile::child::{COMPILE_ARGUMENT, compile_child_main};
 #[doc(hidden)]
@@ -78,6 +79,8 @@ pub use providers::network::{LookupError, Network, SocketPlace};
 #[doc(hidden)]
 pub use providers::reuse::{ReusePolicy, ReuseSettings};
 pub use providers::{Later, Providers};
+#[doc(hidden)]
+pub use providers::{otel, usage::ResourceUsage};
 pub use runtime::Runtime;
 pub use service::Service;
 pub use service::http::{Body, BodyError};
@@ -85,3 +88,5 @@ pub use service::program::{Ended, Stdio};
 pub use stdio::log::{LogChunk, LogChunkSink, LogLine, LogSink, LogStream};
 pub use stdio::output::{Input, Output, OutputError, Written};
 pub use stdio::streams::Program;
+#[doc(hidden)]
+pub use trace::{TraceContext, Traced};

@@ -8,7 +8,9 @@ pub(crate) mod http;
 pub(crate) mod keyvalue;
 pub(crate) mod messaging;
 pub(crate) mod network;
+pub mod otel;
 pub(crate) mod reuse;
+pub(crate) mod usage;
 
 use crate::files::Files;
 use blobstore::{Container, Containers};
@@ -40,6 +42,12 @@ pub struct Providers {
     /// The settings for instance reuse. If `None`, every call gets a fresh instance.
     #[doc(hidden)]
     pub reuse: Option<Arc<dyn ReusePolicy>>,
+    /// The receiver of the guests' spans and log records. If `None`, they are discarded.
+    #[doc(hidden)]
+    pub otel: Option<Arc<dyn otel::GuestTelemetry>>,
+    /// The counters to which the guests' use of resources is added.
+    #[doc(hidden)]
+    pub usage: Arc<usage::ResourceUsage>,
 }
 
 /// The stores and containers that one call has opened. The call keeps them even if their providers are

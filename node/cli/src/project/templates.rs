@@ -30,7 +30,7 @@ macro_rules! wit_packages {
 }
 
 /// Every project has all of these packages, so that a new import needs only a line in its world.
-const WIT_PACKAGES: [File; 13] = wit_packages!(
+const WIT_PACKAGES: [File; 14] = wit_packages!(
     "blobstore",
     "cli",
     "clocks",
@@ -42,6 +42,7 @@ const WIT_PACKAGES: [File; 13] = wit_packages!(
     "logging",
     "mesh",
     "messaging",
+    "otel",
     "random",
     "sockets"
 );

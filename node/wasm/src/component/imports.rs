@@ -1,6 +1,6 @@
 //! Lists the imports that the host provides, and explains how to satisfy the others.
 
-use super::interfaces::{blobstore, config, keyvalue, logging, messaging, spin};
+use super::interfaces::{blobstore, config, keyvalue, logging, messaging, otel, spin};
 use super::outline::{ComponentSummary, Import, ImportKind, ImportsError};
 use super::release_candidate::RELEASE_CANDIDATE;
 use crate::error::truncate_text;
@@ -99,10 +99,15 @@ struct FixedVersionInterfaces {
     required_capability: Option<Lacking>,
 }
 
-static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 11] = [
+static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 12] = [
     FixedVersionInterfaces {
         interfaces: &[logging::LOGGING_INTERFACE],
         versions: logging::LOGGING_VERSIONS,
+        required_capability: None,
+    },
+    FixedVersionInterfaces {
+        interfaces: otel::OTEL_INTERFACES,
+        versions: &[otel::OTEL_VERSION],
         required_capability: None,
     },
     FixedVersionInterfaces {

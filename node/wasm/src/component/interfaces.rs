@@ -37,6 +37,12 @@ pub(crate) mod logging {
     pub(crate) const LOGGING_VERSIONS: &[&str] = &["0.1.0-draft", ""];
 }
 
+pub(crate) mod otel {
+    pub(crate) const METRICS_INTERFACE: &str = "wasi:otel/metrics";
+    pub(crate) const OTEL_INTERFACES: &[&str] = &["wasi:otel/logs", METRICS_INTERFACE, "wasi:otel/tracing"];
+    pub(crate) const OTEL_VERSION: &str = "0.2.0-rc.2";
+}
+
 pub(crate) mod messaging {
     /// Name and supported versions of the `wasmcloud:messaging/consumer` interface, which is implemented
     /// through [`Messaging`](crate::Messaging).

@@ -1,7 +1,7 @@
 //! The host interfaces that a component may import. All other interfaces are unavailable.
 
 use super::bindings::HostBindings;
-use super::{blobstore, config, filesystem, keyvalue, logging, messaging, response_body, sockets};
+use super::{blobstore, config, filesystem, keyvalue, logging, messaging, otel, response_body, sockets};
 use crate::component::imports::{Lacking, UnmetImport};
 use crate::component::outline::Import;
 use crate::instance::state::InstanceState;
@@ -25,7 +25,7 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
     p2::add_to_linker_with_options_async(l, &unstable)?;
     let mut unstable = http::types::LinkOptions::default();
     unstable.informational_outbound_responses(true);
-    http::types::add_to_linker::<_, WasiHttp>(l, &unstable, InstanceState::http)?;
+    http::types::add_to_linker::<_, WasiHttp>(l, &unstable, InstanceState::http_types)?;
     http::outgoing_handler::add_to_linker::<_, WasiHttp>(l, InstanceState::http)?;
     if concurrent {
         p3::add_to_linker(l)?;
@@ -36,6 +36,7 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
     filesystem::add_to_linker(l, concurrent)?;
     config::add_to_linker(l, concurrent)?;
     logging::add_to_linker(l)?;
+    otel::add_to_linker(l)?;
     keyvalue::add_to_linker(l, concurrent)?;
     blobstore::add_to_linker(l)?;
     messaging::add_to_linker(l, concurrent)?;

@@ -4,6 +4,7 @@
 use crate::codec;
 use crate::component::wit;
 use crate::instance::state::{InstanceState, outbound_timeout};
+use crate::trace::Traced;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -156,7 +157,8 @@ fn call_in_task(
     Box::pin(async move {
         // Dropping this future aborts the task.
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { handler.call_import(function, params, within).await });
+        let call = Box::pin(async move { handler.call_import(function, params, within).await });
+        tasks.spawn(Traced::inherit(call));
         match tasks.join_next().await {
             Some(Ok(answer)) => answer,
             Some(Err(error)) => Err(error.to_string()),

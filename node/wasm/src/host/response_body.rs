@@ -4,7 +4,6 @@ use crate::instance::handover::is_bodiless;
 use crate::instance::state::InstanceState;
 use wasmtime::component::{Linker, Resource};
 use wasmtime::{Result, StoreContextMut};
-use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::http::types::HostOutgoingResponse as _;
 use wasmtime_wasi_http::p2::body::{HostOutgoingBody, StreamContext};
 use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
@@ -28,7 +27,7 @@ fn open_body(
 ) -> Result<(OpenBodyResult,)> {
     let state = store.data_mut();
     let handover = state.pending_response().cloned();
-    let mut http = state.http();
+    let mut http = state.http_types();
     let borrowed = Resource::<HostOutgoingResponse>::new_borrow(response.rep());
     let opened = http.body(response)?;
     if let (Ok(body), Some(handover)) = (&opened, handover) {

@@ -2,7 +2,7 @@
 //! pool.
 
 use super::pool::SlotPermit;
-use super::shared::{RuntimeResources, ServiceState};
+use super::shared::ServiceState;
 use crate::error::CallError;
 use crate::limit;
 use std::sync::Arc;
@@ -34,10 +34,10 @@ impl OutstandingCallGuard {
     /// Waits for an instance permit. Returns `NoCapacity` if the deadline passes first.
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
         let service = &self.service;
-        let service_permit = acquire_before_deadline(&service.call_permits, deadline).await?;
+        let service_permit = acquire_before_deadline(&service.call_permits, service, deadline).await?;
         let pool_permit = match service.runtime_resources.instance_permits.try_acquire() {
             Ok(permit) => permit,
-            Err(_) => evict_or_wait(&service.runtime_resources, deadline).await?,
+            Err(_) => evict_or_wait(service, deadline).await?,
         };
         // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
         service_permit.forget();
@@ -56,28 +56,28 @@ impl InstancePermit {
 }
 
 /// Acquires one of the runtime's permits from an idle instance or, if there is none, from a call that ends.
-async fn evict_or_wait(
-    runtime: &RuntimeResources,
-    deadline: Instant,
-) -> Result<SemaphorePermit<'_>, CallError> {
+async fn evict_or_wait(service: &ServiceState, deadline: Instant) -> Result<SemaphorePermit<'_>, CallError> {
+    let runtime = &service.runtime_resources;
     let _waiting = runtime.instance_pools.register_waiting_call();
     while runtime.instance_pools.evict_oldest() {
         if let Ok(permit) = runtime.instance_permits.try_acquire() {
             return Ok(permit);
         }
     }
-    acquire_before_deadline(&runtime.instance_permits, deadline).await
+    acquire_before_deadline(&runtime.instance_permits, service, deadline).await
 }
 
-async fn acquire_before_deadline(
-    semaphore: &Semaphore,
+async fn acquire_before_deadline<'a>(
+    semaphore: &'a Semaphore,
+    service: &ServiceState,
     deadline: Instant,
-) -> Result<SemaphorePermit<'_>, CallError> {
+) -> Result<SemaphorePermit<'a>, CallError> {
     match semaphore.try_acquire() {
         Ok(permit) => return Ok(permit),
         Err(TryAcquireError::Closed) => return Err(CallError::NoCapacity),
         Err(TryAcquireError::NoPermits) => {}
     }
+    let _queued = service.providers.usage.enqueue();
     match tokio::time::timeout_at(deadline.into(), semaphore.acquire()).await {
         Ok(Ok(permit)) => Ok(permit),
         Ok(Err(_)) | Err(_) => Err(CallError::NoCapacity),

@@ -5,14 +5,21 @@ use super::shared::ServiceState;
 use crate::cpu::fair::GuestTaskHandle;
 use crate::cpu::slice::{SLICE_END, SLICE_USED_UP, thread_cpu_time};
 use crate::limit;
+use crate::trace::Traced;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 use tokio::time::{Sleep, sleep_until};
 
 /// A future that runs a guest to completion.
-pub(crate) type GuestFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type GuestFuture<T> = Traced<Pin<Box<dyn Future<Output = T> + Send>>>;
+
+/// Prepares a guest's future, which keeps the caller's trace context on any thread.
+pub(crate) fn guest_future<T>(guest: impl Future<Output = T> + Send + 'static) -> GuestFuture<T> {
+    Traced::inherit(Box::pin(guest))
+}
 
 /// A guest that passed its deadline, or whose service was stopped. Dropping it terminates the guest.
 pub(crate) enum GuestToTerminate<T> {
@@ -57,18 +64,20 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
     let mut slice = CALLER_THREAD_CPU_TIME_MAX;
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
-        let slice_end = thread_cpu_time() + slice;
+        let started = thread_cpu_time();
         // A guest called over a link runs inside this poll, so save and restore the caller's slice.
-        let caller_slice_end = SLICE_END.replace(Some(slice_end));
-        let polled = guest.as_mut().poll(cx);
+        let caller_slice_end = SLICE_END.replace(Some(started + slice));
+        let polled = Pin::new(&mut guest).poll(cx);
         SLICE_END.set(caller_slice_end);
+        let used = thread_cpu_time().saturating_sub(started);
+        shared.providers.usage.add_cpu_time(used);
         if let Poll::Ready(output) = polled {
             return Poll::Ready(CallerThreadOutcome::Completed(output));
         }
         if SLICE_USED_UP.take() {
             return Poll::Ready(CallerThreadOutcome::TimeSliceExhausted);
         }
-        slice = slice_end.saturating_sub(thread_cpu_time());
+        slice = slice.saturating_sub(used);
         let (timer, end) = timer.get_or_insert_with(|| {
             (Box::pin(sleep_until(deadline.into())), Box::pin(shared.wait_for_stop()))
         });
@@ -90,8 +99,15 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
 pub(crate) async fn run_on_pool<T: Send + 'static>(
     shared: &ServiceState,
     deadline: Instant,
-    guest: GuestFuture<T>,
+    mut guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
+    let usage = Arc::clone(&shared.providers.usage);
+    let guest = Box::pin(poll_fn(move |cx| {
+        let started = thread_cpu_time();
+        let polled = Pin::new(&mut guest).poll(cx);
+        usage.add_cpu_time(thread_cpu_time().saturating_sub(started));
+        polled
+    }));
     shared.cpu_usage.set_prefers_started_calls(shared.reuse_settings().is_some());
     let mut placed = shared.runtime_resources.guest_thread_pool.spawn(&shared.cpu_usage, guest);
     let output = tokio::select! {

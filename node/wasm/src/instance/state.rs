@@ -18,6 +18,7 @@ use crate::providers::{OpenedStoresAndContainers, Providers};
 use crate::stdio::log::{GuestOutput, LogStream};
 use crate::stdio::output::Output;
 use crate::stdio::streams::ProgramStreams;
+use crate::trace::TraceContext;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
@@ -72,6 +73,8 @@ struct HostState {
     /// Standard output and standard error, if they go to the service's log.
     log_outputs: Option<[GuestOutput; 2]>,
     obstacle_to_reuse: Option<Leftover>,
+    /// The context of the call, followed by the spans that the guest has open. Empty until it starts one.
+    open_spans: Vec<Option<TraceContext>>,
 }
 
 impl HostState {
@@ -122,6 +125,10 @@ impl InstanceState {
 
     pub(crate) fn current_message_id(&self) -> Option<&str> {
         self.host_state.as_ref()?.message_id.as_deref()
+    }
+
+    pub(crate) fn open_spans(&mut self) -> &mut Vec<Option<TraceContext>> {
+        &mut self.host_state().open_spans
     }
 
     pub(crate) fn service(&self) -> &ServiceState {
@@ -210,7 +217,7 @@ pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Inst
         host_state: None,
     };
     let mut store = Store::new(service.engine(), state);
-    store.limiter(|state| &mut state.memory_budget);
+    store.limiter(|state| state);
     store.set_hostcall_fuel(limit::HOST_CALL_BYTES_MAX);
     if let Some(tasks) = store.concurrent_resource_table() {
         tasks.set_max_capacity(limit::TASKS_MAX);
@@ -260,19 +267,27 @@ struct MemoryBudget {
     was_memory_growth_denied: bool,
 }
 
-impl ResourceLimiter for MemoryBudget {
+impl Drop for InstanceState {
+    fn drop(&mut self) {
+        self.service.providers.usage.free(self.memory_budget.used_bytes);
+    }
+}
+
+impl ResourceLimiter for InstanceState {
     fn memory_growing(
         &mut self,
         current: usize,
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        let used = self.used_bytes.saturating_add(desired.saturating_sub(current));
-        if used > self.limit_bytes {
-            self.was_memory_growth_denied = true;
+        let budget = &mut self.memory_budget;
+        let used = budget.used_bytes.saturating_add(desired.saturating_sub(current));
+        if used > budget.limit_bytes {
+            budget.was_memory_growth_denied = true;
             return Ok(false);
         }
-        self.used_bytes = used;
+        self.service.providers.usage.allocate(used - budget.used_bytes);
+        budget.used_bytes = used;
         Ok(true)
     }
 
@@ -317,6 +332,13 @@ impl WasiView for InstanceState {
 impl WasiHttpView for InstanceState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
         self.refresh_outbound_http_access();
+        self.http_types()
+    }
+}
+
+impl InstanceState {
+    /// Returns the view for the functions of `wasi:http` that send no request, without reading the clock.
+    pub(crate) fn http_types(&mut self) -> WasiHttpCtxView<'_> {
         let host = self.host_state();
         let ctx = host.http_ctx.get_or_insert_with(|| {
             let mut http = WasiHttpCtx::new();
@@ -336,7 +358,7 @@ pub(crate) fn outbound_timeout(state: &InstanceState) -> Duration {
 
 impl InstanceState {
     /// Refreshes the HTTP client and the maximum timeout for the guest's outgoing requests. Called before
-    /// each `wasi:http` host function.
+    /// each `wasi:http` host function that may send one.
     pub(crate) fn refresh_outbound_http_access(&mut self) {
         if self.service().providers.http.is_none() {
             return;

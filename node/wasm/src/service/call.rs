@@ -76,7 +76,7 @@ impl Service {
             return result.inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
-        let guest = Box::pin(run_call(Arc::clone(shared), permit, function, arguments, deadline));
+        let guest = run::guest_future(run_call(Arc::clone(shared), permit, function, arguments, deadline));
         // A call that tried the fast path has already used its time slice on this thread.
         let ended = if starts_inline && !use_fast_path {
             run::run_starting_on_caller_thread(shared, deadline, guest).await

@@ -28,7 +28,11 @@ pub(crate) fn try_call_in_one_slice(
         Err(error) => return Some(Err(error)),
     };
     let mut store = state::new_single_slice_store(shared, deadline);
-    let error = match instantiate_and_call(shared, &mut store, function, arguments) {
+    // The call never waits, so the elapsed time stands in for CPU time, which takes system calls to read.
+    let started = Instant::now();
+    let result = instantiate_and_call(shared, &mut store, function, arguments);
+    shared.providers.usage.add_cpu_time(started.elapsed());
+    let error = match result {
         Ok(output) => return Some(Ok(output)),
         Err(error) => error,
     };

@@ -32,7 +32,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::task::coop::has_budget_remaining;
 use tokio::time::{sleep_until, timeout, timeout_at};
-use wasmtime_wasi_http::WasiHttpView;
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
@@ -100,8 +99,13 @@ impl Service {
             pending_response: handover,
             termination: Arc::clone(&ending),
         };
-        let guest =
-            Box::pin(handle_request(Arc::clone(shared), proxy.clone(), permit, exchange, body_deadline));
+        let guest = run::guest_future(handle_request(
+            Arc::clone(shared),
+            proxy.clone(),
+            permit,
+            exchange,
+            body_deadline,
+        ));
         let mut driven =
             Box::pin(run_until_deadline(Arc::clone(shared), guest, body_deadline, Arc::clone(&ending)));
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
@@ -204,7 +208,7 @@ async fn serve_p2_request(
 ) -> wasmtime::Result<()> {
     let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
     let scheme = if https { Scheme::Https } else { Scheme::Http };
-    let mut http = lease.guest.store.data_mut().http();
+    let mut http = lease.guest.store.data_mut().http_types();
     let request = http.new_incoming_request(scheme, request)?;
     let out = http.new_response_outparam_from_callback(respond)?;
     let instance = lease.instance().await?;

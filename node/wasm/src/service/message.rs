@@ -57,8 +57,13 @@ impl Service {
         };
         let deadline = shared.call_deadline(within);
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
-        let guest =
-            Box::pin(run_handler(Arc::clone(shared), handler.clone(), permit, (id, message), deadline));
+        let guest = run::guest_future(run_handler(
+            Arc::clone(shared),
+            handler.clone(),
+            permit,
+            (id, message),
+            deadline,
+        ));
         let result = run::run_to_completion(shared, deadline, guest).await;
         let outcome = result.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
         outcome.inspect_err(|error| shared.log_failure(error))

@@ -79,8 +79,13 @@ impl Service {
             instance.set_program_streams(streams);
             *instance.table_and_files().1 = files.map(|files| Box::new(InstanceFiles::new(&files.0)));
         };
-        let guest =
-            Box::pin(run_program_in_fresh_instance(Arc::clone(shared), command, permit, prepare, deadline));
+        let guest = run::guest_future(run_program_in_fresh_instance(
+            Arc::clone(shared),
+            command,
+            permit,
+            prepare,
+            deadline,
+        ));
         // Programs are CPU-bound and many run concurrently, so they never use the threads that serve calls.
         let result = tokio::select! {
             result = run::run_on_pool(shared, deadline, guest) => result.ok(),
@@ -113,7 +118,7 @@ impl Service {
         let prepare = move |instance: &mut InstanceState| instance.set_program_arguments(arguments);
         let deadline = Instant::now() + UNLIMITED_RUN_TIME;
         let run = run_program_in_fresh_instance(Arc::clone(&shared), command, permit, prepare, deadline);
-        let guest = Box::pin(async move {
+        let guest = run::guest_future(async move {
             let _guard = guard;
             run.await
         });

@@ -7,6 +7,7 @@ use super::incoming::TIMED_OUT_MESSAGE;
 use crate::instance::quotas::UploadBudget;
 use crate::limit;
 use crate::providers::blobstore::{Chunks, Container};
+use crate::trace::Traced;
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, stream};
 use std::sync::atomic::Ordering::Relaxed;
@@ -68,7 +69,7 @@ impl OutgoingValue {
         self.pipe.lock_state().has_upload_started = true;
         self.pipe.writable_signal.notify_one();
         let (container, pipe) = (Arc::clone(container), Arc::clone(&self.pipe));
-        let result = spawn(async move {
+        let result = spawn(Traced::inherit(Box::pin(async move {
             let put = container.put(name, pipe.chunk_stream());
             let put =
                 timeout_at(deadline.into(), put).await.unwrap_or_else(|_| Err(TIMED_OUT_MESSAGE.to_owned()));
@@ -78,7 +79,7 @@ impl OutgoingValue {
                 Some(reason.unwrap_or_else(|| "the upload has already completed".to_owned()));
             pipe.writable_signal.notify_one();
             put
-        });
+        })));
         self.upload = Some(ObjectUpload { task: result, _permit: permit });
         Ok(())
     }
