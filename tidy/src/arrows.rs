@@ -32,6 +32,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links", "orbweave-paths"]),
     ("orbweave-wasm", &["orbweave-platform", "orbweave-model", "orbweave-trust"]),
     ("orbweave-providers", &["orbweave-platform", "orbweave-model", "orbweave-core", "orbweave-wasm"]),
+    ("orbweave-telemetry", &["orbweave-model", "orbweave-wasm"]),
     ("orbweave-failure", &[]),
     ("orbweave-platform", &[]),
     (
@@ -49,7 +50,14 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (
         "orbweave-ingress",
-        &["orbweave-platform", "orbweave-model", "orbweave-scheduler", "orbweave-net", "orbweave-wasm"],
+        &[
+            "orbweave-platform",
+            "orbweave-model",
+            "orbweave-scheduler",
+            "orbweave-net",
+            "orbweave-wasm",
+            "orbweave-telemetry",
+        ],
     ),
     (
         "orbweave-data",
@@ -83,6 +91,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-host",
         &[
+            "orbweave-telemetry",
             "orbweave-platform",
             "orbweave-failure",
             "orbweave-model",
@@ -120,6 +129,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-cli",
         &[
+            "orbweave-telemetry",
             "orbweave-platform",
             "orbweave-dir",
             "orbweave-api",

@@ -155,6 +155,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
         async { Vec::new() }
     }
+    /// Returns the state of the node's ingress, which includes its telemetry.
+    #[doc(hidden)]
+    fn ingress_traffic(&self) -> Option<&orbweave_ingress::Traffic> {
+        None
+    }
     /// Returns the workloads that a revocation stopped, each with the reason.
     #[doc(hidden)]
     fn revocation_stop_reasons(&self) -> impl Future<Output = RevocationStopReasons> + Send {

@@ -125,7 +125,7 @@ pub enum EventKind {
     Cordon,
     /// A namespace's quota changed, or a quota permits a different number of a workload's replicas.
     Quota,
-    /// A new revision failed to start, and replicas are returning to the previous revision.
+    /// A new revision failed, and replicas are returning to the previous revision.
     RolledBack,
     /// Another zone is reachable.
     ZoneUp,

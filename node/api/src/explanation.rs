@@ -152,7 +152,7 @@ pub enum RolloutState {
     Paused,
     /// Every replica has run the new revision for at least the `settle` time.
     Complete,
-    /// The new revision failed to start, and replicas run the previous revision.
+    /// The new revision failed, and replicas run the previous revision.
     RolledBack,
 }
 

@@ -6,6 +6,8 @@
 //!
 //! An error is `{"error": …, "fix": …}` with a status of 400 or more.
 
+#[doc(hidden)]
+pub mod activity;
 pub mod backend;
 pub mod client;
 #[doc(hidden)]

@@ -174,7 +174,7 @@ pub struct WorkloadView {
     pub rivals: Vec<WorkloadName>,
     /// The time at which this generation was submitted, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The generation that the workload was rolled back to, because this generation failed to start.
+    /// The generation that the workload was rolled back to, because this generation failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back_to: Option<u64>,
 }

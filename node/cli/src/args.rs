@@ -23,6 +23,7 @@ mod reference;
 pub(crate) mod schedule;
 pub(crate) mod start;
 pub(crate) mod store;
+pub(crate) mod telemetry;
 pub(crate) mod ticket;
 pub(crate) mod trust;
 mod uses;

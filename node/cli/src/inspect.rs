@@ -11,6 +11,7 @@ pub(crate) mod preferences;
 pub(crate) mod redact;
 pub(crate) mod status;
 pub(crate) mod support;
+pub(crate) mod top;
 pub(crate) mod ui;
 pub(crate) mod why;
 mod why_job;

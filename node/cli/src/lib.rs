@@ -183,6 +183,7 @@ async fn dispatch_extension(global: &args::GlobalArgs, command: ExtensionCommand
         ExtensionCommand::Part(command) => part::run(&client()?, &dir()?, command).await,
         ExtensionCommand::Schedule(command) => schedule::run(&client()?, &dir()?, command).await,
         ExtensionCommand::Plugin(command) => plugin::run(&client()?, command).await,
+        ExtensionCommand::Top(args) => inspect::top::run(&client()?, args).await,
         ExtensionCommand::Man { destination } => man::run(&destination),
     }
 }

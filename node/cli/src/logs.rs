@@ -3,4 +3,5 @@
 pub(crate) mod empty;
 pub(crate) mod follow;
 pub(crate) mod lines;
+mod stream;
 pub(crate) mod tail;

@@ -192,7 +192,10 @@ pub fn format_runtime_log_message(text: &str) -> String {
 /// Replaces control characters other than tabs, so that text from guests and peers cannot control the
 /// terminal.
 pub fn sanitise_for_terminal(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() && c != '\t' { '\u{fffd}' } else { c }).collect()
+    let is_bidi_control = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars()
+        .map(|c| if (c.is_control() && c != '\t') || is_bidi_control(c) { '\u{fffd}' } else { c })
+        .collect()
 }
 
 /// Returns `name`, or `fallback` if it is empty.

@@ -275,6 +275,7 @@ impl Actor {
                 let result = self.node.set_contact_profile(self.now(), *profile, written_at);
                 let _ = reply.send(result.map_err(|error| error.to_string()));
             }
+            Report::Serving(reports) => self.node.on_serving_reports(self.now(), &reports),
             Report::PeerSeenIndirectly(peer) => self.node.on_peer_seen_indirectly(self.now(), peer),
             Report::TransferEnded(hash, outcome) => self.node.on_transfer_ended(self.now(), hash, outcome),
         }

@@ -55,6 +55,8 @@ pub enum Report {
     ),
     /// The result of a [`Transfer`](orbweave_core::contacts::Transfer) of the given blob.
     TransferEnded(Hash, TransferOutcome),
+    /// The outcomes of the requests that local replicas have handled.
+    Serving(Vec<orbweave_core::ServingReport>),
 }
 
 /// The sending end of the actor's message queue.

@@ -59,16 +59,29 @@ impl Body for InMemoryBody {
 /// An error is delayed by one poll. hyper closes the connection immediately on an error, and would otherwise
 /// discard the output that it has buffered, even the response head.
 pub fn guarded(body: IngressBody, guard: impl Send + Unpin + 'static) -> IngressBody {
-    GuardedBody { body, pending_error: None, _guard: guard }.boxed_unsync()
+    struct Guard<G>(G);
+    impl<G> BodyObserver for Guard<G> {}
+    observed(body, Guard(guard))
+}
+
+/// Is notified of the frames of a body, and is dropped with it.
+pub(crate) trait BodyObserver {
+    fn on_data(&mut self, _bytes: usize) {}
+    fn on_error(&mut self, _error: &BodyError) {}
+}
+
+/// Like [`guarded`], for a guard that observes the body.
+pub(crate) fn observed(body: IngressBody, guard: impl BodyObserver + Send + Unpin + 'static) -> IngressBody {
+    GuardedBody { body, pending_error: None, guard }.boxed_unsync()
 }
 
 struct GuardedBody<G> {
     body: IngressBody,
     pending_error: Option<BodyError>,
-    _guard: G,
+    guard: G,
 }
 
-impl<G: Unpin> Body for GuardedBody<G> {
+impl<G: BodyObserver + Unpin> Body for GuardedBody<G> {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -81,11 +94,16 @@ impl<G: Unpin> Body for GuardedBody<G> {
         }
         match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Err(error)) => {
+                self.guard.on_error(&error);
                 self.pending_error = Some(error);
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }
-            frame => Poll::Ready(frame),
+            Some(Ok(frame)) => {
+                self.guard.on_data(frame.data_ref().map_or(0, Bytes::len));
+                Poll::Ready(Some(Ok(frame)))
+            }
+            None => Poll::Ready(None),
         }
     }
 

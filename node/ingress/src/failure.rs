@@ -149,6 +149,14 @@ impl CallFailure {
         self.untouched() || matches!(self, Self::Broken { .. } | Self::Ended(_))
     }
 
+    /// Describes the failure without details that vary between requests. Returns `None` if the caller is at fault.
+    pub(crate) fn health_error(&self) -> Option<String> {
+        match self {
+            Self::DeadlineExceeded(_) => Some("no response before the deadline".to_owned()),
+            _ => self.status().is_server_error().then(|| self.to_string()),
+        }
+    }
+
     /// Returns the HTTP status for the client.
     pub fn status(&self) -> StatusCode {
         match self {

@@ -75,6 +75,18 @@ pub fn write_forwarding_headers(
     https
 }
 
+/// Returns the nearest sender that is not a trusted proxy, according to `X-Forwarded-For`.
+pub fn client_address(headers: &HeaderMap, sender: RemoteClient, proxies: &TrustedProxies) -> IpAddr {
+    let mut earlier: Vec<&str> = comma_separated_header_items(headers, &FORWARDED_FOR).collect();
+    let mut client = sender.address.to_canonical();
+    while proxies.contains(client)
+        && let Some(Ok(address)) = earlier.pop().map(str::parse)
+    {
+        client = address;
+    }
+    client
+}
+
 fn insert_forwarding_headers(
     headers: &mut HeaderMap,
     elements: String,

@@ -8,9 +8,11 @@ use super::mesh::{LocalService, Mesh};
 use super::node_down::{NODE_DECLARED_DOWN_MESSAGE, wait_until_down};
 use super::routing::{RoutingState, TriedTargets};
 use super::target::Target;
+use super::traced_call::TracedCall;
 use super::traffic::TrafficCounter;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
+use orbweave_telemetry::{TraceContext, Trigger};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout_at};
@@ -42,8 +44,14 @@ pub async fn call<M: Mesh>(
     args: &Values,
     deadline: Duration,
 ) -> Result<Called, CallFailure> {
+    let started = Instant::now();
     let called =
         call_with_failover(mesh, workload, function, args, RoutingState::LOCAL_ORIGIN, deadline).await;
+    if mesh.routes().workload(workload).is_some() {
+        let error = called.as_ref().err().and_then(CallFailure::health_error);
+        let telemetry = mesh.traffic().telemetry().workload(workload.as_str());
+        telemetry.record_request(Trigger::Call, started.elapsed(), error.as_deref());
+    }
     if called.is_err() {
         mesh.traffic().increment_counter(TrafficCounter::Error);
     }
@@ -156,6 +164,7 @@ async fn call_on_remote_node<M: Mesh>(
         encoded,
         relays: target.remaining_relay_hops(),
     };
+    let head = TracedCall(head, TraceContext::current());
     let bytes = frame::head_bytes(&head, INVOKE_BYTES_MAX).ok_or_else(|| {
         CallFailure::BadRequest(format!("the arguments exceed the limit of {INVOKE_BYTES_MAX} bytes"))
     })?;

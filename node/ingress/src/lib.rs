@@ -28,6 +28,7 @@ pub mod mesh;
 mod node;
 mod node_down;
 pub mod proxies;
+mod record;
 #[doc(hidden)]
 pub mod redirect;
 mod routing;
@@ -39,11 +40,14 @@ mod target;
 #[cfg(test)]
 mod tests;
 pub mod tls;
+mod traced_call;
 mod traffic;
 mod upload;
 mod validity;
 
 pub use failure::{CallFailure, without_backtrace};
+#[doc(hidden)]
+pub use node::LocalReplica;
 pub use server::{ATTEMPTS_HEADER, REPLICA_HEADER};
 #[doc(hidden)]
 pub use server::{handle_workload_request, has_internal_route};

@@ -6,7 +6,13 @@ use super::mesh::{Cancelled, LocalService};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use orbweave_net::SendStream;
+use orbweave_telemetry::{
+    Invocation, ReplicaTelemetry, TraceContext, Traced, Trigger, method_label, read_traceparent,
+    write_traceparent,
+};
 use orbweave_wasm::{CallError, Service};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
 impl Cancelled for SendStream {
@@ -25,11 +31,7 @@ impl LocalService for Service {
         let deadline = deadline.min(self.call_time());
         let response =
             Service::http_stream(self, request, deadline).await.map_err(|e| to_call_failure(e, deadline))?;
-        let stopped = |e: orbweave_wasm::BodyError| match e.0.ended_by_host() {
-            true => BodyError::from(e),
-            false => CallFailure::Trapped(e.0.to_string()).into(),
-        };
-        Ok(response.map(|body| body.map_err(stopped).boxed_unsync()))
+        Ok(response.map(|body| body.map_err(to_body_error).boxed_unsync()))
     }
 
     async fn call(&self, function: &str, args: &str, deadline: Duration) -> Result<String, CallFailure> {
@@ -46,6 +48,89 @@ impl LocalService for Service {
         let deadline = deadline.min(self.call_time());
         let function = self.resolve(function).map_err(|e| to_call_failure(e, deadline))?;
         Service::call_encoded(self, function, args, deadline).await.map_err(|e| to_call_failure(e, deadline))
+    }
+}
+
+/// A service on this node whose calls are measured and traced.
+pub struct LocalReplica {
+    /// The service.
+    pub service: Service,
+    /// The outcomes of its calls.
+    pub telemetry: Arc<ReplicaTelemetry>,
+}
+
+impl LocalReplica {
+    async fn observe_call<T>(
+        &self,
+        function: &str,
+        deadline: Duration,
+        call: Pin<&mut impl Future<Output = Result<T, CallError>>>,
+    ) -> Result<T, CallFailure> {
+        let deadline = deadline.min(self.service.call_time());
+        let mut invocation = self.telemetry.start(Trigger::Call, TraceContext::current(), function, deadline);
+        let result = Traced::new(invocation.span.context(), call).await;
+        invocation.set_result(&result);
+        result.map_err(|error| to_call_failure(redact(&invocation, error), deadline))
+    }
+}
+
+impl LocalService for Arc<LocalReplica> {
+    async fn http(
+        &self,
+        mut request: Request<IngressBody>,
+        deadline: Duration,
+    ) -> Result<Response<IngressBody>, CallFailure> {
+        let (deadline, parent) =
+            (deadline.min(self.service.call_time()), read_traceparent(request.headers()));
+        let method = method_label(request.method());
+        let mut invocation = self.telemetry.start(Trigger::Http, parent, method, deadline);
+        let context = invocation.span.context();
+        if context != parent {
+            write_traceparent(request.headers_mut(), context);
+            invocation.span.set_text("http.request.method", method);
+        }
+        let response = Traced::new(context, pin!(self.service.http_stream(request, deadline))).await;
+        let response = response.map_err(|error| {
+            invocation.set_error(&error);
+            to_call_failure(redact(&invocation, error), deadline)
+        })?;
+        invocation.set_response(response.status(), response.headers());
+        // The body owns the invocation, which thus lasts until the response has ended.
+        let on_error = move |orbweave_wasm::BodyError(error)| {
+            invocation.set_error(&error);
+            to_body_error(orbweave_wasm::BodyError(redact(&invocation, error)))
+        };
+        Ok(response.map(|body| body.map_err(on_error).boxed_unsync()))
+    }
+
+    async fn call(&self, function: &str, args: &str, deadline: Duration) -> Result<String, CallFailure> {
+        self.observe_call(function, deadline, pin!(self.service.call(function, args, deadline))).await
+    }
+
+    async fn call_encoded(
+        &self,
+        function: &str,
+        args: &[u8],
+        deadline: Duration,
+    ) -> Result<Vec<u8>, CallFailure> {
+        let id = self.service.resolve(function).map_err(|error| to_call_failure(error, deadline))?;
+        self.observe_call(function, deadline, pin!(self.service.call_encoded(id, args, deadline))).await
+    }
+}
+
+/// Removes secrets from an error before it leaves this node, because the receiver may not know them.
+fn redact(invocation: &Invocation, error: CallError) -> CallError {
+    match error {
+        CallError::Trapped(text) => CallError::Trapped(invocation.redact(text)),
+        CallError::Refused(text) => CallError::Refused(invocation.redact(text)),
+        other => other,
+    }
+}
+
+fn to_body_error(error: orbweave_wasm::BodyError) -> BodyError {
+    match error.0.ended_by_host() {
+        true => error.into(),
+        false => CallFailure::Trapped(error.0.to_string()).into(),
     }
 }
 

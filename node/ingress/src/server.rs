@@ -5,10 +5,11 @@ use super::attempt::HttpCall;
 use super::body::{self, BodyError, Held, Holding, IngressBody};
 use super::dispatch::{self, Answer, DispatchError};
 use super::failure::{CallFailure, without_backtrace};
-use super::forwarded::RemoteClient;
+use super::forwarded::{self, RemoteClient};
 use super::mesh::Mesh;
 use super::node_down::abort_on_node_down;
 use super::proxies::TrustedProxies;
+use super::record::{ClientAddress, RequestRecord};
 use super::redirect::HttpsRedirect;
 use super::routing::RoutingState;
 use super::slow_client::discard_on_drop;
@@ -17,11 +18,13 @@ use super::target::Target;
 use super::traffic::TrafficCounter;
 use super::upload;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, LOCATION, RETRY_AFTER, VIA};
+use http::request::Parts;
 use http::uri::Scheme;
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use orbweave_model::limit;
+use orbweave_telemetry::Signal;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -49,13 +52,22 @@ pub async fn handle_request<M: Mesh>(
         if version == Version::HTTP_2 { upload::UploadTracker::track(body) } else { (body, None) };
     let body = discard_on_drop(body, expects_continue);
     let own_response = mesh.traffic().health().respond(&parts).or_else(|| {
-        let response = match admission::validate_and_prepare_request(&mut parts, sender, proxies) {
+        let validated = admission::validate_and_prepare_request(&mut parts, sender, proxies);
+        let telemetry = mesh.traffic().telemetry();
+        if telemetry.sink().is_enabled(Signal::AccessLog) {
+            parts.extensions.insert(ClientAddress(forwarded::client_address(
+                &parts.headers,
+                sender,
+                proxies,
+            )));
+        }
+        let response = match validated {
             Ok(()) if parts.extensions.get() == Some(&Scheme::HTTPS) => return None,
             Ok(()) => redirect_response(redirect?.location(&parts)),
             Err((status, text)) => error_response(status, text),
         };
         mesh.traffic().increment_counter(TrafficCounter::Request);
-        Some(response)
+        Some(RequestRecord::start(telemetry, &mut parts).finish(response))
     });
     let response = match own_response {
         Some(response) => {
@@ -106,20 +118,18 @@ pub async fn handle_validated_request<M: Mesh>(
 ) -> Response<IngressBody> {
     let traffic = mesh.traffic();
     traffic.increment_counter(TrafficCounter::Request);
-    let Ok(permit) = traffic.client_request_permits.clone().try_acquire_owned() else {
-        traffic.increment_counter(TrafficCounter::Error);
-        let busy = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
-        return failure_response(&DispatchError { failure: busy, attempt_count: 0 });
-    };
-    let response = match route_request(mesh, request).await {
-        Ok(dispatched) => build_client_response(mesh, dispatched),
+    let (mut parts, body) = request.into_parts();
+    let mut record = RequestRecord::start(traffic.telemetry(), &mut parts);
+    let response = match route_request(mesh, parts, body, &mut record).await {
+        Ok(dispatched) => build_client_response(mesh, dispatched, &mut record),
         Err(RequestError::Dispatch(error)) => {
             traffic.increment_counter(TrafficCounter::Error);
+            record.set_failure(&error.failure);
             failure_response(&error)
         }
         Err(RequestError::InvalidRequest(status, text)) => error_response(status, text),
     };
-    response.map(|body| body::guarded(body, permit))
+    record.finish(response)
 }
 
 /// The reason why a request got no response from a guest.
@@ -136,9 +146,13 @@ impl From<DispatchError> for RequestError {
     }
 }
 
-async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Result<Answer, RequestError> {
+async fn route_request<M: Mesh>(
+    mesh: &M,
+    parts: Parts,
+    body: IngressBody,
+    record: &mut RequestRecord,
+) -> Result<Answer, RequestError> {
     let arrived = Instant::now();
-    let (parts, body) = request.into_parts();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
     let entry = match parts.extensions.get() {
@@ -154,6 +168,12 @@ async fn route_request<M: Mesh>(mesh: &M, request: Request<IngressBody>) -> Resu
             no_route_message(host.as_deref(), parts.uri.path()),
         ));
     };
+    record.set_route(mesh.traffic().telemetry(), entry);
+    record.permit = mesh.traffic().client_request_permits.clone().try_acquire_owned().ok();
+    if record.permit.is_none() {
+        let failure = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
+        return Err(DispatchError { failure, attempt_count: 0 }.into());
+    }
     if parse_content_length(&parts.headers).is_some_and(|n| n > limit::BODY_BYTES_MAX as u64) {
         return Err(body_too_large_error());
     }
@@ -249,7 +269,11 @@ fn no_route_message(host: Option<&str>, path: &str) -> String {
 }
 
 /// Prepares the guest's response for the client, adding the headers that identify the replica and attempt.
-fn build_client_response<M: Mesh>(mesh: &M, dispatched: Answer) -> Response<IngressBody> {
+fn build_client_response<M: Mesh>(
+    mesh: &M,
+    dispatched: Answer,
+    record: &mut RequestRecord,
+) -> Response<IngressBody> {
     let node = dispatched.target.node();
     let mut response = match node == mesh.id() {
         true => dispatched.response,
@@ -263,6 +287,7 @@ fn build_client_response<M: Mesh>(mesh: &M, dispatched: Answer) -> Response<Ingr
         Target::Replica(replica) => format!("{}/{}", node.short(), replica.slot),
         Target::Beyond { .. } => format!("{}/beyond", node.short()),
     };
+    record.set_replica(&replica, dispatched.attempt);
     if let Ok(value) = HeaderValue::try_from(replica) {
         response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }

@@ -11,12 +11,15 @@ use super::invoke::{self, Called, Values};
 use super::mesh::{Cancelled, LocalService, Mesh};
 use super::node_down::abort_on_node_down;
 use super::routing::RoutingState;
+use super::traced_call::TracedCall;
 use super::traffic::TrafficCounter;
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use orbweave_model::NodeId;
 use orbweave_net::StreamKind;
+use orbweave_telemetry::Traced;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -181,10 +184,11 @@ async fn serve_invoke<M: Mesh>(
         Ok(_permit) => {
             // The call's own deadline is inside the frame, so use a fixed timeout to read it.
             let reading = frame::read_sole_head("a call", &mut recv, INVOKE_BYTES_MAX);
-            let head: InvokeHead = timeout(HEAD_READ_TIMEOUT, reading).await??;
+            let TracedCall(head, context) = timeout(HEAD_READ_TIMEOUT, reading).await??;
+            let call = pin!(execute_peer_call(mesh, peer, head));
             tokio::select! {
                 biased;
-                response = execute_peer_call(mesh, peer, head) => response,
+                response = Traced::new(context, call) => response,
                 () = send.cancelled() => return Err(cancelled_error()),
             }
         }

@@ -6,6 +6,7 @@ use super::table::{Replica, RouteEntry};
 use super::target::Target;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::balance::{self, Candidate, Typical};
+use orbweave_telemetry::Telemetry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -76,6 +77,7 @@ pub struct Traffic {
     pub(super) body_buffer_budget_kib: Arc<Semaphore>,
     connections_max: usize,
     health: Health,
+    telemetry: Arc<Telemetry>,
     stats: Mutex<RoutingStats>,
     rng_state: AtomicU64,
     counter_values: [AtomicU64; 5],
@@ -139,19 +141,21 @@ impl Traffic {
     /// Creates the traffic state. `seed` seeds the random choice of replicas. `observer` receives events and
     /// must not block.
     pub fn new(seed: u64, observer: impl Fn(TrafficEvent) + Send + Sync + 'static) -> Arc<Self> {
-        Self::with_connection_limit(CONNECTIONS_MAX, seed, observer)
+        Self::with_connection_limit(CONNECTIONS_MAX, Arc::default(), seed, observer)
     }
 
     /// Like [`Traffic::new`], for a node that can afford only `connections_max` client connections.
     #[doc(hidden)]
     pub fn with_connection_limit(
         connections_max: usize,
+        telemetry: Arc<Telemetry>,
         seed: u64,
         observer: impl Fn(TrafficEvent) + Send + Sync + 'static,
     ) -> Arc<Self> {
         let connections_max = connections_max.min(CONNECTIONS_MAX);
         Arc::new(Self {
             connections_max,
+            telemetry,
             health: Health::default(),
             client_request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
             peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX)),
@@ -169,6 +173,12 @@ impl Traffic {
     #[doc(hidden)]
     pub fn health(&self) -> &Health {
         &self.health
+    }
+
+    /// Returns the telemetry in which requests are recorded.
+    #[doc(hidden)]
+    pub fn telemetry(&self) -> &Arc<Telemetry> {
+        &self.telemetry
     }
 
     /// Returns the limit on client connections if it has been reached.

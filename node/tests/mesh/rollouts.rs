@@ -79,7 +79,7 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     // A revision that traps in its health check never replaces a healthy one.
     let (load, min_running) = (Load::start(&mesh.nodes[2]), ReplicaMonitor::start(node));
     let output = deploy("trap-on-call", &spec("three")).await.failed();
-    assert!(output.contains("generation 3 of hello failed to start"), "{output}");
+    assert!(output.contains("generation 3 of hello failed"), "{output}");
     assert!(output.contains("was rolled back to generation 2"), "{output}");
     let output = node.run(&["rollout", "status", "hello"]).await.ok();
     assert!(output.contains("and the replicas were rolled back to generation 2"), "{output}");
@@ -94,11 +94,11 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
 
     // `get` reports the revision that is running, and `plan` shows the effect of another attempt.
     let output = node.run(&["get", "hello"]).await;
-    let expected = "hello runs version 1.0.0 of generation 2, because generation 3 failed to start; ";
+    let expected = "hello runs version 1.0.0 of generation 2, because generation 3 failed; ";
     assert!(output.stderr.starts_with(expected), "{}", output.stderr);
     let output = node.run(&["plan", "-f", file.to_str().unwrap()]).await;
     assert!(output.stdout.starts_with("hello: 12 would restart\n"), "{}", output.stdout);
-    assert!(output.stdout.contains("generation 3 failed to start and will be retried"), "{}", output.stdout);
+    assert!(output.stdout.contains("generation 3 failed and will be retried"), "{}", output.stdout);
     assert!(output.stdout.contains("spec.env.GREETING"), "beside what runs: {}", output.stdout);
 
     // Scaling applies to the running revision, and neither retries nor mentions the failed one.
@@ -108,7 +108,7 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     // Deploying the failed revision again retries it.
     let output = deploy("trap-on-call", &spec("three")).await;
     assert!(output.stdout.contains("Deployed hello, generation 5"), "{}", output.stdout);
-    assert!(output.failed().contains("generation 5 of hello failed to start"));
+    assert!(output.failed().contains("generation 5 of hello failed"));
 
     // `rollout undo` makes the rollback permanent. A second undo is rejected.
     let load = Load::start(&mesh.nodes[1]);

@@ -10,7 +10,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
         "Run workloads",
         &["deploy", "plan", "scale", "rollout", "part", "delete", "job", "schedule", "call", "sign", "push"],
     ),
-    ("Inspect workloads", &["get", "ps", "describe", "why", "logs", "events", "messages", "ui"]),
+    ("Inspect workloads", &["get", "ps", "top", "describe", "why", "logs", "events", "messages", "ui"]),
     ("Manage data", &["store", "voters", "provider", "secret"]),
     ("Manage nodes", &["nodes", "zones", "contacts", "route", "plugin", "cordon", "drain", "uncordon"]),
     ("Control access", &["grant", "revoke", "quota"]),

@@ -15,6 +15,7 @@ use super::project::{BuildArgs, NewArgs};
 use super::schedule::ScheduleCommand;
 use super::start::{self, StartArgs};
 use super::store::StoreCommand;
+use super::telemetry::TopArgs;
 use super::ticket::{self, JoinCommand, TicketExtensionCommand};
 use super::{Cli, Command, GlobalArgs, JobExtensionCommand, UpArgs};
 use clap::error::ErrorKind;
@@ -50,6 +51,8 @@ pub(crate) enum ExtensionCommand {
     /// Manage the interfaces that native processes offer on nodes
     #[command(subcommand)]
     Plugin(PluginCommand),
+    /// Show the live request rate, errors, latency, CPU and memory of workloads and nodes
+    Top(TopArgs),
     /// Write the man pages to a directory
     Man {
         /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist

@@ -6,6 +6,7 @@ use super::line::with_extension_flags;
 use super::network::NetworkArgs;
 use super::node::{Forget, NodeArgs};
 use super::plugin::PluginArg;
+use super::telemetry::TelemetryArgs;
 use clap::builder::{EnumValueParser, PossibleValue};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, FromArgMatches, ValueEnum};
@@ -27,6 +28,8 @@ pub(crate) struct NodeFlags {
     pub network: NetworkArgs,
     #[command(flatten)]
     pub front: ClientAccessArgs,
+    #[command(flatten)]
+    pub telemetry: TelemetryArgs,
     /// How long a voter can be down before another node replaces it and copies its data; use the same value on all
     /// nodes [default: 5m]
     #[arg(long, value_name = "DURATION")]
@@ -49,7 +52,7 @@ pub(crate) struct NodeFlags {
 impl NodeFlags {
     /// Converts the flags back to arguments for the background process.
     pub fn to_args(&self) -> Vec<String> {
-        let mut args = [self.network.to_args(), self.front.to_args()].concat();
+        let mut args = [self.network.to_args(), self.front.to_args(), self.telemetry.to_args()].concat();
         args.extend(self.replace_voters_after.map(|delay| format!("--replace-voters-after={delay}")));
         args.extend(self.reclaim_after.map(|delay| format!("--reclaim-after={delay}")));
         args.extend(self.plugins.iter().map(|plugin| format!("--plugin={plugin}")));
@@ -87,6 +90,14 @@ pub(crate) enum ForgettableNodeFlag {
     SniCert,
     /// Redirect to HTTPS
     RedirectToHttps,
+    /// OTLP collector
+    OtlpEndpoint,
+    /// Share of traces to record
+    TraceSample,
+    /// Size of the telemetry buffer
+    TelemetryBuffer,
+    /// Access log
+    AccessLog,
     /// Delay before a voter is replaced
     ReplaceVotersAfter,
     /// Delay before unused data is removed

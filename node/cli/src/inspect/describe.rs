@@ -5,6 +5,7 @@ use super::list::{
 };
 use super::paths::{self, NodeWithPath};
 use super::preferences::{self, SpecSummary};
+use super::top;
 use crate::args::DescribeArgs;
 use crate::client::naming::{match_node, node_not_found_error, workload_or_node_not_found_error};
 use crate::client::workloads::{fetch_spec_if_allowed, fetch_workload_details_from_all_holders};
@@ -13,6 +14,7 @@ use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallba
 use crate::store::listing::{self, is_used_by_workload};
 use crate::workload::{provider, rollout, uses};
 use orbweave_api::Client;
+use orbweave_api::activity::{Degraded, Load};
 use orbweave_api::paths::PathView;
 use orbweave_api::types::{Describe, InstanceView, NodeView, ReleaseView};
 use orbweave_api::uses::OutageView;
@@ -53,7 +55,11 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         data.retain(|group| is_used_by_workload(group, &name));
         let (wishes, failing) =
             (spec.as_ref().map(SpecSummary::from_spec), provider::fetch_outages(client, &name).await?);
-        let described = WorkloadDescription { known: &details, wishes, data, stopped, failing };
+        let activity = top::fetch_activity(client).await?.unwrap_or_default();
+        let activity = activity.workload(&name);
+        let (load, degraded) = (activity.map(|a| &a.load), activity.and_then(|a| a.degraded.as_ref()));
+        let described =
+            WorkloadDescription { known: &details, wishes, data, stopped, failing, load, degraded };
         return match args.output.format {
             Format::Json => output::print_json(&described),
             Format::Text => {
@@ -98,6 +104,11 @@ struct WorkloadDescription<'a> {
     /// The workload's external providers that are failing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     failing: Vec<OutageView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    load: Option<&'a Load>,
+    /// Present if most recent requests failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    degraded: Option<&'a Degraded>,
 }
 
 #[derive(Serialize)]
@@ -152,6 +163,12 @@ fn format_workload(
             None => format!("{} of {} replicas running", w.running, w.replicas),
         },
     );
+    if let Some(evidence) = described.degraded {
+        page.push_line("Health", sanitise_for_terminal(&format!("degraded: {evidence}")));
+    }
+    if let Some(load) = described.load.filter(|load| load.requests_per_second > 0.0) {
+        page.push_line("Traffic", top::format_traffic(load));
+    }
     page.push_line(
         "Generation",
         format!("{}, created {} UTC", format_generation(w), output::moment(w.created_ms)),

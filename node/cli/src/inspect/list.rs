@@ -13,6 +13,7 @@ use crate::output::{
 use crate::store::listing::{self, is_used_by_workload};
 use crate::workload::rollout::describe_rollback;
 use comfy_table::Cell;
+use orbweave_api::activity::{Activity, Degraded};
 use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::types::{InstanceView, NodeState, NodeView, RouteView, Service, WorkloadView};
 use orbweave_api::voters::GroupView;
@@ -92,12 +93,21 @@ struct WorkloadRow<'a> {
     /// The reason why the workload is stopped, if a revocation stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<&'a String>,
+    /// Present if most recent requests failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    degraded: Option<&'a Degraded>,
 }
 
 impl<'a> WorkloadRow<'a> {
-    fn new(workload: &'a WorkloadView, groups: &'a [GroupView], stopped: &'a RevocationStopReasons) -> Self {
+    fn new(
+        workload: &'a WorkloadView,
+        groups: &'a [GroupView],
+        stopped: &'a RevocationStopReasons,
+        activity: &'a Activity,
+    ) -> Self {
         let data = groups.iter().filter(|group| is_used_by_workload(group, &workload.name)).collect();
-        Self { workload, data, stopped: stopped.get(&workload.name) }
+        let degraded = activity.workload(&workload.name).and_then(|activity| activity.degraded.as_ref());
+        Self { workload, data, stopped: stopped.get(&workload.name), degraded }
     }
 }
 
@@ -133,8 +143,9 @@ pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failur
     let mut groups = GroupView::fetch_all(client).await?;
     groups.retain(|group| workloads.iter().any(|w| is_used_by_workload(group, &w.name)));
     let stopped = fetch_workload_stop_reasons(client).await?;
+    let activity = super::top::fetch_activity(client).await?.unwrap_or_default();
     let listed: Vec<WorkloadRow<'_>> =
-        workloads.iter().map(|workload| WorkloadRow::new(workload, &groups, &stopped)).collect();
+        workloads.iter().map(|workload| WorkloadRow::new(workload, &groups, &stopped, &activity)).collect();
     match (&args.name, listed.first()) {
         (Some(name), None) => Err(workload_not_found_error(client, name).await),
         (Some(_), Some(workload)) if one.is_some() && args.output.format == Format::Json => {
@@ -150,6 +161,9 @@ pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failur
             for (name, reason) in listed.iter().filter_map(|l| Some((&l.workload.name, l.stopped?))) {
                 output::warn(&format!("{name} is {}", sanitise_for_terminal(reason)));
             }
+            for (name, evidence) in listed.iter().filter_map(|l| Some((&l.workload.name, l.degraded?))) {
+                output::warn(&sanitise_for_terminal(&format!("{name} is degraded: {evidence}")));
+            }
             listing::print_group_warnings(&groups);
             print_rollback_notes(client, &workloads).await
         }
@@ -157,7 +171,7 @@ pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failur
 }
 
 /// Prints a note for each rolled-back workload, because the table shows the desired generation even if it
-/// failed to start.
+/// failed.
 async fn print_rollback_notes(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
     for workload in workloads.iter().filter(|workload| workload.rolled_back_to.is_some()) {
         let (name, spec) = (&workload.name, fetch_spec(client, &workload.name).await?);
@@ -172,10 +186,11 @@ async fn print_rollback_notes(client: &Client, workloads: &[WorkloadView]) -> Re
 fn format_workload_table(listed: &[WorkloadRow<'_>]) -> String {
     let now = output::now_ms();
     let has_data = listed.iter().any(|listed| !listed.data.is_empty());
-    let rows = listed.iter().map(|&WorkloadRow { workload: w, ref data, stopped }| {
+    let rows = listed.iter().map(|&WorkloadRow { workload: w, ref data, stopped, degraded }| {
         let (running, paint) = match w {
             _ if w.deleted => ("deleted".to_owned(), TextColour::Dim),
             _ if stopped.is_some() => ("stopped".to_owned(), TextColour::Red),
+            _ if degraded.is_some() => (format!("{}/{} degraded", w.running, w.replicas), TextColour::Red),
             _ if w.running >= w.replicas => (format!("{}/{}", w.running, w.replicas), TextColour::Green),
             _ => (format!("{}/{}", w.running, w.replicas), TextColour::Yellow),
         };

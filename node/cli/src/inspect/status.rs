@@ -25,6 +25,8 @@ const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints the node's status.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
+    // The findings then cover the requests of all nodes.
+    super::top::fetch_activity(client).await?;
     let status: Status = client.get("/v1/status").await?;
     let network = paths::fetch_paths(client).await?;
     let stores = GroupView::fetch_all(client).await?;
@@ -46,8 +48,17 @@ struct StatusWithNetwork {
 
 fn format_status(s: &Status, network: Option<&Paths>, stores: &[GroupView]) -> String {
     let mut text = crate::node::up::told(s);
-    if let Some(Finding { level, what, .. }) = doctor::worst(&s.findings) {
-        let more = match s.findings.len() - 1 {
+    let (degraded, findings): (Vec<_>, Vec<_>) = s
+        .findings
+        .iter()
+        .cloned()
+        .partition(|finding| finding.code == doctor::telemetry::DEGRADED_FINDING_CODE);
+    for finding in degraded {
+        let label = output::colourise(output::colour_on_stdout(), TextColour::Red, "workload");
+        text.push_str(&format!("  {label}      {}\n", sanitise_for_terminal(&finding.what)));
+    }
+    if let Some(Finding { level, what, .. }) = doctor::worst(&findings) {
+        let more = match findings.len() - 1 {
             0 => String::new(),
             others => format!(" (and {others} more)"),
         };

@@ -2,6 +2,7 @@
 
 use super::empty;
 use super::lines::{self, AssembledLine};
+use super::stream::EntryStream;
 use super::tail::Tail;
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
 use crate::client::naming::workload_not_found_error;
@@ -9,7 +10,7 @@ use crate::output::{
     self, Format, TextColour, colourise, format_runtime_log_message, hints, sanitise_for_terminal,
 };
 use orbweave_api::Client;
-use orbweave_api::client::{Item, Lines};
+use orbweave_api::client::Item;
 use orbweave_api::event::{Event, EventKind};
 use orbweave_api::log::LogEntry;
 use orbweave_api::types::{Describe, LogLine, LogStream, NodeView};
@@ -29,7 +30,9 @@ pub async fn print_logs(client: &Client, args: LogsArgs) -> Result<(), Failure> 
     let details = fetch_workload_if_named(client, args.workload.as_ref()).await?;
     let path = build_stream_url_path("logs", args.workload.as_ref(), args.follow, args.here)
         + end_of_history_query_param(args.follow, args.tail);
-    let (mut items, since) = (client.lines(&path).await?, unix_ms_before_now(args.since));
+    let origin = |entry: &LogEntry| (entry.line.node, entry.line.at_ms);
+    let mut items = EntryStream::open(client, path, args.follow, origin).await?;
+    let since = unix_ms_before_now(args.since);
     // Host lines are always shown, because they may report dropped output.
     let is_wanted = |line: &LogLine| match args.stream {
         _ if line.at_ms < since => false,
@@ -44,7 +47,7 @@ pub async fn print_logs(client: &Client, args: LogsArgs) -> Result<(), Failure> 
         LogOutputItem::Line(line) => print_line(&line, colour),
     };
     let (mut lines, mut tail, mut is_empty) = (lines::LineAssembler::default(), Tail::new(args.tail), true);
-    while let Some(item) = items.next::<LogEntry>().await? {
+    while let Some(item) = items.next().await? {
         match item {
             Item::Value(entry) if !is_wanted(&entry.line) => continue,
             Item::Value(entry) if args.output.format == Format::Json => {
@@ -121,7 +124,8 @@ pub async fn run_events_command(client: &Client, args: EventsArgs) -> Result<(),
     fetch_workload_if_named(client, args.workload.as_ref()).await?;
     let path = build_stream_url_path("events", args.workload.as_ref(), args.follow, args.here)
         + end_of_history_query_param(args.follow, args.tail);
-    let lines = client.lines(&path).await?;
+    let lines =
+        EntryStream::open(client, path, args.follow, |event: &Event| (event.node, event.at_ms)).await?;
     let (names, colour, since) =
         (fetch_node_names(client).await?, output::colour_on_stdout(), unix_ms_before_now(args.since));
     let show = |event: Event| match args.output.format {
@@ -206,13 +210,13 @@ fn build_stream_url_path(
 
 /// Prints a stream of events. Returns `true` if there was nothing to print.
 async fn print_events(
-    mut lines: Lines,
+    mut lines: EntryStream<'_, Event>,
     since: u64,
     tail: Option<usize>,
     show: impl Fn(Event) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
     let (mut tail, mut is_empty) = (Tail::new(tail), true);
-    while let Some(item) = lines.next::<Event>().await? {
+    while let Some(item) = lines.next().await? {
         match item {
             Item::Value(event) if event.at_ms < since => continue,
             Item::Value(event) => tail.push(event).map_or(Ok(()), &show)?,

@@ -135,6 +135,7 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.plugins = collect_plugins(settings, options.labels.len() + setup.folders.len())?;
+    setup.telemetry = build_telemetry_config(settings)?;
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
     setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
@@ -143,6 +144,21 @@ pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Se
     network::check_distinct_addresses(&ports)?;
     setup.network = network::build_network_options(settings, &ports)?;
     Ok(setup)
+}
+
+fn build_telemetry_config(settings: &Settings) -> Result<orbweave_telemetry::Config, Failure> {
+    if let Some(size) = settings.telemetry_buffer.filter(|size| !(256 << 10..=1 << 30).contains(&size.0)) {
+        return Err(
+            Failure::new(format!("--telemetry-buffer {size} is out of range")).fix("specify 256Ki to 1Gi")
+        );
+    }
+    let flags = orbweave_telemetry::Flags {
+        endpoint: settings.otlp_endpoint.clone(),
+        sample_ratio: settings.trace_sample,
+        buffer_bytes: settings.telemetry_buffer.map(|size| size.0 as usize),
+        access_log: settings.access_log.clone(),
+    };
+    Ok(orbweave_telemetry::Config::new(flags, &|name| std::env::var(name).ok()))
 }
 
 /// Returns the socket of each plugin. Each plugin needs a label, in addition to `other_labels`.

@@ -16,6 +16,7 @@ use orbweave_input::address::AdvertisedAddress;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
 use orbweave_input::manifest::{ManifestError, decode, field, parse_yaml};
 use orbweave_model::Label;
+use orbweave_telemetry::{Endpoint, SampleRatio};
 use serde::{Deserialize, Deserializer};
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -143,6 +144,18 @@ pub(crate) struct Settings {
     /// Interfaces that native processes serve, with their sockets.
     #[serde(deserialize_with = "field::parsed_list")]
     pub plugins: Option<Vec<PluginArg>>,
+    /// The URL of the OTLP collector.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub otlp_endpoint: Option<Endpoint>,
+    /// The share of new traces that is recorded.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub trace_sample: Option<SampleRatio>,
+    /// The memory for telemetry that waits for the collector.
+    #[serde(deserialize_with = "deserialize_memory")]
+    pub telemetry_buffer: Option<Memory>,
+    /// Path of the access log.
+    #[serde(deserialize_with = "field::parsed_option")]
+    pub access_log: Option<PathBuf>,
 }
 
 fn deserialize_port<'de, D: Deserializer<'de>>(d: D) -> Result<Option<u16>, D::Error> {
@@ -228,6 +241,10 @@ impl Settings {
                 ForgettableNodeFlag::ReplaceVotersAfter => self.replace_voters_after = None,
                 ForgettableNodeFlag::ReclaimAfter => self.reclaim_after = None,
                 ForgettableNodeFlag::Plugin => self.plugins = None,
+                ForgettableNodeFlag::OtlpEndpoint => self.otlp_endpoint = None,
+                ForgettableNodeFlag::TraceSample => self.trace_sample = None,
+                ForgettableNodeFlag::TelemetryBuffer => self.telemetry_buffer = None,
+                ForgettableNodeFlag::AccessLog => self.access_log = None,
             }
         }
         let (network, front) = (&flags.network, &flags.front);
@@ -249,6 +266,10 @@ impl Settings {
             replace_voters_after: flags.replace_voters_after.or(self.replace_voters_after),
             reclaim_after: flags.reclaim_after.or(self.reclaim_after),
             plugins: Some(flags.plugins.clone()).filter(|all| !all.is_empty()).or(self.plugins),
+            otlp_endpoint: flags.telemetry.otlp_endpoint.clone().or(self.otlp_endpoint),
+            trace_sample: flags.telemetry.trace_sample.or(self.trace_sample),
+            telemetry_buffer: flags.telemetry.telemetry_buffer.or(self.telemetry_buffer),
+            access_log: flags.telemetry.access_log_path().or(self.access_log),
             ..self
         }
     }
@@ -395,6 +416,10 @@ impl Settings {
         line("redirectToHttps", self.redirect_to_https.map(|on| on.to_string()));
         line("replaceVotersAfter", self.replace_voters_after.map(quote_value));
         line("reclaimAfter", self.reclaim_after.map(quote_value));
+        line("otlpEndpoint", self.otlp_endpoint.as_ref().map(quote_value));
+        line("traceSample", self.trace_sample.map(quote_value));
+        line("telemetryBuffer", self.telemetry_buffer.map(quote_value));
+        line("accessLog", self.access_log.as_ref().map(|path| quote_path(path)));
         let quote_plugin = |plugin: &PluginArg| quote_path(Path::new(&plugin.to_string()));
         line("plugins", self.plugins.as_ref().map(|all| list(all.iter().map(quote_plugin).collect())));
         text
@@ -446,6 +471,7 @@ mod tests {
                        adminAddress: 0.0.0.0:9100\nmetricsTokenFile: /etc/token\n\
                        sniCerts: ['/etc/a.pem', '/etc/it''s.pem=/etc/b.key']\nredirectToHttps: true\n\
                        plugins: ['a:b/c=/run/it''s.sock']\n\
+                       otlpEndpoint: http://localhost:4318\ntraceSample: 0.5\ntelemetryBuffer: 1Mi\naccessLog: '-'\n\
                        scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]

@@ -97,7 +97,7 @@ pub fn describe_rollback(workload: &WorkloadView, spec: &WorkloadSpec) -> Option
     let previous = previous.filter(|previous| Some(previous.generation) == workload.rolled_back_to)?;
     let version = Release::read(&previous.release, &Strict).ok()?.version;
     let (runs, wanted) = (previous.generation, workload.generation);
-    Some(format!("version {version} of generation {runs}, because generation {wanted} failed to start"))
+    Some(format!("version {version} of generation {runs}, because generation {wanted} failed"))
 }
 
 /// Returns `spec` with its revision replaced by `revision`.
@@ -175,7 +175,7 @@ fn format_status(details: &Describe) -> String {
         RolloutState::Paused => format!("{name}: generation {generation} is paused; {progress}"),
         RolloutState::RolledBack => {
             format!(
-                "{name}: generation {generation} failed to start, and the replicas were rolled back to \
+                "{name}: generation {generation} failed, and the replicas were rolled back to \
                  generation {previous}"
             )
         }

@@ -63,7 +63,7 @@ async fn poll_until_running(
                 progress.report_failures(&fetch_failure_events(client, name).await?);
                 progress.finish();
                 return Err(Failure::new(format!(
-                    "generation {generation} of {name} failed to start, and was rolled back to generation \
+                    "generation {generation} of {name} failed, and was rolled back to generation \
                      {}",
                     rollout.previous
                 ))

@@ -5,7 +5,7 @@ mod bind_error;
 mod codes;
 pub mod dashboard;
 mod live;
-mod metrics;
+pub mod metrics;
 mod metrics_access;
 pub mod page;
 pub mod query_server;

@@ -8,6 +8,8 @@ use crate::journal::{self, EventLog, GuestLogBuffer};
 use crate::peers::network::NetworkHandle;
 use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
 use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, TicketService};
+use crate::queries::activity::{self, ACTIVITY_QUERY, ActivityQueries, HISTORY_QUERY};
+use crate::queries::forward::{self, FORWARD_QUERY};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
@@ -28,6 +30,8 @@ use tokio::time::timeout;
 const CONCURRENT_QUERIES_MAX: usize = 32;
 
 static QUERY_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_QUERIES_MAX);
+/// Readers that follow have their own limit, so that they cannot block other queries.
+static FOLLOW_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_QUERIES_MAX);
 
 /// The server that responds to queries from other mesh members. It holds a handle to each subsystem that can
 /// be queried.
@@ -36,6 +40,7 @@ pub struct QueryServer {
     pub events: EventLog,
     pub clock: MeshClock,
     pub network: NetworkHandle,
+    pub activity: ActivityQueries,
     pub jobs: JobQueries,
     pub replicas: ReplicaQueries,
     pub zones: ZoneQueries,
@@ -69,6 +74,9 @@ async fn handle_request(
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
         return tickets.serve_query(peer, what, send, recv).await;
     }
+    if let (FORWARD_QUERY, Some(target)) = (what, node) {
+        return forward::serve(&handle.zones, target, send, recv).await;
+    }
     // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {
         let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
@@ -86,7 +94,8 @@ async fn handle_request(
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
         return send_header_response(send, report, drain::DRAIN_REPORT_BYTES_MAX).await;
     }
-    let Ok(_permit) = QUERY_PERMITS.try_acquire() else { return frame::close_body(send, false).await };
+    let permits = if follow { &FOLLOW_PERMITS } else { &QUERY_PERMITS };
+    let Ok(_permit) = permits.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
             let (history, live) = handle.logs.subscribe(Some(&workload));
@@ -137,6 +146,10 @@ async fn handle_request(
         12 | 13 => {
             let failing = outages::local_outages(&handle.providers, (what == 12).then_some(&workload)).await;
             send_header_response(send, failing, outages::RESPONSE_BYTES_MAX).await
+        }
+        ACTIVITY_QUERY | HISTORY_QUERY => {
+            let report = handle.activity.local_report(what == HISTORY_QUERY).await;
+            send_header_response(send, report, activity::RESPONSE_BYTES_MAX).await
         }
         plugins::PLUGINS_QUERY => {
             let reports = plugins::local_reports(&handle.providers).await;

@@ -10,13 +10,14 @@ mod trust;
 use crate::clock::{MeshClock, wall_now};
 use crate::doctor::contacts::unusable_file_finding;
 use crate::doctor::links::{Sight, Sought};
-use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores};
+use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores, telemetry};
 use crate::executor::compiling;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, SharedRouteTable};
 use crate::journal::{EventLog, SharedFailureReason};
 use crate::peers::network::{self, NetworkHandle, OTHER_MESH_REFUSAL_PREFIX};
 use crate::peers::query;
+use crate::queries::activity::ActivityQueries;
 use crate::queries::{ProviderQueries, outages, plugins};
 use crate::secrets::{self, SecretsHandle};
 use crate::view;
@@ -65,6 +66,7 @@ pub struct Diagnostics {
     pub network: NetworkHandle,
     pub secrets: SecretsHandle,
     pub providers: ProviderQueries,
+    pub activity: ActivityQueries,
     pub events: EventLog,
     pub routes: SharedRouteTable,
     pub ingress: IngressHandle,
@@ -270,6 +272,8 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     let down = facts.down_members.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
     found.extend(links::down(&facts.describe_peers(down)));
     found.extend(links::advertised(&handle.net.watch_addresses().borrow(), &facts.member_addresses));
+    found.extend(handle.activity.degraded_workloads().into_iter().map(telemetry::degraded_finding));
+    found.extend(telemetry::export_findings(handle.activity.telemetry.sink()));
     found.extend(disk_finding);
     found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;
@@ -299,6 +303,7 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         plugins::list_remote(&handle.providers),
         outages::query_remote_outages(&handle.providers, None)
     );
+    handle.activity.collect(false).await;
     // After the queries, because a path may be found lost while they wait.
     let (mut found, view) = tokio::join!(findings(handle), network::report_paths(&handle.network));
     found.extend(pairs);

@@ -19,6 +19,8 @@ pub(crate) mod programs;
 pub mod providers;
 pub(crate) mod store_events;
 pub mod stores;
+#[doc(hidden)]
+pub mod telemetry;
 
 use orbweave_api::finding::{Finding, Level, format_names};
 use std::cmp::Reverse;

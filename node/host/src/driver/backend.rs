@@ -90,11 +90,16 @@ impl Backend for NodeHandle {
         routes::of(
             &parts.drain_queries,
             &parts.provider_queries,
+            &parts.diagnostics.activity,
             &parts.store_driver,
             &parts.clock,
             tickets,
             self.gate().large_files(),
         )
+    }
+
+    fn ingress_traffic(&self) -> Option<&orbweave_ingress::Traffic> {
+        Some(self.0.local_replicas.traffic())
     }
 
     async fn zones(&self) -> Vec<ZoneView> {

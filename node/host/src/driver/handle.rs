@@ -178,7 +178,7 @@ impl NodeHandle {
     /// Returns a replica of the workload that runs on this node. If there are several, selects them in
     /// round-robin order.
     pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
-        self.0.local_replicas.select_local_replica(workload)
+        self.0.local_replicas.select_local_replica(workload).map(|replica| replica.service.clone())
     }
 
     /// Returns the names of the functions that can be called on a workload that runs on this node.
@@ -204,7 +204,7 @@ impl NodeHandle {
     /// Returns the handle for calling a specific replica, or `None` if that replica is not running on this
     /// node.
     pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
-        self.0.local_replicas.find_replica(workload, slot, instance)
+        self.0.local_replicas.find_replica(workload, slot, instance).map(|replica| replica.service.clone())
     }
 
     /// Completes when the node knows where the routed services run, has stopped waiting for its peers, or is

@@ -10,6 +10,7 @@ mod options;
 mod parts;
 mod shutdown;
 mod streams;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 
@@ -194,6 +195,7 @@ async fn run_node(
         listeners: front_options,
         contacts,
         plugins,
+        telemetry,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -312,6 +314,7 @@ async fn run_node(
         started_at: started,
         load_balancer_seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
         store_driver: stores.clone(),
+        telemetry: telemetry::create(telemetry, providers.clone(), keyring.clone()),
         keyring,
         providers,
     }));
@@ -350,10 +353,14 @@ async fn run_node(
         let fault = parts.diagnostics.contacts_file_fault.clone();
         tokio::spawn(contacts.watch_for_changes(parts.actor.clone(), fault));
     }
+    let stop_telemetry = CancellationToken::new();
+    let telemetry = tokio::spawn(telemetry::run(handle.clone(), stop_telemetry.clone()));
+    let stop_telemetry = stop_telemetry.drop_guard();
     let _ = ready.send(handle);
     let result = actor.run(receivers, events).await;
     let _ = ingress.await;
-    let _ = tokio::join!(net.shutdown(), port_mapping);
+    drop(stop_telemetry);
+    let _ = tokio::join!(net.shutdown(), port_mapping, telemetry);
     Ok(result?)
 }
 

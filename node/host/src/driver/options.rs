@@ -84,6 +84,9 @@ pub struct Setup {
     /// The socket of each plugin.
     #[doc(hidden)]
     pub plugins: BTreeMap<PluginInterface, PathBuf>,
+    /// The export of telemetry, and the access log.
+    #[doc(hidden)]
+    pub telemetry: orbweave_telemetry::Config,
 }
 
 impl UpOptions {

@@ -14,6 +14,7 @@ use crate::journal::{EventLog, GuestLogBuffer, SharedFailureReason};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, NetworkHandle};
 use crate::queries::ProviderQueries;
+use crate::queries::activity::ActivityQueries;
 use crate::queries::jobs::JobQueries;
 use crate::queries::logs::LogQueries;
 use crate::queries::replicas::ReplicaQueries;
@@ -25,6 +26,7 @@ use orbweave_ingress::Traffic;
 use orbweave_ingress::tls::Certificates;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
+use orbweave_telemetry::{JOBS, ReplicaTelemetry, Telemetry};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
@@ -52,6 +54,7 @@ pub struct Resources {
     pub load_balancer_seed: u64,
     pub certificates: Option<Arc<Certificates>>,
     pub client_connections_max: usize,
+    pub telemetry: Arc<Telemetry>,
 }
 
 /// All subsystems of a running node. Only the driver has access to all of them.
@@ -106,6 +109,7 @@ impl NodeParts {
         let observer = events.clone();
         let services = LocalReplicaRegistry::new(Traffic::with_connection_limit(
             resources.client_connections_max,
+            Arc::clone(&resources.telemetry),
             resources.load_balancer_seed,
             move |event| observer.record_traffic_event(event),
         ));
@@ -142,6 +146,7 @@ impl NodeParts {
             ingress: ingress.clone(),
             secrets: secrets.clone(),
             providers: provider_queries.clone(),
+            activity: ActivityQueries::new(zones.clone(), resources.telemetry),
             events: events.clone(),
             routes: routes.clone(),
             clock: clock.clone(),
@@ -154,7 +159,7 @@ impl NodeParts {
         Self {
             ingress,
             job_queries: JobQueries { actor: actor.clone(), net: net.clone(), authorizer: gate.clone() },
-            log_queries: LogQueries { actor: actor.clone(), net: net.clone(), routes: routes.clone() },
+            log_queries: LogQueries { zones: zones.clone(), routes: routes.clone() },
             drain_queries: DrainQueries {
                 actor: actor.clone(),
                 net: net.clone(),
@@ -218,6 +223,7 @@ impl NodeParts {
 
     pub fn job_context(&self) -> JobContext {
         JobContext {
+            telemetry: ReplicaTelemetry::new(self.local_replicas.telemetry().workload(JOBS)),
             actor: self.actor.clone(),
             net: self.net.clone(),
             providers: self.providers.clone(),
@@ -241,6 +247,7 @@ impl NodeParts {
             events: self.events.clone(),
             clock: self.clock.clone(),
             network: self.network.clone(),
+            activity: self.diagnostics.activity.clone(),
             jobs: self.job_queries.clone(),
             replicas: self.replica_queries.clone(),
             zones: self.zone_queries.clone(),

@@ -25,14 +25,16 @@ use orbweave_input::words;
 use orbweave_model::WorkloadName;
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
+use orbweave_telemetry::{GuestExporter, ReplicaTelemetry, Traced, Trigger};
 use orbweave_wasm::{
     CallError, HostBindings, InstanceLimits, Output, OutputError, Program, Runtime, Service, Stdio, TaskFiles,
 };
 use output::{BatchOutputFile, OutputLimitExceeded, TaskData};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 
 /// Maximum number of bytes of each output stream that a running task keeps in memory. Larger outputs spill to
@@ -56,6 +58,8 @@ pub struct JobContext {
     pub net: Net,
     pub providers: NodeProviders,
     pub secrets: SecretsHandle,
+    /// The measurements of all jobs on this node.
+    pub telemetry: Arc<ReplicaTelemetry>,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,
 }
@@ -226,6 +230,9 @@ async fn load_program(
     };
     let mut bindings = HostBindings::default();
     bindings.providers = handle.providers.grant_job(batch.job.as_str(), &batch.uses);
+    let telemetry = handle.telemetry.workload();
+    telemetry.observe_bindings(&mut bindings);
+    bindings.providers.otel = Some(Arc::new(GuestExporter::new(Arc::clone(telemetry), false, drop)));
     let service = runtime
         .start_with(&loaded, limits, Vec::new(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
@@ -278,7 +285,7 @@ impl RunningBatch<'_> {
         } else {
             let (stdin, read_failure) = input.open(&self.context.net);
             let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone()).with_files(task_files.clone());
-            let result = self.service.run_with(self.program(number), stdio, batch.task_time).await;
+            let result = self.run_program(self.program(number), stdio, batch.task_time).await;
             if let Some(why) = read_failure.get() {
                 return Err(format!("cannot read all input of task {number}: {why}"));
             }
@@ -315,6 +322,15 @@ impl RunningBatch<'_> {
         Ok((end, TaskData { streams, files }))
     }
 
+    async fn run_program(&self, program: Program, stdio: Stdio, timeout: Duration) -> Result<i32, CallError> {
+        let mut invocation =
+            self.context.telemetry.start(Trigger::Task, None, self.batch.job.as_str(), timeout);
+        let run = pin!(self.service.run_with(program, stdio, timeout));
+        let result = Traced::new(invocation.span.context(), run).await;
+        invocation.set_exit(&result);
+        result
+    }
+
     /// Runs the program once per object of the folder, until a run fails. The runs share the task's outputs
     /// and time limit. Returns the task's exit status or failure, and the object at which it failed.
     async fn run_per_object(
@@ -339,7 +355,7 @@ impl RunningBatch<'_> {
                 let mut program = self.program(number);
                 program.env.push((OBJECT_NAME_ENV_VAR.to_owned(), name.clone()));
                 let stdio = Stdio::new(stdin, stdout.clone(), stderr.clone()).with_files(task_files.cloned());
-                let result = self.service.run_with(program, stdio, time_left()).await;
+                let result = self.run_program(program, stdio, time_left()).await;
                 match (read_failure.get(), result) {
                     (Some(why), _) => Err(format!("cannot read all of it: {why}")),
                     (None, Ok(0)) => Ok(()),

@@ -3,7 +3,9 @@
 
 use crate::ingress::{self, IngressHandle};
 use orbweave_core::workload;
+use orbweave_ingress::mesh::Mesh;
 use orbweave_model::WorkloadName;
+use orbweave_telemetry::{Traced, Trigger};
 use orbweave_wasm::{Answer, Answered, Link};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use tokio::task::JoinSet;
 /// A workload that serves an import of another component.
 struct LinkTarget {
     ingress: IngressHandle,
+    caller: WorkloadName,
     workload: WorkloadName,
     /// The tokio runtime on which the calls run. It is needed because compute-bound guests run on dedicated
     /// threads, which have no timers.
@@ -21,10 +24,15 @@ struct LinkTarget {
 
 /// Creates a handler for each of a component's linked imports. Must be called within a tokio runtime, on
 /// which the calls then run.
-pub fn create_links(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Link> {
+pub fn create_links(handle: &IngressHandle, caller: &WorkloadName, links: &[workload::Link]) -> Vec<Link> {
     let link = |link: &workload::Link| {
         let (handle, name) = (handle.clone(), link.workload.clone());
-        let answer = Arc::new(LinkTarget { ingress: handle, workload: name, runtime: Handle::current() });
+        let answer = Arc::new(LinkTarget {
+            ingress: handle,
+            caller: caller.clone(),
+            workload: name,
+            runtime: Handle::current(),
+        });
         Link { import: link.import.clone(), answer }
     };
     links.iter().map(link).collect()
@@ -33,12 +41,16 @@ pub fn create_links(handle: &IngressHandle, links: &[workload::Link]) -> Vec<Lin
 impl Answer for LinkTarget {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
         let (handle, name) = (self.ingress.clone(), self.workload.clone());
+        handle
+            .traffic()
+            .telemetry()
+            .workload(name.as_str())
+            .record_caller(self.caller.as_str(), Trigger::Call);
+        let call =
+            Box::pin(async move { ingress::call_encoded(&handle, &name, &function, params, within).await });
         // Dropping the returned future aborts the call.
         let mut calls = JoinSet::new();
-        calls.spawn_on(
-            async move { ingress::call_encoded(&handle, &name, &function, params, within).await },
-            &self.runtime,
-        );
+        calls.spawn_on(Traced::inherit(call), &self.runtime);
         Box::pin(async move {
             match calls.join_next().await {
                 Some(Ok(answer)) => answer.map_err(|failure| failure.to_string()),

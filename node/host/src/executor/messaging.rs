@@ -11,11 +11,13 @@ use orbweave_core::messages::{
 };
 use orbweave_dir::random_bytes;
 use orbweave_model::WorkloadName;
+use orbweave_telemetry::{TraceContext, Traced, Trigger};
 use orbweave_wasm::{Message, Messaging, MessagingError, Urgency};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -72,7 +74,18 @@ impl Messages {
     }
 
     async fn dispatch(&self, delivery: Delivery) -> Result<(), String> {
-        let Delivery { instance, workload, slot, message: id, topic, body, reply_to, .. } = delivery;
+        let Delivery {
+            instance,
+            workload,
+            slot,
+            message: id,
+            topic,
+            body,
+            reply_to,
+            publisher,
+            traceparent,
+            ..
+        } = delivery;
         let message = Message { topic, body, reply_to };
         if matches!(message.topic.parse::<Topic>(), Err(TopicError::Address(_))) {
             let waiter = self.lock_pending_replies().remove(&message.topic);
@@ -80,13 +93,22 @@ impl Messages {
             let _ = waiter.map(|sender| sender.send(message));
             return Ok(());
         }
-        let service = self
+        let replica = self
             .0
             .local_replicas
             .find_replica(&workload, slot, instance)
             .ok_or("the instance that should receive the message has stopped")?;
-        let delivered = service.deliver(id.to_string(), message, service.call_time()).await;
-        delivered.map_err(|error| error.to_string())
+        let (started, timeout) = (Instant::now(), replica.service.call_time());
+        let parent = traceparent.as_deref().and_then(TraceContext::parse);
+        let mut invocation = replica.telemetry.start(Trigger::Message, parent, &message.topic, timeout);
+        let delivery = pin!(replica.service.deliver(id.to_string(), message, timeout));
+        let delivered = Traced::new(invocation.span.context(), delivery).await;
+        invocation.set_result(&delivered);
+        let error = delivered.err().map(|error| invocation.redact(error.to_string()));
+        let telemetry = replica.telemetry.workload();
+        telemetry.record_caller(publisher.as_str(), Trigger::Message);
+        telemetry.record_request(Trigger::Message, started.elapsed(), error.as_deref());
+        error.map_or(Ok(()), Err)
     }
 
     fn lock_pending_replies(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Sender<Message>>> {
@@ -118,6 +140,14 @@ struct WorkloadMessaging {
 }
 
 impl WorkloadMessaging {
+    /// Creates a publication that continues the current trace, if that is sampled.
+    fn new_publication(&self, topic: String, body: Vec<u8>) -> Publication {
+        let mut publication = Publication::new(self.workload.clone(), topic, body);
+        let context = TraceContext::current().filter(|context| context.is_sampled);
+        publication.traceparent = context.map(|context| context.to_string());
+        publication
+    }
+
     async fn submit_publication(&self, publication: Publication) -> MessagingResult<MessageId> {
         let len = publication.body.len();
         if len > BODY_BYTES_MAX {
@@ -147,12 +177,10 @@ impl WorkloadMessaging {
 
     async fn send_request_and_await_reply(
         self,
-        topic: String,
-        body: Vec<u8>,
+        mut request: Publication,
         within: Duration,
     ) -> MessagingResult<Message> {
         let mut replies = self.new_reply_inbox()?;
-        let mut request = Publication::new(self.workload.clone(), topic, body);
         // The request is useless after the timeout, so it expires then.
         (request.reply_to, request.lifetime) = (Some(replies.address.clone()), within);
         let reply = tokio::time::timeout(within, async {
@@ -175,7 +203,7 @@ impl Messaging for WorkloadMessaging {
         lifetime: Option<Duration>,
     ) -> BoxFuture<'static, MessagingResult<String>> {
         let this = self.clone();
-        let mut publication = Publication::new(self.workload.clone(), message.topic, message.body);
+        let mut publication = self.new_publication(message.topic, message.body);
         publication.reply_to = message.reply_to;
         publication.lifetime = lifetime.unwrap_or(publication.lifetime);
         publication.urgency = match urgency {
@@ -192,7 +220,7 @@ impl Messaging for WorkloadMessaging {
         body: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<'static, MessagingResult<Message>> {
-        let reply = self.clone().send_request_and_await_reply(topic, body, within);
+        let reply = self.clone().send_request_and_await_reply(self.new_publication(topic, body), within);
         let runtime = self.runtime.clone();
         async move { run_on_runtime(&runtime, reply).await }.boxed()
     }

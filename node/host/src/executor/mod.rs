@@ -7,13 +7,13 @@ mod health;
 pub mod jobs;
 pub mod leases;
 mod links;
+mod logs;
 pub mod messaging;
 mod program;
 pub mod reclaim;
 
 pub use compiling::CompileOptions;
 
-use crate::clock::wall_now;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, LocalReplicaRegistry};
@@ -22,8 +22,6 @@ use crate::secrets::{self, SecretsHandle};
 use data::SlotStoreHandle;
 use leases::ExclusiveInstances;
 use messaging::Messages;
-use orbweave_api::log::LogEntry;
-use orbweave_api::types;
 use orbweave_core::io::Start;
 use orbweave_core::{ExecutorEvent, Input};
 use orbweave_input::manifest::extensions::program::take_arguments;
@@ -31,10 +29,9 @@ use orbweave_model::uses::Uses;
 use orbweave_model::{Hash, InstanceId, NodeId};
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
+use orbweave_telemetry::GuestExporter;
 use orbweave_trust::Release;
-use orbweave_wasm::{
-    Data, HostBindings, InstanceLimits, Loaded, LogChunkSink, LogStream, Providers, Runtime, Service,
-};
+use orbweave_wasm::{Data, HostBindings, InstanceLimits, Loaded, Providers, Runtime, Service};
 use program::ProgramSlots;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -136,9 +133,12 @@ impl Executor {
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
             let (workload, path) = (start.workload.clone(), start.health.clone());
+            let is_program = matches!(program, Ok(Some(_)));
             let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
-            let reason = match (start_instance(&runtime, &handle, start, &stopped, &resources).await, program)
-            {
+            let reason = match (
+                start_instance(&runtime, &handle, start, is_program, &stopped, &resources).await,
+                program,
+            ) {
                 (Ok(service), Ok(Some(program))) => {
                     program.run(&service, &handle.providers, report_running()).await
                 }
@@ -231,6 +231,7 @@ async fn start_instance(
     runtime: &Arc<Runtime>,
     handle: &ReplicaContext,
     start: Start,
+    is_program: bool,
     stopped: &AtomicBool,
     (exclusive, messages, providers, uses): &InstanceResources,
 ) -> Result<Service, String> {
@@ -252,8 +253,12 @@ async fn start_instance(
         let (inbox, workload) = (handle.actor.inbox().clone(), start.workload.clone());
         Arc::new(SlotStoreHandle { inbox, workload, slot: start.slot }) as Arc<dyn Data>
     });
-    let mut links = links::create_links(&handle.ingress, &start.links);
+    let mut links = links::create_links(&handle.ingress, &start.workload, &start.links);
     links.extend(handle.providers.plugin_links(start.workload.as_str(), uses));
+    let telemetry = handle.local_replicas.telemetry().workload(start.workload.as_str());
+    for link in &mut links {
+        link.answer = telemetry.observe(&link.import, Arc::clone(&link.answer));
+    }
     let mut bindings = HostBindings::default();
     (bindings.links, bindings.data) = (&links, data);
     // The node authorizes topics for each message, because the permissions can change while the instance
@@ -261,13 +266,16 @@ async fn start_instance(
     bindings.messaging = Some(messages.for_workload(&start.workload));
     bindings.providers = providers.clone();
     bindings.stubs_unknown_imports = uses.stubs_unknown_imports == Some(true);
+    telemetry.observe_bindings(&mut bindings);
+    let write_line = logs::create_line_writer(handle, &start);
+    bindings.providers.otel = Some(Arc::new(GuestExporter::new(telemetry, is_program, write_line)));
     let pins = secrets::acquire_replica_secrets(&handle.secrets, uses).await?;
     let service = runtime
         .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
         .map_err(|e| e.to_string())?;
     service.unpack().await?;
     // Capture output byte for byte. No guest code runs before the first call.
-    service.log_to(create_log_sink(handle, &start, pins));
+    service.log_to(logs::create_log_sink(handle, &start, pins));
     if start.exclusive {
         let to_end = service.clone();
         if !exclusive.insert(start.instance, move || to_end.end()) {
@@ -294,28 +302,4 @@ async fn start_instance(
         exclusive.stop(start.instance);
     }
     Ok(service)
-}
-
-/// Creates the sink for a replica's log output, which redacts secrets. The sink holds the guards in `pins`,
-/// which keep those secrets in memory for as long as the replica runs.
-fn create_log_sink(handle: &ReplicaContext, start: &Start, pins: impl Send + Sync + 'static) -> LogChunkSink {
-    let (handle, workload, instance) = (handle.clone(), start.workload.clone(), start.instance);
-    Arc::new(move |mut chunk| {
-        let _pins = &pins;
-        let secrets = handle.providers.readable_secrets(workload.as_str());
-        chunk.bytes = handle.secrets.keyring.hide(secrets.iter(), chunk.bytes);
-        let line = types::LogLine {
-            at_ms: wall_now().0,
-            node: handle.actor.id(),
-            workload: workload.clone(),
-            instance,
-            stream: match chunk.stream {
-                LogStream::Stdout => types::LogStream::Stdout,
-                LogStream::Stderr => types::LogStream::Stderr,
-                LogStream::Host => types::LogStream::Host,
-            },
-            text: chunk.text(),
-        };
-        handle.logs.push(LogEntry::new(line, &chunk.bytes, chunk.line, chunk.continues));
-    })
 }

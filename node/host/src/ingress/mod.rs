@@ -18,10 +18,11 @@ use orbweave_ingress::mesh::Mesh;
 use orbweave_ingress::proxies::TrustedProxies;
 use orbweave_ingress::redirect::HttpsRedirect;
 use orbweave_ingress::tls::{Certificates, Tls};
-use orbweave_ingress::{CallFailure, RouteTable, Traffic};
+use orbweave_ingress::{CallFailure, LocalReplica, RouteTable, Traffic};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
-use orbweave_wasm::Service;
+use orbweave_telemetry::{Span, SpanKind, Traced};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::net::TcpListener;
@@ -116,7 +117,12 @@ pub async fn call(
 ) -> Result<(String, NodeId), CallFailure> {
     wait_for_initial_routes(handle).await;
     let args = Values::Wave(wave_args.to_owned());
-    let Called { result, node } = invoke::call(handle, workload, function, &args, deadline).await?;
+    let mut span = Span::root(handle.traffic().telemetry().sink(), None, SpanKind::Client, || {
+        format!("call {workload}")
+    });
+    let called =
+        Traced::new(span.context(), pin!(invoke::call(handle, workload, function, &args, deadline))).await;
+    let Called { result, node } = called.inspect_err(|failure| span.fail(failure.word(), ""))?;
     match result {
         Values::Wave(text) => Ok((text, node)),
         Values::Encoded(_) => Err(CallFailure::Broken {
@@ -149,7 +155,7 @@ pub async fn call_encoded(
 impl Mesh for IngressHandle {
     type Send = SendStream;
     type Recv = RecvStream;
-    type Service = Service;
+    type Service = Arc<LocalReplica>;
 
     fn id(&self) -> NodeId {
         self.0.actor.id()
@@ -163,7 +169,7 @@ impl Mesh for IngressHandle {
         self.0.routes.subscribe()
     }
 
-    fn local(&self, workload: &WorkloadName) -> Option<Service> {
+    fn local(&self, workload: &WorkloadName) -> Option<Self::Service> {
         self.0.local_replicas.select_local_replica(workload)
     }
 

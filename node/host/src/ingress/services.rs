@@ -1,8 +1,10 @@
 //! The services that run on this node.
 
 use arc_swap::ArcSwap;
-use orbweave_ingress::Traffic;
+use orbweave_core::ServingReport;
+use orbweave_ingress::{LocalReplica, Traffic};
 use orbweave_model::{InstanceId, WorkloadName};
+use orbweave_telemetry::{ReplicaTelemetry, Telemetry};
 use orbweave_wasm::Service;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +14,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Clone)]
 pub struct LocalReplicaRegistry(Arc<RegistryState>);
 
+type ReplicasBySlot = BTreeMap<(WorkloadName, u32), (InstanceId, Arc<LocalReplica>)>;
+
 struct RegistryState {
-    replicas_by_slot: ArcSwap<BTreeMap<(WorkloadName, u32), (InstanceId, Service)>>,
+    replicas_by_slot: ArcSwap<ReplicasBySlot>,
     round_robin_counter: AtomicU64,
     traffic: Arc<Traffic>,
 }
@@ -33,9 +37,27 @@ impl LocalReplicaRegistry {
         &self.0.traffic
     }
 
+    pub fn telemetry(&self) -> &Arc<Telemetry> {
+        self.0.traffic.telemetry()
+    }
+
+    /// Returns the outcomes of each replica that has handled requests since the previous call.
+    pub fn take_serving_reports(&self) -> Vec<ServingReport> {
+        let report = |(instance, replica): &(InstanceId, Arc<LocalReplica>)| {
+            let (successes, failures, error) = replica.telemetry.take_outcomes();
+            (successes > 0 || failures > 0).then_some(ServingReport {
+                instance: *instance,
+                successes,
+                failures,
+                error,
+            })
+        };
+        self.0.replicas_by_slot.load().values().filter_map(report).collect()
+    }
+
     /// Returns a replica of the workload that runs on this node. If there are several, selects them in
     /// round-robin order.
-    pub fn select_local_replica(&self, workload: &WorkloadName) -> Option<Service> {
+    pub fn select_local_replica(&self, workload: &WorkloadName) -> Option<Arc<LocalReplica>> {
         let services = self.0.replicas_by_slot.load();
         let first = (workload.clone(), 0);
         let mut matching = services.range(first..).take_while(|((name, _), _)| name == workload);
@@ -50,13 +72,17 @@ impl LocalReplicaRegistry {
     /// Returns the functions that a workload exports, if it runs on this node.
     pub fn exported_functions(&self, workload: &WorkloadName) -> Vec<String> {
         let service = self.select_local_replica(workload);
-        service.iter().flat_map(|service| &service.exports().functions).map(ToString::to_string).collect()
+        service
+            .iter()
+            .flat_map(|replica| &replica.service.exports().functions)
+            .map(ToString::to_string)
+            .collect()
     }
 
     /// Returns the workloads of which a replica on this node has fallen back from reuse to fresh instances.
     pub fn workloads_with_failed_reuse(&self) -> BTreeSet<WorkloadName> {
         let services = self.0.replicas_by_slot.load();
-        let failed = services.iter().filter(|(_, (_, service))| service.has_reuse_failed());
+        let failed = services.iter().filter(|(_, (_, replica))| replica.service.has_reuse_failed());
         failed.map(|((workload, _), _)| workload.clone()).collect()
     }
 
@@ -69,9 +95,11 @@ impl LocalReplicaRegistry {
         service: Service,
     ) {
         self.traffic().service_started(&workload);
+        let telemetry = ReplicaTelemetry::new(self.telemetry().workload(workload.as_str()));
+        let replica = Arc::new(LocalReplica { service, telemetry });
         self.0.replicas_by_slot.rcu(|services| {
             let mut services = BTreeMap::clone(services);
-            services.insert((workload.clone(), slot), (instance, service.clone()));
+            services.insert((workload.clone(), slot), (instance, Arc::clone(&replica)));
             services
         });
     }
@@ -92,7 +120,12 @@ impl LocalReplicaRegistry {
 
     /// Returns the handle for calling a specific replica, or `None` if that replica is not running on this
     /// node.
-    pub fn find_replica(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
+    pub fn find_replica(
+        &self,
+        workload: &WorkloadName,
+        slot: u32,
+        instance: InstanceId,
+    ) -> Option<Arc<LocalReplica>> {
         let services = self.0.replicas_by_slot.load();
         let (running, service) = services.get(&(workload.clone(), slot))?;
         (*running == instance).then(|| service.clone())

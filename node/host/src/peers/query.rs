@@ -36,6 +36,8 @@ pub struct Request {
     /// - 14: an offer of the [ticket ledger](super::tickets), in a second frame
     /// - 15: a forwarded join request, in a second frame
     /// - 20: the health of the node's plugins
+    /// - 21, 22: the activity of the node's workloads, without and with their history
+    /// - 23: a query to pass on towards `node`, in a second frame
     #[n(0)]
     pub kind: u8,
     #[n(1)]

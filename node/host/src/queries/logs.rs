@@ -5,27 +5,32 @@
 //! A request is a header frame (see [`frame`]). The response is a body of chunks, each one JSON object. A
 //! chunk that contains a single line feed ends the history; later chunks are live.
 
-use crate::inbox::ActorHandle;
+use super::forward::{self, Target};
+use super::zones::ZoneQueries;
 use crate::ingress::SharedRouteTable;
-use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
+use crate::peers::query::{QUERY_STEP_TIMEOUT, Request};
 use bytes::Bytes;
 use orbweave_api::backend::{Elsewhere, Source};
 use orbweave_api::line::Missing;
+use orbweave_api::types::{NodeView, ZoneContent};
 use orbweave_ingress::frame;
 use orbweave_model::{NodeId, WorkloadName};
-use orbweave_net::{Net, SendStream, StreamKind};
+use orbweave_net::SendStream;
 use orbweave_scheduler::verdict::Verdict;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 use tokio::sync::{broadcast, mpsc};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum total size of the past log or event lines that are sent to one reader. Nodes that run the first
 /// release of Orbweave reject larger responses.
 const HISTORY_BYTES_MAX: usize = 15 * 1024 * 1024;
-/// Maximum time for which one reader may follow live output.
+/// Interval at which a reader that follows looks for nodes that it is not connected to.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum duration of one stream of live output. The reader then opens another.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of nodes that are queried for one reader of logs or events.
 const QUERIED_NODES_MAX: usize = 256;
@@ -41,8 +46,7 @@ const END_OF_HISTORY_MARKER: &[u8] = b"\n";
 /// The handles needed to read the logs and events of other nodes.
 #[derive(Clone)]
 pub struct LogQueries {
-    pub actor: ActorHandle,
-    pub net: Net,
+    pub zones: ZoneQueries,
     pub routes: SharedRouteTable,
 }
 
@@ -123,16 +127,14 @@ pub async fn query_remote_entries(
 ) -> Elsewhere {
     let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
     let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
-    let mut queried = BTreeSet::new();
-    query_remaining_workload_nodes(handle, &request, &mut queried, &items).await;
-    let mut awaited = queried.clone();
-    let mut lines = Vec::new();
+    let (targets, unknown) = find_targets(handle, &request).await;
+    let mut awaited: BTreeSet<_> = targets.iter().map(|target| target.node).collect();
+    let omitted = |zone: Target| {
+        (u64::MAX, unavailable_node_json_line(zone.node, format!("{} did not list its nodes", zone.name)))
+    };
+    let mut lines: Vec<_> = unknown.into_iter().map(omitted).collect();
     let deadline = Instant::now() + 2 * QUERY_STEP_TIMEOUT;
-    if !follow {
-        drop(items);
-    } else {
-        tokio::spawn(watch_and_query_new_holders(handle.clone(), request, queried, items));
-    }
+    tokio::spawn(query_targets(handle.clone(), request, targets, items));
     while !awaited.is_empty() {
         match timeout_at(deadline, received.recv()).await {
             Ok(Some(ResponseItem::Line(at_ms, line))) => lines.push((at_ms, line)),
@@ -155,7 +157,9 @@ pub async fn query_remote_entries(
     }
     let (sender, follows) = mpsc::channel(LINE_QUEUE_CAPACITY);
     tokio::spawn(async move {
-        while let Some(item) = received.recv().await {
+        // A quiet stream must also notice that its reader has left, because its queries never end.
+        while let Some(item) = tokio::select! { item = received.recv() => item, () = sender.closed() => None }
+        {
             let line = match item {
                 ResponseItem::Line(_, line) => line,
                 ResponseItem::NodeFailed(node, why) => unavailable_node_json_line(node, why),
@@ -175,100 +179,129 @@ fn unavailable_node_json_line(node: NodeId, why: String) -> Bytes {
     line.into()
 }
 
-/// Watches for nodes that receive a replica of the workload while a client follows its output, and queries
-/// each of them too. This is needed because replicas can move.
-async fn watch_and_query_new_holders(
+/// Queries the targets. While the reader follows, also queries the nodes that replicas move to, and reopens the
+/// streams that end.
+async fn query_targets(
     handle: LogQueries,
     request: Request,
-    mut queried: BTreeSet<NodeId>,
+    mut targets: Vec<Target>,
     items: mpsc::Sender<ResponseItem>,
 ) {
-    let mut changes = handle.routes.subscribe();
+    let (mut changes, mut queries) = (handle.routes.subscribe(), JoinSet::new());
+    // A node's position is `None` while its query runs.
+    let mut positions = BTreeMap::<NodeId, Option<Position>>::new();
     loop {
-        tokio::select! {
-            changed = changes.changed() => if changed.is_err() { return },
-            () = items.closed() => return,
-            () = handle.actor.wait_until_stopped() => return,
+        while let Some(Ok((node, position))) = queries.try_join_next() {
+            positions.insert(node, Some(position));
         }
-        query_remaining_workload_nodes(&handle, &request, &mut queried, &items).await;
+        for target in targets {
+            if queries.len() < QUERIED_NODES_MAX
+                && let Some(position) =
+                    positions.entry(target.node).or_insert(Some(Position::default())).take()
+            {
+                queries.spawn(query_node(handle.clone(), target, request.clone(), position, items.clone()));
+            }
+        }
+        if !request.follow {
+            return queries.detach_all();
+        }
+        tokio::select! {
+            _ = timeout(RECONNECT_INTERVAL, changes.changed()) => {}
+            () = items.closed() => return,
+            () = handle.zones.actor.wait_until_stopped() => return,
+        }
+        (targets, _) = find_targets(&handle, &request).await;
     }
 }
 
-async fn query_remaining_workload_nodes(
-    handle: &LogQueries,
-    request: &Request,
-    queried: &mut BTreeSet<NodeId>,
-    items: &mpsc::Sender<ResponseItem>,
-) {
+/// Returns the nodes to query, and a gateway of each zone whose nodes are unknown.
+async fn find_targets(handle: &LogQueries, request: &Request) -> (Vec<Target>, Vec<Target>) {
     let (workload, follow) = (request.workload.clone(), request.follow);
-    let involved = handle.actor.query_node(move |node| {
+    let local = handle.zones.actor.query_node(move |node| {
         let places = node.why(&workload, 0).map(|why| why.places).unwrap_or_default();
         let failed =
             places.into_iter().filter(|place| matches!(place.verdict, Verdict::BackingOff | Verdict::CutOff));
         let alive: BTreeSet<NodeId> = node.alive().into_iter().collect();
         let all = if !follow && alive.len() <= QUERY_ALL_NODES_THRESHOLD { alive } else { BTreeSet::new() };
-        failed.map(|place| place.node).chain(node.holders(&workload)).chain(all).collect::<BTreeSet<_>>()
+        let nodes: BTreeSet<_> =
+            failed.map(|place| place.node).chain(node.holders(&workload)).chain(all).collect();
+        nodes.into_iter().filter(|id| *id != node.id()).map(|id| Target::in_this_zone(node, id)).collect()
     });
-    for node in involved.await.unwrap_or_default().into_iter().filter(|node| *node != handle.actor.id()) {
-        if queried.len() < QUERIED_NODES_MAX && queried.insert(node) {
-            tokio::spawn(query_node(handle.clone(), node, request.clone(), items.clone()));
-        }
-    }
+    let is_involved = |zone: &ZoneContent, node: &NodeView| {
+        (!follow && !node.scheduled && zone.nodes.len() <= QUERY_ALL_NODES_THRESHOLD)
+            || zone
+                .instances
+                .iter()
+                .any(|replica| replica.node == Some(node.id) && replica.workload == request.workload)
+    };
+    let mut targets: Vec<Target> = local.await.unwrap_or_default();
+    let (remote, unknown) = forward::remote_targets(&handle.zones, is_involved).await;
+    targets.extend(remote);
+    (targets, unknown)
 }
 
-async fn query_node(handle: LogQueries, node: NodeId, request: Request, items: mpsc::Sender<ResponseItem>) {
-    let reading = read_response(&handle, node, &request, &items);
-    let result = tokio::select! {
-        result = reading => result,
-        () = items.closed() => return,
-    };
-    let final_item = match result {
-        Ok(()) => ResponseItem::EndOfHistory(node),
-        Err(e) => ResponseItem::NodeFailed(node, e.to_string()),
+/// The point that a reader has reached in one node's lines.
+#[derive(Default)]
+struct Position {
+    /// The time of the last line that was passed on, and its number among the lines of that millisecond.
+    last_line: (u64, u64),
+    /// Whether the reader has been notified that the node is unavailable.
+    is_failure_reported: bool,
+}
+
+async fn query_node(
+    handle: LogQueries,
+    target: Target,
+    request: Request,
+    mut position: Position,
+    items: mpsc::Sender<ResponseItem>,
+) -> (NodeId, Position) {
+    let node = target.node;
+    let final_item = match read_response(&handle, &target, &request, &mut position, &items).await {
+        Err(error) if !std::mem::replace(&mut position.is_failure_reported, true) => {
+            ResponseItem::NodeFailed(node, error.to_string())
+        }
+        _ => ResponseItem::EndOfHistory(node),
     };
     let _ = items.send(final_item).await;
+    (node, position)
 }
 
 async fn read_response(
     handle: &LogQueries,
-    node: NodeId,
+    target: &Target,
     request: &Request,
+    position: &mut Position,
     items: &mpsc::Sender<ResponseItem>,
 ) -> io::Result<()> {
-    let opened = timeout(QUERY_STEP_TIMEOUT, handle.net.open(node, StreamKind::Admin)).await?;
-    let (mut send, mut recv) = opened.map_err(io::Error::other)?;
-    let head = frame::head_bytes(request, REQUEST_BYTES_MAX)
-        .ok_or_else(|| io::Error::other("the request is too long"))?;
-    send.write_all(&head).await?;
-    send.finish()?;
+    let node = target.node;
+    let mut recv =
+        timeout(QUERY_STEP_TIMEOUT, forward::send_request(&handle.zones, target, request)).await??;
     let mut is_history_complete = false;
-    let (mut remaining_bytes, mut latest) = (2 * HISTORY_BYTES_MAX, 0);
+    let (mut remaining_bytes, mut latest) = (2 * HISTORY_BYTES_MAX, (0, 0));
     loop {
         let next = frame::read_chunk(&mut recv);
         // The history must arrive promptly; live lines arrive whenever they occur.
         let next =
             if is_history_complete { next.await? } else { timeout(QUERY_STEP_TIMEOUT, next).await?? };
-        let Some(chunk) = next else {
-            let is_cut = is_history_complete && request.follow;
-            return if is_cut {
-                Err(io::Error::other("the node ended the stream: run the command again"))
-            } else {
-                Ok(())
-            };
-        };
+        let Some(chunk) = next else { return Ok(()) };
         if !is_history_complete {
             let left = remaining_bytes.checked_sub(chunk.len());
             remaining_bytes =
                 left.ok_or_else(|| io::Error::other("the node's response exceeded the size limit"))?;
         }
         let item = if chunk == END_OF_HISTORY_MARKER {
-            is_history_complete = true;
+            (is_history_complete, position.is_failure_reported) = (true, false);
             ResponseItem::EndOfHistory(node)
         } else {
             let (at_ms, line) = parse_line(node, chunk)?;
             // Preserve the order of the node's lines, even if its clock was set back.
-            latest = at_ms.max(latest);
-            ResponseItem::Line(latest, line)
+            latest = if at_ms > latest.0 { (at_ms, 1) } else { (latest.0, latest.1 + 1) };
+            if !is_history_complete && latest <= position.last_line {
+                continue;
+            }
+            position.last_line = latest;
+            ResponseItem::Line(latest.0, line)
         };
         if items.send(item).await.is_err() {
             return Ok(());

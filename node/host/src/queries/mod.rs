@@ -1,6 +1,8 @@
 //! Gathers information from several nodes. Each module implements both sides of one
 //! [query](crate::peers::query): the request to the other members, and this node's response.
 
+pub mod activity;
+pub mod forward;
 pub mod jobs;
 pub mod logs;
 pub mod migration;

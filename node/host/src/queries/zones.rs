@@ -32,6 +32,8 @@ const REPORTED_NODES_MAX: usize = 1_024;
 const REPORTED_REPLICAS_MAX: usize = 2_000;
 /// Minimum interval between refreshes of the cache of remote zones.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+/// Maximum time that a reader of the cache waits for its refresh.
+const REFRESH_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Time after which a gateway that has not responded is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the last report of an unresponsive zone stays cached. The report is displayed with its age.
@@ -51,17 +53,20 @@ pub struct ZoneQueries {
 
 /// A cache of the latest report from each remote zone.
 #[derive(Default)]
-pub struct Beyond(Mutex<ZoneCacheState>);
+pub struct Beyond {
+    state: Mutex<ZoneCacheState>,
+    /// When the latest refresh ended. Locked during a refresh.
+    refreshed_at: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
 
 #[derive(Default)]
 struct ZoneCacheState {
     reports_by_zone: BTreeMap<String, ZoneContent>,
-    last_refresh: Option<Instant>,
 }
 
 impl Beyond {
     fn lock_state(&self) -> MutexGuard<'_, ZoneCacheState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -77,20 +82,33 @@ pub struct ZonesResponse {
 /// Returns the cached reports of remote zones immediately, and starts a background refresh if the refresh
 /// interval has elapsed.
 pub fn cached_remote_zone_reports(handle: &ZoneQueries) -> Vec<ZoneContent> {
-    let mut state = handle.remote_zone_cache.lock_state();
-    if state.last_refresh.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
-        state.last_refresh = Some(Instant::now());
+    if let Ok(mut refreshed_at) = Arc::clone(&handle.remote_zone_cache.refreshed_at).try_lock_owned()
+        && refreshed_at.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL)
+    {
         let handle = handle.clone();
-        tokio::spawn(async move { refresh_zone_cache(&handle).await });
+        tokio::spawn(async move {
+            refresh_zone_cache(&handle).await;
+            *refreshed_at = Some(Instant::now());
+        });
     }
-    state.reports_by_zone.values().cloned().collect()
+    handle.remote_zone_cache.lock_state().reports_by_zone.values().cloned().collect()
+}
+
+/// Like [`cached_remote_zone_reports`], but waits briefly for the refresh.
+pub async fn current_remote_zone_reports(handle: &ZoneQueries) -> Vec<ZoneContent> {
+    cached_remote_zone_reports(handle);
+    drop(timeout(REFRESH_WAIT_MAX, handle.remote_zone_cache.refreshed_at.lock()).await);
+    cached_remote_zone_reports(handle)
 }
 
 /// Builds the response to a member's zone query: the cached remote zones if `others` is set, and otherwise
 /// this node's zone.
 pub async fn build_zone_query_response(handle: &ZoneQueries, others: bool) -> ZonesResponse {
-    let zones =
-        if others { cached_remote_zone_reports(handle) } else { vec![build_local_zone_report(handle).await] };
+    let zones = if others {
+        current_remote_zone_reports(handle).await
+    } else {
+        vec![build_local_zone_report(handle).await]
+    };
     ZonesResponse { zones_json: serde_json::to_vec(&zones).unwrap_or_default() }
 }
 

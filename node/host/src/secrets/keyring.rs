@@ -190,13 +190,17 @@ impl Keyring {
     }
 
     /// Redacts every line of the named secrets from a guest's output.
-    pub fn hide<'a>(&self, names: impl Iterator<Item = &'a String>, mut bytes: Bytes) -> Bytes {
-        let versions = |name: &String| {
-            let state = self.0.state.borrow();
-            let held = state.values_by_hash.values().filter(|value| &value.name == name);
-            held.chain(state.previous_values.get(name)).cloned().collect::<Vec<_>>()
-        };
-        let values: Vec<_> = names.flat_map(versions).collect();
+    pub fn hide<'a>(&self, names: impl Iterator<Item = &'a String>, bytes: Bytes) -> Bytes {
+        let names: Vec<_> = names.collect();
+        if names.is_empty() { bytes } else { self.hide_matching(|name| names.contains(&name), bytes) }
+    }
+
+    /// Like [`Self::hide`], for the secrets whose names are selected.
+    pub fn hide_matching(&self, is_selected: impl Fn(&String) -> bool, mut bytes: Bytes) -> Bytes {
+        let state = self.0.state.borrow();
+        let versions = state.values_by_hash.values().chain(state.previous_values.values());
+        let values: Vec<_> = versions.filter(|value| is_selected(&value.name)).cloned().collect();
+        drop(state);
         let lines = values.iter().flat_map(|value| value.text().lines()).map(str::trim);
         let mut lines: Vec<_> =
             lines.filter(|line| (REDACTED_LINE_BYTES_MIN..=bytes.len()).contains(&line.len())).collect();

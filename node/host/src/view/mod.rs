@@ -1,5 +1,6 @@
 //! Converts the node's reports into API views and the ingress route table.
 
+pub mod activity;
 pub mod contacts;
 pub mod explain;
 pub mod groups;

@@ -12,13 +12,16 @@ mod voters;
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
 use crate::peers::tickets::TicketService;
+use crate::queries::activity::ActivityQueries;
 use crate::queries::{ProviderQueries, outages, plugins};
 use crate::view;
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
 use axum::routing::get;
 use drain::DrainQueries;
 use orbweave_api::ApiError;
+use orbweave_api::activity::Activity;
 use orbweave_api::backend::{RevocationStopReasons, Routes};
 use orbweave_api::plugin::PluginView;
 use orbweave_api::uses::OutageView;
@@ -32,6 +35,7 @@ use store_data::StoreRoutesState;
 pub fn of(
     drain: &DrainQueries,
     providers: &ProviderQueries,
+    activity: &ActivityQueries,
     stores: &StoreDriver,
     clock: &MeshClock,
     tickets: Option<Arc<TicketService>>,
@@ -46,6 +50,7 @@ pub fn of(
         .merge(contacts::read_routes(actor.clone()))
         .merge(drain::read_routes().with_state(drain.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
+        .route("/v1/activity", get(get_activity).with_state(activity.clone()))
         .route("/v1/plugins", get(list_plugins).with_state(providers.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
     let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
@@ -68,6 +73,21 @@ async fn list_provider_outages(
         outages::query_remote_outages(&handle, Some(&name))
     );
     Ok(Json([own, others].concat()))
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ActivityQuery {
+    #[serde(default)]
+    history: bool,
+}
+
+async fn get_activity(
+    State(activity): State<ActivityQueries>,
+    query: Result<Query<ActivityQuery>, QueryRejection>,
+) -> Result<Json<Activity>, ApiError> {
+    let Query(query) = query.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    Ok(Json(Arc::unwrap_or_clone(activity.collect(query.history).await)))
 }
 
 async fn list_plugins(State(handle): State<ProviderQueries>) -> Json<Vec<PluginView>> {

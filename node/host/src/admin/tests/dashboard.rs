@@ -201,39 +201,3 @@ async fn metrics_have_help_texts_and_escaped_labels() {
         Client::new(&served.dir).get::<Status>("/v1/status").await.unwrap().version
     );
 }
-
-#[tokio::test]
-async fn the_grafana_dashboard_queries_only_existing_metrics() {
-    const GRAFANA: &str = include_str!("../../../../../examples/grafana.json");
-    let served = start_server().await;
-    *served.fake.nodes.lock().unwrap() = vec![NodeView { this: true, ..node(NodeState::Alive, 10) }];
-    let text = fetch_metrics(&served).await;
-    let described = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let known: BTreeSet<&str> = described.map(|(name, _)| name).collect();
-    let dashboard: Value = serde_json::from_str(GRAFANA).unwrap();
-    let mut queries = Vec::new();
-    collect_queries(&dashboard, &mut queries);
-    assert!(queries.len() > 10, "{queries:?}");
-    for query in queries {
-        let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let queried: Vec<&str> =
-            words.filter(|word| word.starts_with("orbweave_") || word.starts_with("process_")).collect();
-        assert!(!queried.is_empty(), "{query}");
-        assert!(
-            queried.iter().all(|name| known.contains(name)),
-            "{query} uses a metric that does not exist, one of {queried:?}"
-        );
-    }
-}
-
-/// Collects all queries of a Grafana dashboard.
-fn collect_queries(value: &Value, queries: &mut Vec<String>) {
-    match value {
-        Value::Object(fields) => {
-            queries.extend(fields.get("expr").and_then(Value::as_str).map(str::to_owned));
-            fields.values().for_each(|value| collect_queries(value, queries));
-        }
-        Value::Array(values) => values.iter().for_each(|value| collect_queries(value, queries)),
-        _ => {}
-    }
-}

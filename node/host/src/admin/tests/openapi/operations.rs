@@ -4,6 +4,7 @@ use super::Body::{Bytes, Gzip, Lines, Text};
 use super::Token::{self, Admin, Read};
 use super::{Operation, Parameter, schema};
 use crate::admin::dashboard::{ASSETS, CodeRequest, TokenResponse};
+use orbweave_api::activity::Activity;
 use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::contacts::{ContactsView, RouteView};
 use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
@@ -265,6 +266,9 @@ fn monitoring() -> Vec<Operation> {
         Parameter::new::<bool>("mark", "Send `{\"skipped\": 0}` before the first new entry."),
     ];
     vec![
+        get("/v1/activity", Read, "Get the recent traffic, health and resource use of workloads")
+            .with(&[Parameter::new::<bool>("history", "Include each minute of the last hour.")])
+            .json::<Activity>(),
         get("/v1/logs", Read, "Stream log lines").with(&filters).returns(Lines(vec![
             schema::<LogEntry>,
             schema::<Skipped>,

@@ -1,0 +1,228 @@
+//! The tasks that drain the queues to the collector and to the access log.
+
+use crate::config::Collector;
+use crate::queue::{Queue, Record, Signal};
+use crate::sink::Sink;
+use crate::{access_log, otlp};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
+use prost::Message;
+use reqwest::{Certificate, Client};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+/// Maximum time for which a record waits for its batch to fill.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(15);
+/// Time for which a stopping node tries to export the remaining records.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Whether the node's links allow an export.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Contact {
+    /// The links are always on.
+    Permanent,
+    /// The pass with this number is in progress. It may carry one buffer's worth of telemetry.
+    Pass(u64),
+    /// The node is between passes.
+    Dark,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    /// The batch is kept, and sent again after at least this delay.
+    #[error("{0}")]
+    Temporary(String, Duration),
+    /// This many records of the batch are dropped.
+    #[error("{0}")]
+    Rejected(String, u64),
+}
+
+impl ExportError {
+    fn temporary(action: String, error: &(dyn Error + 'static)) -> Self {
+        let cause = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
+        Self::Temporary(format!("{action}: {cause}"), Duration::ZERO)
+    }
+}
+
+/// Exports until `stop` completes, and then flushes. `resource` has the attributes that identify the node.
+pub fn run_exports(
+    sink: Arc<Sink>,
+    mut resource: BTreeMap<String, String>,
+    contact: watch::Receiver<Contact>,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    resource.extend(sink.config.resource.clone());
+    Box::pin(async move {
+        let (stop, mut tasks) = (stop.shared(), Vec::new());
+        for signal in Signal::ALL {
+            let Some(queue) = sink.queue(signal) else { continue };
+            let (resource, contact) = (&resource, contact.clone());
+            let exporter =
+                Exporter { sink: &sink, signal, queue, resource, contact, client: None, pass_usage: (0, 0) };
+            tasks.push(exporter.run(stop.clone().boxed()));
+        }
+        tokio::select! {
+            _ = join_all(tasks) => {}
+            () = stop.then(|()| sleep(FLUSH_TIMEOUT)) => {}
+        }
+    })
+}
+
+struct Exporter<'a> {
+    sink: &'a Sink,
+    signal: Signal,
+    queue: &'a Queue,
+    resource: &'a BTreeMap<String, String>,
+    contact: watch::Receiver<Contact>,
+    client: Option<Client>,
+    /// The latest pass, and the number of bytes sent in it.
+    pass_usage: (u64, usize),
+}
+
+impl Exporter<'_> {
+    async fn run(mut self, mut stop: BoxFuture<'static, ()>) {
+        let mut retry_delay = Duration::ZERO;
+        loop {
+            let (queue, has_batch) = (self.queue, self.queue.has_batch() && self.may_send());
+            let next = async {
+                if !retry_delay.is_zero() {
+                    sleep(retry_delay).await;
+                } else if !has_batch {
+                    let _ = timeout(BATCH_DELAY, queue.batch_ready.notified()).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = &mut stop => break,
+                () = next => {}
+            }
+            retry_delay = match self.export_batch().await {
+                Some(Err(ExportError::Temporary(_, delay))) => {
+                    (retry_delay * 2).clamp(BATCH_DELAY, RETRY_DELAY_MAX).max(delay)
+                }
+                _ => Duration::ZERO,
+            };
+        }
+        while let Some(Ok(())) = self.export_batch().await {}
+    }
+
+    fn may_send(&mut self) -> bool {
+        match *self.contact.borrow() {
+            _ if self.signal == Signal::AccessLog => true,
+            Contact::Permanent => true,
+            Contact::Dark => false,
+            Contact::Pass(number) => {
+                if self.pass_usage.0 != number {
+                    self.pass_usage = (number, 0);
+                }
+                self.pass_usage.1 < self.queue.bytes_max
+            }
+        }
+    }
+
+    /// Returns `None` if there is nothing that may be sent.
+    async fn export_batch(&mut self) -> Option<Result<(), ExportError>> {
+        let batch = self.may_send().then(|| self.queue.take_batch()).filter(|batch| !batch.is_empty())?;
+        let result = match self.sink.config.collector(self.signal) {
+            Some(collector) => self.post(collector, &batch).await,
+            None => self.append(&batch).await,
+        };
+        let (count, mut state) = (batch.len() as u64, self.queue.lock());
+        state.error = result.as_ref().err().map(ToString::to_string);
+        match result {
+            Ok(()) => state.exported += count,
+            Err(ExportError::Rejected(_, rejected)) => {
+                state.rejected += rejected.min(count);
+                state.exported += count.saturating_sub(rejected);
+            }
+            Err(ExportError::Temporary(..)) => {
+                drop(state);
+                self.queue.restore(batch);
+            }
+        }
+        Some(result)
+    }
+
+    async fn append(&self, batch: &[Record]) -> Result<(), ExportError> {
+        let path = self.sink.config.access_log.clone().unwrap_or_default();
+        let action = format!("cannot write to {}", path.display());
+        let lines = batch.iter().map(|(_, line)| &line[..]).collect::<Vec<_>>().concat();
+        let written = tokio::task::spawn_blocking(move || access_log::append(&path, &lines)).await;
+        written
+            .unwrap_or_else(|error| Err(error.into()))
+            .map_err(|error| ExportError::temporary(action, &error))
+    }
+
+    async fn post(&mut self, collector: &Collector, batch: &[Record]) -> Result<(), ExportError> {
+        let (url, body) = (&collector.url, otlp::encode_request(self.resource, batch));
+        // After a failure the client is created again, and so reads a renewed certificate.
+        let client = self.client.take().map_or_else(|| create_client(collector), Ok)?;
+        let length = body.len();
+        let response =
+            client.post(url.clone()).header(CONTENT_TYPE, "application/x-protobuf").body(body).send().await;
+        if !response.as_ref().is_err_and(reqwest::Error::is_connect) {
+            self.pass_usage.1 = self.pass_usage.1.saturating_add(length);
+        }
+        let mut response =
+            response.map_err(|error| ExportError::temporary(format!("cannot send to {url}"), &error))?;
+        self.client = Some(client);
+        let refusal = format!("{url} responded with {}", response.status());
+        match response.status().as_u16() {
+            200..300 => {}
+            429 | 502..=504 => {
+                let seconds = response
+                    .headers()
+                    .get(RETRY_AFTER)
+                    .and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
+                return Err(ExportError::Temporary(
+                    refusal,
+                    Duration::from_secs(seconds.unwrap_or(0).into()),
+                ));
+            }
+            _ => return Err(ExportError::Rejected(refusal, u64::MAX)),
+        }
+        // The responses of all signals have the same layout, and are short.
+        let body = response.chunk().await.ok().flatten().unwrap_or_default();
+        match ExportTraceServiceResponse::decode(body).unwrap_or_default().partial_success {
+            Some(partial) if partial.rejected_spans > 0 => {
+                let why = self.sink.summarise_error("", &partial.error_message);
+                Err(ExportError::Rejected(
+                    format!("{url} rejected some records: {why}"),
+                    partial.rejected_spans as u64,
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn create_client(collector: &Collector) -> Result<Client, ExportError> {
+    let mut builder = Client::builder()
+        .user_agent(concat!("orbweave/", env!("CARGO_PKG_VERSION")))
+        .default_headers(collector.headers.clone())
+        .timeout(collector.timeout)
+        .redirect(reqwest::redirect::Policy::none());
+    if matches!(collector.url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")) {
+        builder = builder.no_proxy();
+    }
+    if let Some(path) = &collector.certificate {
+        let action = || format!("cannot read the collector's certificate {}", path.display());
+        let pem = std::fs::read(path).map_err(|error| ExportError::temporary(action(), &error))?;
+        let roots =
+            Certificate::from_pem_bundle(&pem).map_err(|error| ExportError::temporary(action(), &error))?;
+        builder = builder.tls_certs_only(roots);
+    } else if collector.url.scheme() == "http" {
+        // The machine may have no root certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    builder
+        .build()
+        .map_err(|error| ExportError::temporary(format!("cannot connect to {}", collector.url), &error))
+}

@@ -1,0 +1,71 @@
+//! Decides from recent requests whether a workload is degraded.
+//!
+//! Nodes count requests in windows of several lengths, which are added across nodes. The shortest window with
+//! enough requests decides. A busy workload is thus judged within seconds, and a quiet one is judged at all.
+
+use minicbor::{Decode, Encode};
+use std::collections::BTreeMap;
+
+/// The lengths of the windows. They are part of the wire format.
+pub(crate) const WINDOW_SECONDS: [u64; 4] = [5, 20, 60, 300];
+/// Number of requests that a window needs to decide, unless it is the longest.
+const REQUESTS_MIN: u64 = 8;
+const FAILURES_MIN: u64 = 3;
+/// Maximum number of different errors that a window counts.
+const ERRORS_MAX: usize = 4;
+
+pub type Windows = [Window; WINDOW_SECONDS.len()];
+
+/// The outcomes of the requests of some period.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct Window {
+    #[n(0)]
+    pub requests: u64,
+    #[n(1)]
+    pub failures: u64,
+    #[n(2)]
+    errors: BTreeMap<String, u64>,
+}
+
+impl Window {
+    pub(crate) fn record(&mut self, error: Option<&str>) {
+        self.requests += 1;
+        if let Some(error) = error {
+            self.failures += 1;
+            self.count_error(error, 1);
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.failures = self.failures.saturating_add(other.failures);
+        other.errors.iter().take(ERRORS_MAX).for_each(|(error, count)| self.count_error(error, *count));
+    }
+
+    pub fn most_frequent_error(&self) -> &str {
+        self.errors.iter().max_by_key(|(_, count)| **count).map_or("", |(error, _)| error)
+    }
+
+    /// A new error takes over the count of the rarest, so that a frequent one is never lost (space-saving).
+    fn count_error(&mut self, error: &str, mut count: u64) {
+        if let Some(known) = self.errors.get_mut(error) {
+            *known = known.saturating_add(count);
+            return;
+        }
+        let rarest = self.errors.iter().min_by_key(|(_, count)| **count).map(|(error, _)| error.clone());
+        if let Some(rarest) = rarest.filter(|_| self.errors.len() >= ERRORS_MAX) {
+            count = count.saturating_add(self.errors.remove(&rarest).unwrap_or(0));
+        }
+        self.errors.insert(error.to_owned(), count);
+    }
+}
+
+/// Returns the deciding window and its length in seconds, if more than half of its requests failed.
+pub fn failing_window(windows: &Windows) -> Option<(&Window, u64)> {
+    let index =
+        windows.iter().position(|window| window.requests >= REQUESTS_MIN).unwrap_or(windows.len() - 1);
+    let window = &windows[index];
+    (window.failures >= FAILURES_MIN && window.failures > window.requests / 2)
+        .then_some((window, WINDOW_SECONDS[index]))
+}
