@@ -35,11 +35,11 @@ macro_rules! pages {
 }
 
 pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
-pages!(composition, migrating, plugins, schedules);
+pages!(composition, dashboard, migrating, plugins, schedules);
 
 #[tokio::test]
-async fn dashboard() {
-    run_script("dashboard", &["openssl"]).await;
+async fn observability() {
+    run_script("observability", &["openssl"]).await;
 }
 
 #[tokio::test]

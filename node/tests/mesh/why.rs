@@ -316,3 +316,16 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
     .await;
     assert!(failed.note.starts_with("the health check /health") && failed.since_ms > 0, "{failed:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_holder_scores_no_lower_than_an_idle_standby() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[]), ("b", &[])]).await;
+    mesh.nodes[0].deploy(&manifest("greeter", "greeter", "")).await;
+    let holder = mesh.nodes[0].holders("greeter").await[0];
+    let index = mesh.ids().await.iter().position(|id| *id == holder).unwrap();
+    let why: Why = mesh.nodes[index].run(&["why", "greeter", "-o", "json"]).await.json();
+    let score =
+        |is_holder| why.places.iter().find(|p| (p.node.id == holder) == is_holder).unwrap().score.unwrap();
+    assert!(score(true) >= score(false), "{:?}", why.places);
+}

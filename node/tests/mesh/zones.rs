@@ -1,7 +1,7 @@
 //! Tests of a mesh with two zones: a workload in one zone is reachable from the other, and fails over when
 //! its zone is lost.
 
-use crate::support::{Mesh, Node, acquire_all_permits, manifest, secs, wait_for};
+use crate::support::{Following, Mesh, Node, acquire_all_permits, http_request, manifest, secs, wait_for};
 use orbweave_node::api::types::{ZoneState, ZoneView};
 
 /// Waits until the node reports exactly these zones, each with the given state and member count.
@@ -97,4 +97,56 @@ async fn two_zones_share_work_route_requests_and_survive_the_loss_of_a_zone() {
         node.wait_for_response("far.mesh", secs(60)).await;
         node.wait_for_response("both.mesh", secs(10)).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logs_events_and_health_cover_other_zones_and_following_survives_restarts() {
+    let _permit = acquire_all_permits().await;
+    let names = ["n1", "n2", "n3", "n4", "s1", "s2", "s3", "s4"];
+    let mut mesh = Mesh::prepare(&names.map(|name| (name, &[][..])));
+    for node in &mut mesh.nodes {
+        node.flags.extend([format!("--zone={}", &node.name[..1]), format!("--label=at={}", node.name)]);
+    }
+    mesh.init().await;
+    for index in 1..names.len() {
+        mesh.join(index).await;
+    }
+    for node in &mesh.nodes {
+        wait_for_zones(node, &[("n", ZoneState::Alive, 4), ("s", ZoneState::Alive, 4)], secs(90)).await;
+    }
+    // Neither end is a gateway, so the queries have to be forwarded.
+    let ids = mesh.ids().await;
+    let (reader, holder) = wait_for("the interim gateways resign", secs(90), async || {
+        let zones: Vec<ZoneView> = mesh.nodes[0].get("/v1/zones").await;
+        let gateways: Vec<_> =
+            zones.iter().flat_map(|zone| &zone.gateways).map(|gateway| gateway.id).collect();
+        let is_inner = |index: &usize| !gateways.contains(&ids[*index]);
+        (0..4).find(is_inner).zip((4..8).find(is_inner)).filter(|_| gateways.len() == 6)
+    })
+    .await;
+    let spec = format!("placement: {{ requires: [at={}] }}\nroute: {{ host: far.mesh }}\n", names[holder]);
+    mesh.nodes[0].deploy(&manifest("far", "answer-as-asked", &spec)).await;
+    let send = async |node: &Node, path: &str, count| {
+        node.wait_for_response("far.mesh", secs(90)).await;
+        for _ in 0..count {
+            http_request(node.ingress(), "far.mesh", path, "").await.unwrap();
+        }
+    };
+    send(&mesh.nodes[holder], "/first", 1).await;
+    send(&mesh.nodes[holder], "/?status=500", 20).await;
+    for (command, expected) in [("logs", "/first"), ("events", "far/0 is running"), ("get", "degraded")] {
+        let output =
+            async || mesh.nodes[reader].run(&[command, "far"]).await.stdout.contains(expected).then_some(());
+        wait_for(command, secs(30), output).await;
+    }
+
+    let mut logs = Following::start(&mesh.nodes[reader], &["logs", "far", "-f"]);
+    logs.wait_for("/first").await;
+    for (restarted, path) in [(holder, "/second"), (reader, "/third")] {
+        mesh.nodes[restarted].kill();
+        mesh.nodes[restarted].up().await;
+        send(&mesh.nodes[holder], path, 1).await;
+        logs.wait_for(path).await;
+    }
+    assert_eq!(logs.lines.iter().filter(|line| line.contains("/second")).count(), 1, "{:?}", logs.lines);
 }

@@ -1,7 +1,8 @@
-//! Runs Redis and NATS on loopback. If a server is not installed, its tests are skipped with a notice, or
+//! Runs Redis, NATS and other servers on loopback. If a server is not installed, its tests are skipped with a notice, or
 //! fail in CI.
 
 use super::{ports, secs, wait_for};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -46,10 +47,23 @@ impl Server {
         self.process = self.command.spawn().unwrap();
     }
 
-    fn start(program: &str, flags: &[&str]) -> Option<Self> {
+    /// Starts Prometheus with a configuration file.
+    pub fn prometheus(config: &Path) -> Option<Self> {
+        let flag = format!("--config.file={}", config.display());
+        Self::start_on_port("prometheus", &[&flag], |port| {
+            ["--web.listen-address".into(), format!("127.0.0.1:{port}")]
+        })
+    }
+
+    /// Starts a program that takes `--port`.
+    pub fn start(program: &str, flags: &[&str]) -> Option<Self> {
+        Self::start_on_port(program, flags, |port| ["--port".into(), port.to_string()])
+    }
+
+    fn start_on_port(program: &str, flags: &[&str], port_flags: fn(u16) -> [String; 2]) -> Option<Self> {
         let (port, dir) = (ports::allocate_four(), tempfile::tempdir().unwrap());
         let mut command = Command::new(program);
-        command.args(flags).args(["--port", &port.to_string()]).current_dir(dir.path());
+        command.args(flags).args(port_flags(port)).current_dir(dir.path());
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let process = orbweave_golden::require_program(program).then(|| command.spawn().unwrap())?;
         Some(Self { port, command, process, _dir: dir })

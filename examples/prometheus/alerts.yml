@@ -1,0 +1,63 @@
+# Alert rules for Prometheus. Use one scrape job for each mesh.
+groups:
+  - name: orbweave
+    rules:
+      - alert: OrbweaveWorkloadFailing
+        expr: >-
+          sum by (job, namespace, workload) (rate(orbweave_workload_failures_total[5m]))
+          / sum by (job, namespace, workload) (rate(orbweave_workload_requests_total[5m])) > 0.1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "More than 10 % of the requests to {{ $labels.workload }} fail. See `orbweave describe {{ $labels.workload }}`."
+      - alert: OrbweaveReplicasMissing
+        expr: >-
+          max by (job, namespace, workload) (orbweave_replicas_running)
+          < max by (job, namespace, workload) (orbweave_replicas_wanted)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.workload }} lacks replicas. See `orbweave why {{ $labels.workload }}`."
+      - alert: OrbweaveStoreDegraded
+        expr: >-
+          max by (job, namespace, workload) (orbweave_store_copies)
+          < max by (job, namespace, workload) (orbweave_store_copies_wanted)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data of {{ $labels.workload }} lacks copies. See `orbweave store ls`."
+      - alert: OrbweaveStoreUnavailable
+        expr: >-
+          max by (job, namespace, workload) (orbweave_store_quorum) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The data of {{ $labels.workload }} has no quorum. See `orbweave doctor`."
+      - alert: OrbweaveStoreAlmostFull
+        expr: >-
+          max by (job, namespace, workload, store) (orbweave_store_bytes / orbweave_store_limit_bytes) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The store {{ $labels.store }} of {{ $labels.workload }} is more than 90 % full."
+      - alert: OrbweaveNodeLost
+        expr: >-
+          max by (job) (orbweave_members{state=~"down|overdue"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A node is down, or has missed its contact. See `orbweave nodes`."
+      - alert: OrbweaveNodeNotScraped
+        expr: >-
+          up == 0 and on (job, instance) max_over_time(orbweave_records[1d])
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not respond to scrapes."
+      - alert: OrbweaveTelemetryDropped
+        expr: >-
+          sum by (job, instance) (rate(orbweave_telemetry_dropped_total[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} drops telemetry. See `orbweave doctor` there."
