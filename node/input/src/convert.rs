@@ -70,7 +70,10 @@ pub async fn convert(path: &Path, options: &Options) -> Result<Conversion, Failu
     for (other, document) in documents.iter().enumerate().filter(|(other, _)| *other != index) {
         let kind = document.text("kind").unwrap_or("document");
         let advice = if detect(document).is_some() { "; convert it from a file of its own" } else { "" };
-        draft.differ_at(&format!("document {}", other + 1), format!("this {kind} of the input was left out{advice}"));
+        draft.differ_at(
+            &format!("document {}", other + 1),
+            format!("this {kind} of the input was left out{advice}"),
+        );
     }
     if let Some(name) = &options.name {
         draft.name.clone_from(name);
