@@ -32,7 +32,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links", "orbweave-paths"]),
     ("orbweave-wasm", &["orbweave-platform", "orbweave-model", "orbweave-trust"]),
     ("orbweave-providers", &["orbweave-platform", "orbweave-model", "orbweave-core", "orbweave-wasm"]),
-    ("orbweave-telemetry", &["orbweave-model", "orbweave-wasm"]),
+    ("orbweave-telemetry", &["orbweave-platform", "orbweave-model", "orbweave-wasm"]),
     ("orbweave-failure", &[]),
     ("orbweave-platform", &[]),
     (

@@ -153,6 +153,7 @@ impl CallFailure {
     pub(crate) fn health_error(&self) -> Option<String> {
         match self {
             Self::DeadlineExceeded(_) => Some("no response before the deadline".to_owned()),
+            Self::Trapped(why) => Some(why.clone()),
             _ => self.status().is_server_error().then(|| self.to_string()),
         }
     }

@@ -7,6 +7,7 @@ use http::header::HOST;
 use http::request::Parts;
 use http::uri::Scheme;
 use http::{Response, StatusCode};
+use orbweave_telemetry::health::CALLER_TIMEOUT_MIN;
 use orbweave_telemetry::{
     AccessEntry, Signal, Sink, Span, SpanKind, Telemetry, Trigger, WorkloadTelemetry, method_label,
     read_traceparent, write_traceparent,
@@ -125,6 +126,9 @@ impl BodyObserver for RequestRecord {
 impl Drop for RequestRecord {
     fn drop(&mut self) {
         let duration = self.started.elapsed();
+        if self.status == CLIENT_LEFT && duration >= CALLER_TIMEOUT_MIN {
+            self.error = Some(("caller-timeout", "the client stopped waiting for a response".to_owned()));
+        }
         let (error_type, error) = self.error.take().unzip();
         self.span.set_number("http.response.status_code", self.status.as_u16().into());
         if let Some(error_type) = error_type {

@@ -4,6 +4,7 @@ use crate::otlp::{self, Source};
 use crate::queue::Signal;
 use crate::sink::Sink;
 use orbweave_model::Wall;
+use orbweave_platform::OpenOptionsExt;
 use serde::Serialize;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -58,7 +59,7 @@ pub(crate) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() >= FILE_BYTES_MAX) {
         fs::rename(path, path.with_added_extension("1"))?;
     }
-    let mut file = OpenOptions::new().create(true).append(true).open(path)?;
+    let mut file = OpenOptions::new().create(true).append(true).mode(0o640).open(path)?;
     let length = file.metadata()?.len();
     file.write_all(lines).inspect_err(|_| drop(file.set_len(length)))
 }

@@ -73,6 +73,11 @@ impl Config {
         Self { collectors, problems: env.problems, ..config }
     }
 
+    /// Returns the URLs to which signals are exported.
+    pub fn urls(&self) -> Vec<&str> {
+        self.collectors.iter().map(|collector| collector.url.as_str()).collect()
+    }
+
     pub(crate) fn collector(&self, signal: Signal) -> Option<&Collector> {
         self.collectors.iter().find(|collector| collector.signal == signal)
     }
@@ -176,7 +181,9 @@ pub struct Endpoint(Url);
 impl Endpoint {
     fn for_signal(&self, signal: Signal) -> Url {
         let mut url = self.0.clone();
-        url.set_path(&format!("{}/v1/{}", self.0.path().trim_end_matches('/'), signal.label()));
+        // The guides of many collectors give the URL for traces.
+        let base = self.0.path().trim_end_matches('/').trim_end_matches("/v1/traces");
+        url.set_path(&format!("{base}/v1/{}", signal.label()));
         url
     }
 }

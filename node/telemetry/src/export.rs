@@ -226,3 +226,28 @@ fn create_client(collector: &Collector) -> Result<Client, ExportError> {
         .build()
         .map_err(|error| ExportError::temporary(format!("cannot connect to {}", collector.url), &error))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_carries_no_more_than_the_size_of_the_buffer() {
+        let (sink, queue, resource) = (&Sink::default(), &Queue::new(1_000), &BTreeMap::new());
+        let (link, contact) = watch::channel(Contact::Pass(1));
+        let mut exporter = Exporter {
+            sink,
+            signal: Signal::Logs,
+            queue,
+            resource,
+            contact,
+            client: None,
+            pass_usage: (1, 999),
+        };
+        assert!(exporter.may_send());
+        exporter.pass_usage.1 += 1;
+        assert!(!exporter.may_send());
+        link.send_replace(Contact::Pass(2));
+        assert!(exporter.may_send());
+    }
+}

@@ -5,9 +5,12 @@
 
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The lengths of the windows. They are part of the wire format.
 pub(crate) const WINDOW_SECONDS: [u64; 4] = [5, 20, 60, 300];
+/// A caller that leaves after this long without a response is taken to have timed out.
+pub const CALLER_TIMEOUT_MIN: Duration = Duration::from_millis(900);
 /// Number of requests that a window needs to decide, unless it is the longest.
 const REQUESTS_MIN: u64 = 8;
 const FAILURES_MIN: u64 = 3;

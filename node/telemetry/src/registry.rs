@@ -55,14 +55,14 @@ impl Telemetry {
         self.workloads.load().values().cloned().collect()
     }
 
-    /// Sets each workload's running generation. Forgets the workloads that no longer exist, unless a
+    /// Sets each workload's running revision. Forgets the workloads that no longer exist, unless a
     /// replica or a request still uses them.
-    pub fn set_generations(&self, find: impl Fn(&str) -> Option<u64>) {
+    pub fn set_revisions(&self, find: impl Fn(&str) -> Option<u64>) {
         let _updating = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let (known, mut unused) = (self.workloads.load(), Vec::new());
         for (name, workload) in known.iter() {
             match find(name) {
-                Some(generation) => workload.set_generation(generation),
+                Some(revision) => workload.set_revision(revision),
                 None if **name != *OTHER && Arc::strong_count(workload) == 1 => unused.push(name),
                 None => {}
             }

@@ -1,5 +1,6 @@
 //! Measures the runs of a replica's guests.
 
+use crate::health::CALLER_TIMEOUT_MIN;
 use crate::span::{Span, SpanKind};
 use crate::workload::{Trigger, WorkloadTelemetry};
 use http::header::RETRY_AFTER;
@@ -47,6 +48,7 @@ impl ReplicaTelemetry {
             span,
             started: Instant::now(),
             timeout,
+            is_behind_queue: workload.usage.queued_calls() > 0,
             outcome: Outcome::Unfinished,
         }
     }
@@ -66,6 +68,8 @@ pub struct Invocation {
     trigger: Trigger,
     started: Instant,
     timeout: Duration,
+    /// Whether others were already waiting for an instance. A timeout is then put down to overload.
+    is_behind_queue: bool,
     outcome: Outcome,
 }
 
@@ -85,7 +89,12 @@ impl Invocation {
 
     pub fn set_error(&mut self, error: &CallError) {
         let error_type = if error.ended_by_host() { "stopped" } else { error.code() };
-        self.fail(error_type, &error.to_string(), !error.nothing_ran() && !error.ended_by_host());
+        let is_overload = self.is_behind_queue && *error == CallError::DeadlineExceeded;
+        self.fail(
+            error_type,
+            &error.to_string(),
+            !(error.nothing_ran() || error.ended_by_host() || is_overload),
+        );
     }
 
     pub fn set_response(&mut self, status: StatusCode, headers: &HeaderMap) {
@@ -125,6 +134,12 @@ impl Drop for Invocation {
         // The caller's timer can fire just before the guest's.
         if matches!(self.outcome, Outcome::Unfinished) && duration >= self.timeout - self.timeout / 10 {
             self.set_error(&CallError::DeadlineExceeded);
+        }
+        if matches!(self.outcome, Outcome::Unfinished)
+            && duration >= CALLER_TIMEOUT_MIN
+            && self.trigger != Trigger::Task
+        {
+            self.fail("caller-timeout", "the caller stopped waiting for a response", !self.is_behind_queue);
         }
         let (error_type, has_failed) = match &mut self.outcome {
             Outcome::Unfinished => ("cancelled", false),

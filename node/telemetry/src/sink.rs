@@ -32,6 +32,13 @@ impl Sink {
             Signal::AccessLog => config.access_log.as_ref().map(|_| Queue::new(ACCESS_LOG_QUEUE_BYTES)),
             _ => config.collector(signal).map(|_| Queue::new(config.buffer_bytes / config.collectors.len())),
         });
+        // Report an unwritable file before the first request.
+        if let Some((path, queue)) =
+            config.access_log.as_ref().zip(queues[Signal::AccessLog as usize].as_ref())
+        {
+            let failure = crate::access_log::append(path, &[]).err();
+            queue.lock().error = failure.map(|error| format!("cannot write to {}: {error}", path.display()));
+        }
         Self { config, queues, redactor: Some(Box::new(redact)), started_ns: otlp::now_ns() }
     }
 

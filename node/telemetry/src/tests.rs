@@ -44,10 +44,10 @@ fn health_follows_a_busy_workload_within_seconds_and_a_quiet_one_within_minutes(
 }
 
 #[test]
-fn the_most_frequent_error_survives_many_rare_ones_until_a_new_generation() {
+fn the_most_frequent_error_survives_many_rare_ones_until_a_new_revision() {
     let telemetry = configured(Flags::default(), &[]);
     let shop = telemetry.workload("shop");
-    telemetry.set_generations(|_| Some(1));
+    telemetry.set_revisions(|_| Some(1));
     for n in 0..1_000 {
         let error =
             if n > 10 && n % 2 == 0 { "bad key sesame\n0: main".to_owned() } else { format!("rare {n}") };
@@ -55,10 +55,10 @@ fn the_most_frequent_error_survives_many_rare_ones_until_a_new_generation() {
     }
     telemetry.end_interval(1, 0);
     assert_eq!(failing_window(&shop.health()).unwrap().0.most_frequent_error(), "bad key ***");
-    telemetry.set_generations(|_| Some(2));
+    telemetry.set_revisions(|_| Some(2));
     assert_eq!(failing_window(&shop.health()), None);
     drop(shop);
-    telemetry.set_generations(|_| None);
+    telemetry.set_revisions(|_| None);
     assert!(telemetry.workloads().is_empty());
 }
 
@@ -103,8 +103,7 @@ fn variables_select_the_destinations_and_invalid_ones_are_named_without_their_va
     ];
     let telemetry = configured(Flags::default(), &variables);
     let config = telemetry.sink().config();
-    let urls: Vec<_> = config.collectors.iter().map(|collector| collector.url.as_str()).collect();
-    assert_eq!(urls, ["http://127.0.0.1:1/base/v1/traces", "http://127.0.0.1:2/exact"]);
+    assert_eq!(config.urls(), ["http://127.0.0.1:1/base/v1/traces", "http://127.0.0.1:2/exact"]);
     assert_eq!(
         config.problems,
         ["OTEL_EXPORTER_OTLP_HEADERS is ignored: expected NAME=VALUE pairs, separated by commas"]

@@ -44,7 +44,7 @@ struct State {
     invocations: Series<2>,
     operations: Series<4>,
     sampled_cpu_time: Duration,
-    generation: Option<u64>,
+    revision: Option<u64>,
 }
 
 impl State {
@@ -109,10 +109,10 @@ impl WorkloadTelemetry {
         self.sink.redact(&self.name, text)
     }
 
-    /// Sets the generation that runs. The failures of an earlier one no longer count towards health.
-    pub(crate) fn set_generation(&self, generation: u64) {
+    /// Sets the number that identifies the running revision. The failures of an earlier one no longer count towards health.
+    pub(crate) fn set_revision(&self, revision: u64) {
         let mut state = self.lock();
-        if state.generation.replace(generation).is_some_and(|previous| previous != generation) {
+        if state.revision.replace(revision).is_some_and(|previous| previous != revision) {
             state.recent.reset_health();
         }
     }

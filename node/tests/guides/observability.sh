@@ -8,7 +8,7 @@ doc 'orbweave top' REQ/S
 orbweave down
 placeholders[/var/log/orbweave]=$work
 doc 'orbweave up -d --access-log'
-curl -s localhost:8080/logged
+curl --no-fail localhost:8080/logged
 orbweave down
 expect '"path":"/logged"' cat access.log
 doc 'orbweave up -d --otlp-endpoint'

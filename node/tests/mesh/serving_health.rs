@@ -38,6 +38,11 @@ async fn failing_workloads_are_shown_as_degraded_on_every_node_until_they_recove
         }
     }
     assert!(b.run(&["get", "shop"]).await.ok().contains("1/1 degraded"));
+    a.run(&["scale", "crashy", "2"]).await.ok();
+    wait_for("two replicas", secs(30), async || {
+        b.run(&["get", "crashy"]).await.ok().contains("2/2").then_some(())
+    })
+    .await;
     let top = b.run(&["top"]).await.ok();
     assert_eq!(top.matches("degraded").count(), 3, "{top}");
 
@@ -81,4 +86,21 @@ async fn a_revision_that_starts_but_fails_its_requests_is_rolled_back() {
         events.contains("100 % of its requests failed, against 0 % before: the component trapped"),
         "{events}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_outlasts_the_timeouts_of_its_clients_is_degraded() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mesh.nodes[0];
+    node.deploy(&manifest("stuck", "spin-forever", "route: { host: stuck.mesh }")).await;
+    wait_for("stuck is degraded", secs(60), async || {
+        tokio::time::timeout(secs(1), send(node, "stuck.mesh", "/", 1)).await.unwrap_err();
+        node.run(&["events", "stuck"])
+            .await
+            .ok()
+            .contains("most often with: the client stopped waiting")
+            .then_some(())
+    })
+    .await;
 }

@@ -15,7 +15,7 @@ interface Line {
 
 export function Sparkline({ values, kind, axisMin = 0 }: Line & { axisMin?: number }) {
   return (
-    <svg class="plot" viewBox={VIEW_BOX} preserveAspectRatio="none" aria-hidden="true">
+    <svg class="plot sparkline" viewBox={VIEW_BOX} preserveAspectRatio="none" aria-hidden="true">
       <path class={kind} d={linePath(values, axisMax(values, axisMin))} />
     </svg>
   );

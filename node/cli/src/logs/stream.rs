@@ -2,11 +2,12 @@
 
 use crate::output;
 use orbweave_api::client::{Item, Lines};
+use orbweave_api::types::Status;
 use orbweave_api::{Client, ClientError};
 use orbweave_model::NodeId;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
@@ -64,6 +65,7 @@ impl<'a, T: DeserializeOwned> EntryStream<'a, T> {
     async fn reconnect(&mut self) -> Result<(), ClientError> {
         output::note("(the connection to the node was lost; waiting for it to return)");
         self.earlier_positions.append(&mut self.positions);
+        let lost_at = Instant::now();
         self.lines = loop {
             tokio::time::sleep(RECONNECT_DELAY).await;
             match self.client.lines(&self.path).await {
@@ -72,6 +74,12 @@ impl<'a, T: DeserializeOwned> EntryStream<'a, T> {
                 Err(_) => {}
             }
         };
+        // All entries of a node that has restarted are new, even if its clock is now earlier.
+        if let Ok(status) = self.client.get::<Status>("/v1/status").await
+            && Duration::from_millis(status.uptime_ms) <= lost_at.elapsed()
+        {
+            self.earlier_positions.remove(&status.node);
+        }
         output::note("(connected again)");
         Ok(())
     }

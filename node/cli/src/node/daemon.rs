@@ -10,6 +10,7 @@ use crate::args::{NodeArgs, NodeFlags, UpArgs};
 use crate::output;
 use orbweave_api::types::Status;
 use orbweave_failure::Failure;
+use orbweave_host::doctor::telemetry::SETTINGS_FINDING_CODES;
 use orbweave_host::state_dir::{StateDir, io_error, last_words, membership};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -37,7 +38,12 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
     let mut log = log::open(&path).map_err(io_error("write", &path))?;
     let log_offset = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
     let mut child = spawn_node(dir, args, flags, log)?;
-    match read_child_status(&mut child).await {
+    let status = read_child_status(&mut child).await;
+    let findings = status.iter().flat_map(|status| &status.findings);
+    findings
+        .filter(|finding| SETTINGS_FINDING_CODES.contains(&&*finding.code))
+        .for_each(|finding| output::warn(&finding.what));
+    match status {
         Some(status) => output::print(&format!(
             "{}  process       {}\n  log           {}\n",
             told(&status),
@@ -57,7 +63,14 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
 fn spawn_node(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Result<Child, Failure> {
     let program = std::env::current_exe()
         .map_err(|e| Failure::new(format!("cannot find the orbweave executable: {e}")))?;
+    // The node has another working directory.
+    let certificates = ["", "TRACES_", "METRICS_", "LOGS_"].into_iter().filter_map(|signal| {
+        let name = format!("OTEL_EXPORTER_OTLP_{signal}CERTIFICATE");
+        let path = std::path::absolute(std::env::var_os(&name)?).ok()?;
+        Some((name, path))
+    });
     Command::new(&program)
+        .envs(certificates)
         .env_remove(TICKET_VARIABLE)
         .arg("--dir")
         .arg(dir.path())

@@ -176,7 +176,7 @@ fn format_status(details: &Describe) -> String {
         RolloutState::RolledBack => {
             format!(
                 "{name}: generation {generation} failed, and the replicas were rolled back to \
-                 generation {previous}"
+                 generation {previous}; `orbweave events {name}` shows the reason"
             )
         }
     }

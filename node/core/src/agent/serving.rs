@@ -11,8 +11,10 @@ use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Time after a revision's first start on this node in which it can be rolled back, unless `settle` is longer.
+/// Time after a revision's first request on this node in which it can be rolled back, unless `settle` is longer.
 const PROBATION_MIN: Duration = Duration::from_secs(60);
+/// Number of requests for which the probation lasts at least.
+const PROBATION_REQUESTS_MIN: u64 = 20;
 /// Time after a revision's last request at which its outcomes are forgotten.
 const OUTCOMES_TTL: Duration = Duration::from_secs(3_600);
 /// Minimum number of failures of the new revision, and of requests to the previous one.
@@ -43,8 +45,9 @@ pub(super) type OutcomesByRevision = BTreeMap<(WorkloadName, Hash), Outcomes>;
 pub(super) struct Outcomes {
     requests: u64,
     failures: u64,
-    /// The mark of the workload's latest revision when counting began. Each rollout counts from zero.
-    rollout_mark: u64,
+    /// The mark of the latest revision, and the generation that it replaces, when counting began. Each rollout
+    /// counts from zero.
+    rollout: (u64, Option<u64>),
     started_at: Mono,
     reported_at: Mono,
 }
@@ -88,11 +91,12 @@ impl Agent {
             else {
                 continue;
             };
-            let (rollout_mark, started_at) = (desired.revision_mark(), instance.started_at);
-            let empty = Outcomes { requests: 0, failures: 0, rollout_mark, started_at, reported_at: now };
+            let previous = desired.rollout().and_then(|rollout| rollout.previous.as_ref());
+            let rollout = (desired.revision_mark(), previous.map(|previous| previous.generation));
+            let empty = Outcomes { requests: 0, failures: 0, rollout, started_at: now, reported_at: now };
             let outcomes = self.outcomes.entry((name.clone(), instance.revision_hash)).or_insert(empty);
             let is_latest = instance.revision_hash == desired.revision_hash;
-            if is_latest && outcomes.rollout_mark != rollout_mark {
+            if is_latest && outcomes.rollout != rollout {
                 *outcomes = empty;
             }
             outcomes.add(report, now);
@@ -118,7 +122,8 @@ impl Agent {
         let new = self.outcomes.get(&(name.clone(), desired.revision_hash))?;
         let previous =
             self.outcomes.get(&(name.clone(), desired.previous_revision.as_ref()?.revision_hash))?;
-        let is_on_probation = now.since(new.started_at) <= probation
+        let is_on_probation = (now.since(new.started_at) <= probation
+            || new.requests <= PROBATION_REQUESTS_MIN)
             && !self.rollouts.get(name).is_none_or(RolloutState::has_failed);
         (is_on_probation && new.is_far_worse_than(previous))
             .then(|| (new.failure_percent(), previous.failure_percent()))

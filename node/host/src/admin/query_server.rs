@@ -70,7 +70,8 @@ async fn handle_request(
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
-    let Request { kind: what, workload, follow, node } = timeout(QUERY_STEP_TIMEOUT, request).await??;
+    let Request { kind: what, workload, follow, node, since_ms } =
+        timeout(QUERY_STEP_TIMEOUT, request).await??;
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
         return tickets.serve_query(peer, what, send, recv).await;
     }
@@ -98,14 +99,16 @@ async fn handle_request(
     let Ok(_permit) = permits.try_acquire() else { return frame::close_body(send, false).await };
     match what {
         1 => {
-            let (history, live) = handle.logs.subscribe(Some(&workload));
+            let (mut history, live) = handle.logs.subscribe(Some(&workload));
+            history.retain(|entry| Some(entry.line.at_ms) >= since_ms);
             let notice =
                 |guest_entry: &LogEntry, text| Some(journal::create_node_log_entry(&guest_entry.line, text));
             stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {
             let (mut history, live) = handle.events.subscribe();
-            history.retain(|event| event.workload.as_ref() == Some(&workload));
+            history
+                .retain(|event| event.workload.as_ref() == Some(&workload) && Some(event.at_ms) >= since_ms);
             stream_entries(
                 send,
                 history,

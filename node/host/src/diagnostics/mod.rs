@@ -400,16 +400,29 @@ pub async fn handle_probe(net: &Net, clock: &MeshClock, peer: NodeId) -> ProbeRe
 
 /// Checks for problems periodically, and records an event each time a problem starts.
 pub async fn monitor_problems(handle: Diagnostics) {
-    let mut known = BTreeSet::new();
+    let (mut known, mut known_degraded) = (BTreeSet::new(), BTreeSet::new());
     loop {
         tokio::select! {
             () = tokio::time::sleep(PROBLEM_CHECK_INTERVAL) => {}
             () = handle.actor.wait_until_stopped() => return,
         }
+        let degraded = handle.activity.degraded_workloads();
+        for (name, evidence) in degraded.iter().filter(|(name, _)| !known_degraded.contains(name)) {
+            let mut event = Event::new(
+                wall_now().0,
+                handle.actor.id(),
+                EventKind::Trouble,
+                format!("{name} is degraded"),
+            );
+            (event.workload, event.cause) = (Some(name.clone()), Some(evidence.to_string()));
+            handle.events.push_event(event);
+        }
+        known_degraded = degraded.into_iter().map(|(name, _)| name).collect();
         let mut problems = findings(&handle).await;
-        // Findings about stored data and providers have their own events, each with its workload.
+        // Findings about workloads, stored data and providers have their own events, each with its workload.
         let has_own_event = |code: &str| {
             code.starts_with(stores::STORE_FINDING_CODE_PREFIX)
+                || code == telemetry::DEGRADED_FINDING_CODE
                 || code == providers::PROVIDER_FAILING_FINDING_CODE
         };
         problems.retain(|finding| finding.is_wrong() && !has_own_event(&finding.code));

@@ -8,9 +8,12 @@ use crate::secrets::Keyring;
 use crate::view;
 use futures::FutureExt;
 use orbweave_api::event::{Event, EventKind};
+use orbweave_api::types::RolloutState;
+use orbweave_core::Node;
 use orbweave_providers::NodeProviders;
 use orbweave_telemetry::{Config, Contact, Severity, Signal, Sink, Telemetry};
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
@@ -67,16 +70,13 @@ async fn sample(parts: &NodeParts) {
     let (telemetry, mut routes) = (parts.local_replicas.telemetry(), parts.routes.subscribe());
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (started, mut now_s, mut generations) = (ticks.tick().await, 0u64, BTreeMap::new());
+    let (started, mut now_s, mut revisions) = (ticks.tick().await, 0u64, BTreeMap::new());
     loop {
         if routes.has_changed().unwrap_or(false) || now_s.is_multiple_of(DEPLOYMENTS_REFRESH_SECONDS) {
             routes.mark_unchanged();
-            let Some(views) = parts.actor.query_node(view::workload_views).await else { return };
-            let deployed = views.into_iter().filter(|w| !w.deleted);
-            generations =
-                deployed.map(|w| (w.name.to_string(), w.rolled_back_to.unwrap_or(w.generation))).collect();
+            revisions = parts.actor.query_node(running_revisions).await.unwrap_or_default();
         }
-        telemetry.set_generations(|name| generations.get(name).copied());
+        telemetry.set_revisions(|name| revisions.get(name).copied());
         telemetry.end_interval(now_s, parts.clock.corrected_wall_time().0 / 60_000);
         let reports = parts.local_replicas.take_serving_reports();
         if !reports.is_empty() {
@@ -84,6 +84,19 @@ async fn sample(parts: &NodeParts) {
         }
         now_s = (ticks.tick().await - started).as_secs_f64().round() as u64;
     }
+}
+
+/// Returns a number for each workload that changes with the revision that it runs, but not when it is scaled.
+fn running_revisions(node: &Node) -> BTreeMap<String, u64> {
+    let deployed = node.workloads().into_iter().filter(|workload| !workload.spec.deleted);
+    let revisions = deployed.map(|workload| {
+        let rollout = view::explain::rollout_view(node, &workload.name, &workload.spec);
+        let mut hasher = DefaultHasher::new();
+        (workload.spec.run_key(), rollout.is_some_and(|rollout| rollout.state == RolloutState::RolledBack))
+            .hash(&mut hasher);
+        (workload.name.to_string(), hasher.finish())
+    });
+    revisions.collect()
 }
 
 /// Reports to the exporters whether the node's links allow an export.

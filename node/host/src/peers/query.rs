@@ -46,6 +46,9 @@ pub struct Request {
     pub follow: bool,
     #[n(3)]
     pub node: Option<NodeId>,
+    /// The time before which the reader already has the log lines or events.
+    #[n(4)]
+    pub since_ms: Option<u64>,
 }
 
 /// Sends a query whose response is a single header frame, and returns the response stream. `kind` is the kind
@@ -58,7 +61,7 @@ pub async fn send_query(
 ) -> io::Result<RecvStream> {
     let workload =
         workload.map_or_else(|| "all".parse(), |name| Ok(name.clone())).map_err(io::Error::other)?;
-    send_request(net, node, &Request { kind, workload, follow: false, node: None }).await
+    send_request(net, node, &Request { kind, workload, follow: false, node: None, since_ms: None }).await
 }
 
 pub async fn send_request(net: &Net, node: NodeId, request: &Request) -> io::Result<RecvStream> {
@@ -75,7 +78,8 @@ mod tests {
 
     #[test]
     fn request_encoding_is_stable() {
-        let request = Request { kind: 2, workload: "hello".parse().unwrap(), follow: true, node: None };
+        let request =
+            Request { kind: 2, workload: "hello".parse().unwrap(), follow: true, node: None, since_ms: None };
         let bytes = frame::head_bytes(&request, REQUEST_BYTES_MAX).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "0000000ca30002016568656c6c6f02f5");
     }

@@ -120,7 +120,8 @@ impl ActivityQueries {
 
     async fn query(&self, target: &Target, with_history: bool, deadline: Instant) -> Option<NodeReport> {
         let kind = if with_history { HISTORY_QUERY } else { ACTIVITY_QUERY };
-        let request = Request { kind, workload: "all".parse().ok()?, follow: false, node: None };
+        let request =
+            Request { kind, workload: "all".parse().ok()?, follow: false, node: None, since_ms: None };
         let base = if with_history || target.remote_zone.is_some() { REMOTE_TIMEOUT } else { LOCAL_TIMEOUT };
         let timeout = base + 4 * self.zones.net.rtt(target.node).unwrap_or_default();
         let response = async {

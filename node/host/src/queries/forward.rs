@@ -54,7 +54,10 @@ pub async fn remote_targets(
     zones: &ZoneQueries,
     is_wanted: impl Fn(&ZoneContent, &NodeView) -> bool,
 ) -> (Vec<Target>, Vec<Target>) {
-    let mut others = zones.actor.query_node(Node::zones).await.unwrap_or_default();
+    // The reports of zones are too large for scheduled links.
+    let others =
+        zones.actor.query_node(|node| if node.is_scheduled(node.id()) { Vec::new() } else { node.zones() });
+    let mut others = others.await.unwrap_or_default();
     others.retain(|zone| !zone.own);
     let reports =
         if others.is_empty() { Vec::new() } else { zones::current_remote_zone_reports(zones).await };
@@ -152,7 +155,13 @@ mod tests {
 
     #[test]
     fn the_encoding_is_stable() {
-        let request = Request { kind: 1, workload: "shop".parse().unwrap(), follow: true, node: None };
+        let request = Request {
+            kind: 1,
+            workload: "shop".parse().unwrap(),
+            follow: true,
+            node: None,
+            since_ms: Some(7),
+        };
         let query = ForwardedQuery { request, zone: "south".to_owned(), remaining_gateways: 1 };
         let bytes = orbweave_golden::pinned!("forwarded-query", &orbweave_model::wire::encode(&query));
         assert_eq!(minicbor::decode::<ForwardedQuery>(&bytes).unwrap(), query);

@@ -125,7 +125,8 @@ pub async fn query_remote_entries(
     workload: &WorkloadName,
     follow: bool,
 ) -> Elsewhere {
-    let request = Request { kind: kind as u8, workload: workload.clone(), follow, node: None };
+    let request =
+        Request { kind: kind as u8, workload: workload.clone(), follow, node: None, since_ms: None };
     let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
     let (targets, unknown) = find_targets(handle, &request).await;
     let mut awaited: BTreeSet<_> = targets.iter().map(|target| target.node).collect();
@@ -257,6 +258,7 @@ async fn query_node(
     items: mpsc::Sender<ResponseItem>,
 ) -> (NodeId, Position) {
     let node = target.node;
+    let request = Request { since_ms: Some(position.last_line.0), ..request };
     let final_item = match read_response(&handle, &target, &request, &mut position, &items).await {
         Err(error) if !std::mem::replace(&mut position.is_failure_reported, true) => {
             ResponseItem::NodeFailed(node, error.to_string())

@@ -163,7 +163,7 @@ fn adjust_plan_for_rollback(
     let (fate, why) = if spec.run_key() == running.run_key() {
         (plan::Fate::Stays, None)
     } else if spec.run_key() == current.run_key() && rollout::mark_of(spec) != rollout::mark_of(current) {
-        let why = format!("generation {} failed to start and will be retried", current.generation);
+        let why = format!("generation {} failed and will be retried", current.generation);
         (plan::Fate::BeginsAnew, Some(why))
     } else {
         return;

@@ -15,7 +15,7 @@ fn rolling_out(starts_fail: bool) -> Bench {
 }
 
 fn update(bench: &mut Bench) {
-    let previous = Some(bench.spec(|_| {}).revision());
+    let previous = Some(bench.catalogue.workloads()[&shop()].spec.revision());
     let rollout = Rollout {
         max_unavailable: 1,
         settle_ms: 2_000,
@@ -78,7 +78,8 @@ fn revision_that_fails_far_more_requests_is_rolled_back() {
         ("all fail", (50, 0), (0, 10), 0, 1),
         ("a third fails", (50, 0), (40, 20), 0, 1),
         ("all slots have settled", (50, 0), (0, 10), 30, 1),
-        ("the probation is over", (50, 0), (0, 10), 61, 2),
+        ("the probation is over", (50, 0), (0, 50), 61, 2),
+        ("requests are rare", (50, 0), (0, 10), 61, 1),
         ("too few failures", (50, 0), (0, 9), 0, 2),
         ("slightly worse", (50, 0), (90, 10), 0, 2),
         ("the previous one failed too", (20, 30), (0, 50), 0, 2),
@@ -88,6 +89,7 @@ fn revision_that_fails_far_more_requests_is_rolled_back() {
         (0..4).for_each(|slot| bench.hold(slot));
         serve(&mut bench, before);
         update(&mut bench);
+        serve(&mut bench, (1, 0));
         bench.advance_secs(delay_s);
         serve(&mut bench, after);
         bench.advance_secs(10);
@@ -98,5 +100,19 @@ fn revision_that_fails_far_more_requests_is_rolled_back() {
             generation == 1,
             "{case}"
         );
+    }
+}
+
+#[test]
+fn a_bad_revision_is_rolled_back_each_time_that_it_is_deployed() {
+    let mut bench = Bench::new();
+    bench.hold(0);
+    for round in 1..=2 {
+        serve(&mut bench, (50, 0));
+        update(&mut bench);
+        serve(&mut bench, (0, 50));
+        assert_eq!(bench.events.iter().filter(|(text, _)| text.contains("is rolled back")).count(), round);
+        bench.deploy(|_| {});
+        bench.advance_secs(100);
     }
 }

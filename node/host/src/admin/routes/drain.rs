@@ -346,7 +346,7 @@ async fn query_remote_drain_report(net: &Net, node: NodeId, drained: NodeId) -> 
     let mut recv = query::send_request(
         net,
         node,
-        &query::Request { kind: 11, workload, follow: false, node: Some(drained) },
+        &query::Request { kind: 11, workload, follow: false, node: Some(drained), since_ms: None },
     )
     .await?;
     frame::read_sole_head("a node's report on a drain", &mut recv, DRAIN_REPORT_BYTES_MAX).await

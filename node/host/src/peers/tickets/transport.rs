@@ -183,8 +183,13 @@ pub async fn call<T: for<'b> Decode<'b, ()>>(
     kind: u8,
     message: &impl Encode<()>,
 ) -> io::Result<Option<T>> {
-    let request =
-        Request { kind, workload: "all".parse().map_err(io::Error::other)?, follow: false, node: None };
+    let request = Request {
+        kind,
+        workload: "all".parse().map_err(io::Error::other)?,
+        follow: false,
+        node: None,
+        since_ms: None,
+    };
     let frames = [
         frame::head_bytes(&request, query::REQUEST_BYTES_MAX),
         frame::head_bytes(message, MESSAGE_BYTES_MAX),
