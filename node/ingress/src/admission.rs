@@ -34,15 +34,19 @@ pub fn validate_and_prepare_request(
     // This must come first: `Connection` can name any header, including those added below.
     strip_hop_headers(&mut parts.headers);
     join_cookies(&mut parts.headers);
+    parts.headers.reserve(ADDED_HEADERS);
     let https = forwarded::write_forwarding_headers(&mut parts.headers, sender, host.as_deref(), proxies);
     parts.headers.append(VIA, via_header_value(parts.version));
-    parts.headers.remove(HOST);
-    if let Some(Ok(host)) = host.map(|host| HeaderValue::from_str(&host)) {
-        parts.headers.insert(HOST, host);
+    if parts.headers.get(HOST).map(HeaderValue::as_bytes) != host.as_deref().map(str::as_bytes) {
+        parts.headers.remove(HOST);
+        parts.headers.extend(host.and_then(|host| Some((HOST, HeaderValue::try_from(host).ok()?))));
     }
     parts.extensions.insert(if https { Scheme::HTTPS } else { Scheme::HTTP });
     Ok(())
 }
+
+/// The forwarding headers, `Via` and `traceparent`.
+const ADDED_HEADERS: usize = 6;
 
 /// Returns the `Via` entry for a message of this HTTP version (RFC 9110, section 7.6.3). All nodes use the
 /// same name, because together they act as one gateway.

@@ -136,6 +136,18 @@ where
 
 /// Limits a body to `max` bytes. Also returns a future that completes if the limit is exceeded.
 pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Output = ()>) {
+    // If the body ends within the limit, the future never completes.
+    let wait = |exceeded: Option<oneshot::Receiver<()>>| async move {
+        if let Some(exceeded) = exceeded
+            && exceeded.await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    };
+    if body.is_end_stream() {
+        return (body, wait(None));
+    }
     let (sender, exceeded) = oneshot::channel();
     let mut sender = Some(sender);
     let body = Limited::new(body, max).map_err(move |error| {
@@ -144,13 +156,7 @@ pub fn limited(body: IngressBody, max: usize) -> (IngressBody, impl Future<Outpu
         }
         error
     });
-    // If the body ends within the limit, the future never completes.
-    let exceeded = async move {
-        if exceeded.await.is_err() {
-            std::future::pending().await
-        }
-    };
-    (body.boxed_unsync(), exceeded)
+    (body.boxed_unsync(), wait(Some(exceeded)))
 }
 
 /// Returns the error message for a request body that exceeds the size limit.

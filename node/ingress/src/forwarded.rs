@@ -37,8 +37,9 @@ pub fn write_forwarding_headers(
 ) -> bool {
     if !proxies.contains(sender.address) {
         remove_untrusted_headers(headers);
-        let hop = ForwardedHop::new(sender, host);
-        insert_forwarding_headers(headers, hop.to_string(), hop.node.to_string(), sender.is_https, host);
+        let address = sender.address.to_canonical().to_string();
+        let element = only_element(&address, host, sender.is_https);
+        insert_forwarding_headers(headers, element, address, sender.is_https, host);
         return sender.is_https;
     }
     let mut hops = previous_hops(headers);
@@ -73,6 +74,18 @@ pub fn write_forwarding_headers(
         requested_host.as_deref().or(host),
     );
     https
+}
+
+/// Formats the same text as [`ForwardedHop`] with one allocation, because nearly every request needs it.
+fn only_element(address: &str, host: Option<&str>, https: bool) -> String {
+    let (open, close) = if address.contains(':') { ("\"[", "]\"") } else { ("", "") };
+    let mut element = String::with_capacity(96);
+    element.extend(["for=", open, address, close]);
+    if let Some(host) = host.filter(|host| !host.is_empty()) {
+        let _ = write!(element, ";host={}", QuotedValue(host));
+    }
+    element.extend([";proto=", protocol_name(https)]);
+    element
 }
 
 /// Returns the nearest sender that is not a trusted proxy, according to `X-Forwarded-For`.
@@ -296,12 +309,12 @@ impl fmt::Display for QuotedValue<'_> {
             return f.write_str(self.0);
         }
         f.write_char('"')?;
-        for c in self.0.chars() {
-            if matches!(c, '"' | '\\') {
-                f.write_char('\\')?;
-            }
-            f.write_char(c)?;
+        let mut start = 0;
+        for (at, _) in self.0.match_indices(['"', '\\']) {
+            write!(f, "{}\\", &self.0[start..at])?;
+            start = at;
         }
+        f.write_str(&self.0[start..])?;
         f.write_char('"')
     }
 }

@@ -6,7 +6,7 @@
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderValue, Version};
+use http::Version;
 use std::net::Ipv6Addr;
 
 /// Maximum number of characters of an invalid host name that are quoted in an error response.
@@ -40,11 +40,13 @@ pub enum HostError {
 /// `None` if there is no host and the HTTP version allows that. An error describes the problem with the
 /// request.
 pub fn request_host(parts: &Parts) -> Result<Option<String>, HostError> {
-    let headers: Vec<&HeaderValue> = parts.headers.get_all(HOST).iter().collect();
-    let header = match headers[..] {
-        [] => None,
-        [header] => Some(validate_host("the Host header", &String::from_utf8_lossy(header.as_bytes()))?),
-        _ => return Err(HostError::MultipleHostHeaders { count: headers.len() }),
+    let mut headers = parts.headers.get_all(HOST).into_iter();
+    let header = match (headers.next(), headers.count()) {
+        (None, _) => None,
+        (Some(header), 0) => {
+            Some(validate_host("the Host header", &String::from_utf8_lossy(header.as_bytes()))?)
+        }
+        (_, more) => return Err(HostError::MultipleHostHeaders { count: more + 1 }),
     };
     let target =
         parts.uri.authority().map(|authority| validate_host("the request's target", authority.as_str()));
@@ -106,7 +108,7 @@ mod tests {
     fn host(version: Version, target: &str, hosts: &[&[u8]]) -> Result<Option<String>, String> {
         let (mut parts, ()) = Request::builder().version(version).uri(target).body(()).unwrap().into_parts();
         for host in hosts {
-            parts.headers.append(HOST, HeaderValue::from_bytes(host).unwrap());
+            parts.headers.append(HOST, http::HeaderValue::from_bytes(host).unwrap());
         }
         request_host(&parts).map_err(|e| e.to_string())
     }

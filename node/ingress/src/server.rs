@@ -291,9 +291,11 @@ fn build_client_response<M: Mesh>(
     if let Ok(value) = HeaderValue::try_from(replica) {
         response.headers_mut().insert(const { HeaderName::from_static(REPLICA_HEADER) }, value);
     }
-    response
-        .headers_mut()
-        .insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, HeaderValue::from(dispatched.attempt));
+    let attempts = match dispatched.attempt {
+        1 => const { HeaderValue::from_static("1") },
+        count => count.into(),
+    };
+    response.headers_mut().insert(const { HeaderName::from_static(ATTEMPTS_HEADER) }, attempts);
     response.headers_mut().append(VIA, via_header_value(Version::HTTP_11));
     response
 }

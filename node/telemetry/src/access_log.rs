@@ -1,9 +1,5 @@
 //! The access log: one line of JSON for each HTTP request.
 
-use crate::otlp::{self, Source};
-use crate::queue::Signal;
-use crate::sink::Sink;
-use orbweave_model::Wall;
 use orbweave_platform::OpenOptionsExt;
 use serde::Serialize;
 use std::fs::{self, OpenOptions};
@@ -18,7 +14,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessEntry {
-    /// When the response ended. Set by [`Sink::log_access`].
+    /// When the response ended. Set by the sink.
     pub time: String,
     pub client: Option<IpAddr>,
     /// The workload that sent the request, if one did.
@@ -33,22 +29,6 @@ pub struct AccessEntry {
     pub workload: Option<String>,
     pub replica: Option<String>,
     pub trace_id: Option<String>,
-}
-
-impl Sink {
-    pub fn log_access(&self, mut entry: AccessEntry) {
-        let ms = otlp::now_ns() / 1_000_000;
-        entry.time = format!("{}.{:03}Z", Wall(ms).to_string().replace(' ', "T"), ms % 1_000);
-        let [caller, workload] =
-            [&entry.caller, &entry.workload].map(|name| name.as_deref().unwrap_or_default());
-        for text in [&mut entry.host, &mut entry.path] {
-            *text = self.clean(workload, self.redact(caller, std::mem::take(text)));
-        }
-        let mut line = serde_json::to_vec(&entry).unwrap_or_default();
-        line.push(b'\n');
-        line.shrink_to_fit();
-        self.push(Signal::AccessLog, Source::default(), line);
-    }
 }
 
 /// Appends whole lines or none. The file is opened each time, so that it can be rotated without a signal.

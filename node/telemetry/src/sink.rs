@@ -1,5 +1,6 @@
 //! The point through which all telemetry leaves a node: sampling, redaction and the queues.
 
+use crate::access_log::{self, AccessEntry};
 use crate::config::Config;
 use crate::metric::Metrics;
 use crate::otlp::{self, Source};
@@ -7,6 +8,7 @@ use crate::queue::{Queue, QueueState, Signal};
 use opentelemetry_proto::tonic::common::v1::{AnyValue, any_value::Value};
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
 pub use opentelemetry_proto::tonic::logs::v1::SeverityNumber as Severity;
+use orbweave_model::Wall;
 use orbweave_wasm::TraceContext;
 use prost::Message;
 use std::num::NonZeroU128;
@@ -36,10 +38,24 @@ impl Sink {
         if let Some((path, queue)) =
             config.access_log.as_ref().zip(queues[Signal::AccessLog as usize].as_ref())
         {
-            let failure = crate::access_log::append(path, &[]).err();
+            let failure = access_log::append(path, &[]).err();
             queue.lock().error = failure.map(|error| format!("cannot write to {}: {error}", path.display()));
         }
         Self { config, queues, redactor: Some(Box::new(redact)), started_ns: otlp::now_ns() }
+    }
+
+    pub fn log_access(&self, mut entry: AccessEntry) {
+        let ms = otlp::now_ns() / 1_000_000;
+        entry.time = format!("{}.{:03}Z", Wall(ms).to_string().replace(' ', "T"), ms % 1_000);
+        let [caller, workload] =
+            [&entry.caller, &entry.workload].map(|name| name.as_deref().unwrap_or_default());
+        for text in [&mut entry.host, &mut entry.path] {
+            *text = self.clean(workload, self.redact(caller, std::mem::take(text)));
+        }
+        let mut line = serde_json::to_vec(&entry).unwrap_or_default();
+        line.push(b'\n');
+        line.shrink_to_fit();
+        self.push(Signal::AccessLog, Source::default(), line);
     }
 
     pub fn config(&self) -> &Config {

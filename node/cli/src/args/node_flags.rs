@@ -238,8 +238,21 @@ mod tests {
     #[test]
     fn every_node_flag_has_a_variable_reaches_the_background_process_and_can_be_forgotten() {
         let peer = format!("{}@10.0.0.1:8081", NodeId([7; 32]));
-        let samples =
-            ["2", "10.0.0.1", "10.0.0.1:80", "90s", "1Gi", "20W", "a=/b", "a=b", "a:b", "a:b/c=/d", &peer];
+        let samples = [
+            "2",
+            "10.0.0.1",
+            "10.0.0.1:80",
+            "90s",
+            "1Gi",
+            "20W",
+            "a=/b",
+            "a=b",
+            "a:b",
+            "a:b/c=/d",
+            &peer,
+            "http://a:1",
+            "1%",
+        ];
         let root = build_command();
         let not_node_flags = ["detach", "detached", "fresh-store", "name", "new-key", "ticket-file"];
         for command in ["up", "join"].map(|name| root.find_subcommand(name).unwrap()) {

@@ -20,7 +20,6 @@ const COMMAND_SYNONYMS: &[(&[&str], &[&str])] = &[
     (&["diff"], &["plan"]),
     (&["rollback", "undo", "revert"], &["rollout undo"]),
     (&["info"], &["status"]),
-    (&["top"], &["nodes"]),
     (&["token", "ticket new"], &["ticket create"]),
     (&["ticket get", "ticket show"], &["ticket ls"]),
     (&["ticket delete", "ticket revoke"], &["ticket rm"]),

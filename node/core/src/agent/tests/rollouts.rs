@@ -112,7 +112,9 @@ fn a_bad_revision_is_rolled_back_each_time_that_it_is_deployed() {
         update(&mut bench);
         serve(&mut bench, (0, 50));
         assert_eq!(bench.events.iter().filter(|(text, _)| text.contains("is rolled back")).count(), round);
-        bench.deploy(|_| {});
+        // Like `deploy` after a rollback, keep the revision to return to.
+        let rollout = bench.catalogue.workloads()[&shop()].spec.rollout.clone();
+        bench.deploy(|spec| spec.rollout = rollout);
         bench.advance_secs(100);
     }
 }
