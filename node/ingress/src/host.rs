@@ -3,10 +3,10 @@
 //! Intermediaries such as caches and filters also act on the host, so a request with an ambiguous host is
 //! rejected.
 
+use http::Version;
 use http::header::HOST;
 use http::request::Parts;
 use http::uri::Authority;
-use http::Version;
 use std::net::Ipv6Addr;
 
 /// Maximum number of characters of an invalid host name that are quoted in an error response.
