@@ -1,6 +1,6 @@
 //! The global allocator: mimalloc, because glibc's allocator accounts for a twelfth of a request's time.
 //!
-//! The compiler's child process keeps glibc's allocator. Its memory limit counts all writable memory, and
+//! The child processes keep glibc's allocator. Their memory limit counts all writable memory, and
 //! mimalloc reserves 1 GiB up front, or 1.5 times as much as glibc when configured to reserve incrementally.
 
 use mimalloc::MiMalloc;
@@ -9,8 +9,11 @@ use std::sync::LazyLock;
 
 /// Whether this process is a child process that compiles a WebAssembly component within a memory limit.
 /// Computed once, on the first allocation.
-static IS_COMPILER_SUBPROCESS: LazyLock<bool> =
-    LazyLock::new(|| orbweave_platform::will_limit_memory(orbweave_wasm::COMPILE_ARGUMENT));
+static HAS_MEMORY_LIMIT: LazyLock<bool> = LazyLock::new(|| {
+    [orbweave_wasm::COMPILE_ARGUMENT, orbweave_host::POLICY_ARGUMENT]
+        .into_iter()
+        .any(orbweave_platform::will_limit_memory)
+});
 
 struct MimallocOrSystemAllocator;
 
@@ -23,21 +26,19 @@ static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
 unsafe impl GlobalAlloc for MimallocOrSystemAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
-        unsafe { if *IS_COMPILER_SUBPROCESS { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
+        unsafe { if *HAS_MEMORY_LIMIT { System.alloc(layout) } else { MiMalloc.alloc(layout) } }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
-        unsafe {
-            if *IS_COMPILER_SUBPROCESS { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) }
-        }
+        unsafe { if *HAS_MEMORY_LIMIT { System.alloc_zeroed(layout) } else { MiMalloc.alloc_zeroed(layout) } }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, and `block` came from the same
         // allocator.
         unsafe {
-            if *IS_COMPILER_SUBPROCESS {
+            if *HAS_MEMORY_LIMIT {
                 System.realloc(block, layout, size)
             } else {
                 MiMalloc.realloc(block, layout, size)
@@ -49,11 +50,7 @@ unsafe impl GlobalAlloc for MimallocOrSystemAllocator {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `block` came from the same
         // allocator.
         unsafe {
-            if *IS_COMPILER_SUBPROCESS {
-                System.dealloc(block, layout)
-            } else {
-                MiMalloc.dealloc(block, layout)
-            }
+            if *HAS_MEMORY_LIMIT { System.dealloc(block, layout) } else { MiMalloc.dealloc(block, layout) }
         }
     }
 }

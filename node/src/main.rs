@@ -11,9 +11,12 @@ const _: () = assert!(
 );
 
 fn main() -> ExitCode {
-    // Check this first: the process may have been started only to compile a component.
+    // Check this first: the process may have been started only to compile a component or to evaluate policies.
     if std::env::args_os().nth(1).is_some_and(|arg| arg == orbweave_wasm::COMPILE_ARGUMENT) {
         return orbweave_wasm::compile_child_main();
+    }
+    if std::env::args_os().nth(1).is_some_and(|arg| arg == orbweave_host::POLICY_ARGUMENT) {
+        return orbweave_host::policy_child_main();
     }
     orbweave_node::api::version::set(env!("ORBWEAVE_VERSION"));
     orbweave_net::install_crypto_provider();

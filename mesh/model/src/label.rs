@@ -9,6 +9,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+/// The prefix of labels that count only if they are in the node's certificate.
+#[doc(hidden)]
+pub const TRUSTED_LABEL_PREFIX: &str = "trusted.orbweave.dev/";
+
 /// An error from parsing a label or selector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
@@ -81,6 +85,17 @@ impl Labels {
     /// Iterates over the keys and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    /// Returns these labels, with the trusted ones replaced by those of the node's certificate.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_trusted(&self, certified: &Labels) -> Self {
+        let is_trusted = |(key, _): &(&str, &str)| key.starts_with(TRUSTED_LABEL_PREFIX);
+        let all = certified.iter().filter(is_trusted).chain(self.iter().filter(|label| !is_trusted(label)));
+        all.take(limit::LABELS_MAX)
+            .map(|(key, value)| Label { key: key.into(), value: value.into() })
+            .collect()
     }
 
     /// Returns the number of labels.
@@ -208,6 +223,22 @@ impl Selector {
     #[inline]
     pub fn matches(&self, labels: &Labels) -> bool {
         self.terms.iter().all(|t| t.matches(labels))
+    }
+
+    /// Returns whether `labels` satisfy the conditions on trusted labels.
+    #[doc(hidden)]
+    pub fn matches_trusted(&self, labels: &Labels) -> bool {
+        use SelectorTerm::{DoesNotExist, Exists, In, NotIn};
+        self.terms.iter().all(|term| {
+            let (Exists(key) | DoesNotExist(key) | In(key, _) | NotIn(key, _)) = term;
+            !key.as_str().starts_with(TRUSTED_LABEL_PREFIX) || term.matches(labels)
+        })
+    }
+
+    /// Returns each condition in its canonical form.
+    #[doc(hidden)]
+    pub fn conditions(&self) -> impl Iterator<Item = String> {
+        self.terms.iter().map(ToString::to_string)
     }
 
     /// Returns the first condition that `labels` do not satisfy, formatted as text.

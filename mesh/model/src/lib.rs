@@ -15,6 +15,8 @@ mod backoff;
 mod bucket_url;
 mod id;
 mod ip_range;
+#[doc(hidden)]
+pub mod isolation;
 mod label;
 pub mod limit;
 mod nats_url;
@@ -37,6 +39,8 @@ pub use id::{
     Hash, IdError, InstanceId, MeshId, Namespace, NodeId, PublicKey, Signature, UploadId, WorkloadName,
 };
 pub use ip_range::IpRange;
+#[doc(hidden)]
+pub use label::TRUSTED_LABEL_PREFIX;
 pub use label::{Label, LabelError, Labels, Selector};
 pub use nats_url::NatsUrl;
 pub use resource::Resources;

@@ -2,6 +2,7 @@
 
 mod container;
 mod files;
+mod permission;
 mod plugin;
 mod runtime;
 mod secret;
@@ -12,6 +13,8 @@ pub use container::ContainerUse;
 #[doc(hidden)]
 pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
+#[doc(hidden)]
+pub use permission::{PERMISSIONS_MAX, Permission};
 #[doc(hidden)]
 pub use plugin::PluginInterface;
 #[doc(hidden)]
@@ -113,6 +116,19 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(16)]
     pub output_dir: Option<String>,
+    /// The permissions for workloads of other namespaces.
+    #[doc(hidden)]
+    #[n(17)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub permissions: Vec<Permission>,
+    /// Whether only workloads can reach the route.
+    #[doc(hidden)]
+    #[n(18)]
+    pub is_route_internal: Option<bool>,
+    /// Whether `secrets` has full names, while the component uses the short names of an isolated namespace.
+    #[doc(hidden)]
+    #[n(19)]
+    pub has_full_secret_names: Option<bool>,
 }
 
 /// The configuration of a workload's key-value store.
@@ -205,6 +221,7 @@ impl Uses {
             (self.files.len(), "file paths", FILES_MAX),
             (self.secrets.len(), "secrets", SECRETS_MAX),
             (self.plugins.len(), "plugins", PLUGINS_MAX),
+            (self.permissions.len(), "permissions", PERMISSIONS_MAX),
         ];
         let exceeded = limits.into_iter().find(|(len, _, max)| len > max);
         exceeded.map(|(_, what, max)| (what, max as u64))

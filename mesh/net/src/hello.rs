@@ -80,7 +80,22 @@ struct GreetingResponse {
     /// A joining node's request to be connected to the issuer of its ticket. `None` in all other responses.
     #[n(6)]
     join_relay_request: Option<JoinRelayRequest>,
+    /// Set by a user. An earlier release sees a malformed join request.
+    #[n(7)]
+    session_request: Option<SessionRequest>,
 }
+
+/// A user's request for a [session](crate::session).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub(crate) struct SessionRequest {
+    /// The node that the session is for, unless it is the acceptor.
+    #[n(0)]
+    pub(crate) relay_to: Option<NodeId>,
+}
+
+/// Starts the reason for refusing a session, which distinguishes it from the error of an earlier release.
+pub(crate) const SESSION_REFUSAL: &str = "no session: ";
 
 #[derive(Encode, Decode)]
 #[cbor(map)]
@@ -163,6 +178,7 @@ impl GreetingResponse {
             hello_or_join_request: body,
             features: None,
             join_relay_request: introduction,
+            session_request: None,
         }
     }
 }
@@ -194,6 +210,8 @@ pub(crate) enum AcceptOutcome {
     JoinHandled,
     /// The peer is a joining node that requests a connection to the issuer of its ticket.
     JoinRelayRequested(JoinRelayRequest, PendingAdmissionReply, quinn::RecvStream),
+    /// The peer is a user, who has not been admitted yet.
+    SessionRequested(SessionRequest, JoinStream),
 }
 
 /// The admission reply that the accepting node has yet to send. It is the final frame of the hello exchange,
@@ -229,6 +247,9 @@ pub(crate) async fn run_as_acceptor(
         Ok::<_, NetError>((send, recv, response))
     };
     let (mut send, recv, response) = with_timeout(connection, HELLO_DEADLINE, exchange).await?;
+    if let Some(request) = response.session_request {
+        return Ok(AcceptOutcome::SessionRequested(request, tokio::io::join(recv, send)));
+    }
     if let Some(introduction) = response.join_relay_request {
         return Ok(AcceptOutcome::JoinRelayRequested(introduction, PendingAdmissionReply(send), recv));
     }
@@ -302,6 +323,7 @@ pub(crate) async fn run_as_dialler(
             hello_or_join_request: gate.hello(),
             features: me.features_with_observed_address(connection),
             join_relay_request: None,
+            session_request: None,
         };
         write_frame(&mut send, &response).await?;
         let _ = send.finish();
@@ -450,6 +472,40 @@ async fn read_frame<T: for<'b> Decode<'b, ()>>(
     let mut body = vec![0; length];
     recv.read_exact(&mut body).await.map_err(|e| NetError::Hello(format!("{what} was truncated: {e}")))?;
     wire::decode_open(what, &body, max).map_err(|e| NetError::Hello(e.to_string()))
+}
+
+/// Requests a session, and returns the acceptor's credentials.
+pub(crate) async fn request_session(
+    connection: &Connection,
+    stream: &mut JoinStream,
+    request: SessionRequest,
+) -> Result<Vec<u8>, NetError> {
+    let response =
+        GreetingResponse { session_request: Some(request), ..GreetingResponse::for_join(Vec::new(), None) };
+    write_frame(stream, &response).await?;
+    read_session_reply(stream).await.map_err(|error| match close_reason_or_error(connection, error) {
+        NetError::Refused(reason) => match reason.split_once(SESSION_REFUSAL) {
+            Some((_, reason)) => NetError::Refused(reason.to_owned()),
+            None => {
+                NetError::Hello("the node runs an earlier version, which has no remote access".to_owned())
+            }
+        },
+        other => other,
+    })
+}
+
+pub(crate) async fn read_session_reply(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, NetError> {
+    let reply: AdmissionReply = read_frame(stream, "the admission verdict", JOIN_REPLY_BYTES_MAX).await?;
+    reply.refusal_reason.map_or(Ok(reply.join_response), |reason| Err(peer_refusal_error(reason.as_bytes())))
+}
+
+pub(crate) async fn write_session_reply(
+    stream: &mut (impl AsyncWrite + Unpin),
+    credentials: Result<Vec<u8>, String>,
+) -> Result<(), NetError> {
+    let refusal_reason = credentials.as_ref().err().cloned();
+    write_frame(stream, &AdmissionReply { join_response: credentials.unwrap_or_default(), refusal_reason })
+        .await
 }
 
 #[cfg(test)]

@@ -131,6 +131,8 @@ fn the_encoding_of_hello_frames_is_stable() {
     let me = LocalHelloInfo { boot_id: 2, listen_port: 3, own_features: None };
     pinned!("greeting", &wire::encode(&me.build_greeting(sample_features(), &AllowAllGate)));
     pinned!("answer", &wire::encode(&sample_response()));
+    let session_request = Some(SessionRequest { relay_to: Some(NodeId([5; 32])) });
+    pinned!("session-request", &wire::encode(&GreetingResponse { session_request, ..sample_response() }));
     pinned!(
         "verdict-refusal",
         &wire::encode(&AdmissionReply { join_response: Vec::new(), refusal_reason: Some("used up".into()) })

@@ -269,7 +269,7 @@ impl<'a> Joiner<'a> {
 
 /// Returns whether the host has a route to `address`. Connecting a UDP socket looks up the route without
 /// sending anything.
-fn has_route(address: SocketAddr) -> bool {
+pub(crate) fn has_route(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(address)).is_ok()

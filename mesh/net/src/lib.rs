@@ -66,6 +66,8 @@ mod link;
 mod net;
 mod peer_id;
 mod reach;
+#[doc(hidden)]
+pub mod session;
 mod socket;
 mod stream;
 mod tls;

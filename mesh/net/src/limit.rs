@@ -127,3 +127,5 @@ pub const LIBP2P_PENDING_MAX: u32 = 64;
 pub const LIBP2P_STREAMS_MAX: usize = 64;
 /// Fraction of the machine's memory that the process may use before new libp2p connections are refused.
 pub const LIBP2P_MEMORY_SHARE_MAX: f64 = 0.9;
+/// Maximum number of users' sessions that members relay to a node. They must leave most streams of a link free.
+pub(crate) const RELAYED_SESSIONS_MAX: usize = 64;

@@ -6,6 +6,7 @@ mod dispatch;
 mod introduction;
 mod linking;
 mod path_task;
+mod sessions;
 mod tunnel_listener;
 
 use crate::blob::{BlobPieces, BlobStore, SliceOutcome};
@@ -33,10 +34,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -71,6 +72,8 @@ pub(crate) struct SharedNetState {
     pub(crate) peers_being_dialled: Mutex<BTreeSet<NodeId>>,
     pub(crate) tcp_only_peers: TcpOnlyPeers,
     pub(crate) stop_token: CancellationToken,
+    session_handler: OnceLock<Weak<dyn crate::session::SessionHandler>>,
+    relayed_session_permits: Arc<Semaphore>,
 }
 
 impl SharedNetState {
@@ -154,6 +157,8 @@ impl Net {
             peers_being_dialled: Mutex::default(),
             tcp_only_peers: TcpOnlyPeers::default(),
             stop_token: stop,
+            session_handler: OnceLock::new(),
+            relayed_session_permits: Arc::new(Semaphore::new(crate::limit::RELAYED_SESSIONS_MAX)),
         });
         addresses::refresh_own_addresses(&shared);
         tokio::spawn(linking::accept_connections(Arc::clone(&shared)));

@@ -16,6 +16,7 @@ const FIRST_WRITE_COPY_BYTES_MAX: usize = 4096;
 /// inside this crate. Only peers that announce [features](crate::hello::PeerFeatures) support them.
 pub(crate) const RELAYED_JOIN_STREAM_KIND: u8 = 9;
 pub(crate) const GOSSIP_PUSH_STREAM_KIND: u8 = 10;
+pub(crate) const RELAYED_SESSION_STREAM_KIND: u8 = 11;
 
 /// The purpose of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

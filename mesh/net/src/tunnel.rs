@@ -147,7 +147,9 @@ async fn run_tunnel<S: AsyncRead + AsyncWrite + Unpin>(
             if is_used.swap(false, Ordering::Relaxed) {
                 last_used = Instant::now();
             }
-            if socket.with_paths(|paths, now| paths.path_of(now, peer).is_some()) {
+            if socket.tunnels.is_pinned(&address)
+                || socket.with_paths(|paths, now| paths.path_of(now, peer).is_some())
+            {
                 last_linked = Instant::now();
                 drop(permit.take());
             }

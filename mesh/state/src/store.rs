@@ -424,7 +424,9 @@ impl Store {
         self.sequence_by_record.insert(RecordById(record), arrival);
     }
 
-    fn remove(&mut self, id: &RecordId) {
+    /// Removes a record whose author is no longer authorised.
+    #[doc(hidden)]
+    pub fn remove(&mut self, id: &RecordId) {
         let Some((RecordById(record), arrival)) = self.sequence_by_record.remove_entry(id) else { return };
         let key = index_key(&record);
         self.records_by_sequence.remove(&arrival);

@@ -1,5 +1,6 @@
 //! Computes the roles of each key from the genesis document and the trust documents.
 
+use crate::access::{Access, Document};
 use crate::document::{self, TrustError, TrustStatement};
 use crate::envelope::SignedEnvelope;
 use crate::genesis::Genesis;
@@ -44,6 +45,7 @@ pub struct Authority {
     revocation_count: usize,
     revoked_keys: BTreeSet<PublicKey>,
     delegations_by_key: BTreeMap<PublicKey, Vec<(Roles, Wall)>>,
+    access: Access,
 }
 
 #[derive(Debug, Clone)]
@@ -57,6 +59,7 @@ impl Authority {
     /// Creates the initial state, without trust documents. `genesis` must come from [`Genesis::verify`].
     pub fn new(mesh: MeshId, genesis: Genesis) -> Self {
         Self {
+            access: Access::new(genesis.roots.clone(), genesis.threshold),
             mesh,
             genesis,
             documents_by_hash: BTreeMap::new(),
@@ -102,6 +105,30 @@ impl Authority {
         self.has_roles(key, roles, |_| true)
     }
 
+    /// Returns the namespaces, scoped grants and policies.
+    #[doc(hidden)]
+    pub fn access(&self) -> &Access {
+        &self.access
+    }
+
+    /// Adds an access document. It has no effect unless its signers have the right to make it.
+    #[doc(hidden)]
+    pub fn apply_access(&mut self, document: Document) {
+        self.access.insert(document);
+    }
+
+    /// Like [`Authority::may`], but also accepts a deployer in the namespace of `name`.
+    #[doc(hidden)]
+    pub fn may_change(&self, key: &PublicKey, roles: Roles, name: &str, now: Wall) -> bool {
+        self.may(key, roles, now) || self.access.deployer_grants(key, name).any(|grant| grant.is_active(now))
+    }
+
+    /// Like [`Authority::was_entrusted`], but also accepts a deployer in the namespace of `name`.
+    #[doc(hidden)]
+    pub fn was_entrusted_with(&self, key: &PublicKey, roles: Roles, name: &str) -> bool {
+        self.was_entrusted(key, roles) || self.access.deployer_grants(key, name).next().is_some()
+    }
+
     /// Returns every key that was granted or delegated a role, including revoked keys.
     #[doc(hidden)]
     pub fn keys_with_roles(&self) -> BTreeSet<PublicKey> {
@@ -110,6 +137,7 @@ impl Authority {
             .iter()
             .map(|grant| grant.key)
             .chain(self.delegations_by_key.keys().copied())
+            .chain(self.access.grants().map(|grant| grant.terms.key))
             .collect()
     }
 
@@ -196,6 +224,7 @@ impl Authority {
                 }
             }
         }
+        self.access.set_revoked(&revoked);
         (self.revoked_keys, self.delegations_by_key) = (revoked, delegated);
     }
 }

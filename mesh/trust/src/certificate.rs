@@ -7,7 +7,7 @@ use crate::key::{Domain, SecretKey, SignatureCheck};
 use crate::role::Roles;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{MeshId, NodeId, PublicKey, Wall, WorkloadName};
+use orbweave_model::{Labels, MeshId, NodeId, PublicKey, Wall, WorkloadName};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -50,6 +50,14 @@ pub struct Certificate {
     /// Serial number, which orders the certificates of one node. A higher serial is newer.
     #[n(6)]
     pub serial: u64,
+}
+
+/// The field of a certificate's payload that earlier releases skip.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct LabelsField {
+    #[n(7)]
+    labels: Labels,
 }
 
 /// The reason why a certificate was rejected or could not be created. No state was changed.
@@ -178,7 +186,27 @@ impl Certificate {
     /// Signs the certificate without validating it. `issuer` must be the key that the certificate names, or
     /// the result fails verification.
     pub fn issue(&self, issuer: &SecretKey) -> Vec<u8> {
-        SignedEnvelope::new(Domain::Certificate, wire::encode(self), &[issuer]).encode()
+        self.issue_with_labels(issuer, Labels::default())
+    }
+
+    /// Like [`Certificate::issue`], and fixes the node's trusted labels.
+    #[doc(hidden)]
+    pub fn issue_with_labels(&self, issuer: &SecretKey, labels: Labels) -> Vec<u8> {
+        let mut payload = wire::encode(self);
+        if !labels.is_empty() {
+            payload = wire::concat_cbor_maps(&payload, &wire::encode(&LabelsField { labels }));
+        }
+        SignedEnvelope::new(Domain::Certificate, payload, &[issuer]).encode()
+    }
+
+    /// Returns the trusted labels of a certificate, which the caller must verify.
+    #[doc(hidden)]
+    pub fn labels_unchecked(bytes: &[u8]) -> Labels {
+        let (what, max) = (DOCUMENT_NAME_IN_ERRORS, CERTIFICATE_BYTES_MAX);
+        let signed = SignedEnvelope::decode(what, bytes, max, 1).ok();
+        let field =
+            signed.and_then(|signed| wire::decode_open::<LabelsField>(what, &signed.payload, max).ok());
+        field.map(|field| field.labels).unwrap_or_default()
     }
 
     /// Verifies a certificate at the time `now`. [`CertificateError::Expired`] is returned only if the

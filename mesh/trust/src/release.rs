@@ -301,8 +301,8 @@ impl Release {
             return Err(ReleaseError::Revoked { name: name(), publisher });
         }
         let trusted = match expiry {
-            ExpiryCheck::Enforced => authority.may(&publisher, Roles::PUBLISH, now),
-            ExpiryCheck::Skipped => authority.was_entrusted(&publisher, Roles::PUBLISH),
+            ExpiryCheck::Enforced => authority.may_change(&publisher, Roles::PUBLISH, &statement.name, now),
+            ExpiryCheck::Skipped => authority.was_entrusted_with(&publisher, Roles::PUBLISH, &statement.name),
         };
         if !trusted {
             return Err(ReleaseError::UntrustedPublisher { name: name(), publisher });

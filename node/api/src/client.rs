@@ -1,5 +1,10 @@
-//! The admin API client. It opens one connection per request, over the Unix socket or loopback TCP.
+//! The admin API client. It opens one connection per request, over the Unix socket or loopback TCP, or
+//! uses the session of a remote user.
 
+#[doc(hidden)]
+pub mod session;
+
+use crate::access::NAMESPACE_HEADER;
 use crate::error::ApiError;
 use crate::line::{Missing, Skipped};
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,11 +17,13 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Body, Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use orbweave_dir::StateDir;
+use orbweave_model::Namespace;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -61,23 +68,50 @@ impl ClientError {
 enum AdminEndpoint {
     UnixSocket(StateDir),
     Tcp { address: SocketAddr, token: String },
+    Session(Arc<session::Session>),
 }
 
 /// A client of one node's admin API.
 #[derive(Debug, Clone)]
 pub struct Client {
     endpoint: AdminEndpoint,
+    namespace: Option<Namespace>,
 }
 
 impl Client {
     /// Creates a client that connects to the Unix socket in a state directory.
     pub fn new(dir: &StateDir) -> Self {
-        Self { endpoint: AdminEndpoint::UnixSocket(dir.clone()) }
+        Self { endpoint: AdminEndpoint::UnixSocket(dir.clone()), namespace: None }
     }
 
     /// Creates a client that connects over loopback TCP with a bearer token.
     pub fn over_tcp(address: SocketAddr, token: String) -> Self {
-        Self { endpoint: AdminEndpoint::Tcp { address, token } }
+        Self { endpoint: AdminEndpoint::Tcp { address, token }, namespace: None }
+    }
+
+    /// Creates a client for a remote user.
+    #[doc(hidden)]
+    pub fn over_session(connect: session::Connect) -> Self {
+        Self { endpoint: AdminEndpoint::Session(Arc::new(session::Session::new(connect))), namespace: None }
+    }
+
+    /// Returns whether this is the client of a remote user.
+    #[doc(hidden)]
+    pub fn is_remote(&self) -> bool {
+        matches!(self.endpoint, AdminEndpoint::Session(_))
+    }
+
+    /// Returns a client whose listings are limited to a namespace, or are not limited.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_namespace(&self, namespace: Option<Namespace>) -> Self {
+        Self { endpoint: self.endpoint.clone(), namespace }
+    }
+
+    /// Returns the namespace that listings are limited to.
+    #[doc(hidden)]
+    pub fn namespace(&self) -> Option<&Namespace> {
+        self.namespace.as_ref()
     }
 
     /// Sends a GET request and parses the JSON response.
@@ -159,21 +193,35 @@ impl Client {
         if let Some(content_type) = content_type {
             request = request.header(CONTENT_TYPE, content_type);
         }
+        let response = self.exchange(request, body).await?;
+        if response.status().is_success() {
+            return Ok(response);
+        }
+        Err(error_from_response(response).await)
+    }
+
+    /// Sends any request, and returns the response whatever its status.
+    #[doc(hidden)]
+    pub async fn exchange(
+        &self,
+        mut request: http::request::Builder,
+        body: UnsyncBoxBody<Bytes, io::Error>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        if let Some(namespace) = &self.namespace {
+            request = request.header(NAMESPACE_HEADER, namespace.as_str());
+        }
         if let AdminEndpoint::Tcp { token, .. } = &self.endpoint {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(body).map_err(|e| ClientError::Malformed(e.to_string()))?;
-        let response = match &self.endpoint {
+        Ok(match &self.endpoint {
+            AdminEndpoint::Session(session) => session.send(request).await?,
             AdminEndpoint::UnixSocket(dir) => send_on_connection(connect_unix(dir).await?, request).await?,
             AdminEndpoint::Tcp { address, .. } => {
                 let failed = |source| ClientError::Connect { at: address.to_string(), source };
                 send_on_connection(TcpStream::connect(address).await.map_err(failed)?, request).await?
             }
-        };
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        Err(error_from_response(response).await)
+        })
     }
 }
 

@@ -31,6 +31,8 @@ impl From<ClientError> for Failure {
             }
             ClientError::Refused(ApiError { fix: Some(fix), .. }) => Self::new(message).fix(fix),
             ClientError::Refused(_) => Self::new(message),
+            ClientError::Connect { source, .. } if source.kind() == std::io::ErrorKind::NotConnected => Self::new(message)
+                .fix("check that a node runs and that its mesh port is reachable; ORBWEAVE_ADDRESS=HOST:PORT sets another address"),
             ClientError::Connect { .. } => Self::new(message)
                 .fix("only the user that runs the node can connect to it; check --dir or --admin"),
             ClientError::Broken(_) => Self::new(message).fix("check `orbweave status` and node.log"),

@@ -7,6 +7,8 @@
 //! An error is `{"error": …, "fix": …}` with a status of 400 or more.
 
 #[doc(hidden)]
+pub mod access;
+#[doc(hidden)]
 pub mod activity;
 pub mod backend;
 pub mod client;

@@ -40,6 +40,9 @@ pub struct SecretCopies {
     pub nodes: Vec<String>,
     /// The revoked key, if a revocation causes the secret's value to be withheld from workloads.
     pub revoked: Option<PublicKey>,
+    /// The conditions that a node must meet to receive the value.
+    #[serde(default)]
+    pub requires: orbweave_model::Selector,
 }
 
 /// A secret that would lose a copy if a node stopped now.

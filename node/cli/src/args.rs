@@ -1,5 +1,6 @@
 //! The commands and flags of the command line.
 
+pub(crate) mod access;
 mod compile;
 pub(crate) mod contacts;
 pub(crate) mod convert;
@@ -17,6 +18,7 @@ pub(crate) mod part;
 mod path_mapping;
 pub(crate) mod plugin;
 pub(crate) mod project;
+pub(crate) mod qualify;
 mod quota;
 #[cfg(test)]
 mod reference;

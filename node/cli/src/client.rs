@@ -37,3 +37,23 @@ pub async fn get_json_if_supported<T: serde::de::DeserializeOwned>(
         Err(error) => Err(error.into()),
     }
 }
+
+/// Fetches the isolated namespaces. Returns `None` if the node is too old to have any.
+pub async fn fetch_access(client: &Client) -> Result<Option<orbweave_api::access::AccessView>, Failure> {
+    get_json_if_supported(&client.in_namespace(None), "/v1/access").await
+}
+
+/// Returns the isolated namespace that the start of a full name refers to, if there is one.
+pub async fn isolated_namespace_of<'n>(client: &Client, name: &'n str) -> Result<Option<&'n str>, Failure> {
+    let Some((prefix, _)) = name.split_once(orbweave_model::isolation::SEPARATOR) else { return Ok(None) };
+    Ok(is_isolated(client, prefix).await?.then_some(prefix))
+}
+
+pub async fn is_isolated(client: &Client, namespace: &str) -> Result<bool, Failure> {
+    // The selected namespace is known to exist.
+    Ok(namespace != orbweave_model::isolation::DEFAULT
+        && (client.namespace().is_some_and(|selected| selected.as_str() == namespace)
+            || fetch_access(client)
+                .await?
+                .is_some_and(|all| all.namespaces.iter().any(|of| of.name == namespace))))
+}

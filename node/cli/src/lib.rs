@@ -3,6 +3,7 @@
 //! Results go to standard output, and everything else to standard error. The exit code is 0 on success, 1 on
 //! failure and 2 for a usage error. `start` exits with 78 if its configuration is incomplete.
 
+mod access;
 mod admin;
 mod args;
 mod client;
@@ -17,9 +18,11 @@ mod output;
 mod part;
 mod plugin;
 mod project;
+mod remote;
 mod schedule;
 mod signing;
 mod store;
+mod target;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -41,13 +44,11 @@ use args::parse;
 use inspect::{contacts, describe, doctor, list, messages, status, support, ui, why, zones};
 use logs::follow;
 use node::{daemon, init, join, start};
-use orbweave_api::Client;
-use orbweave_dir::StateDir;
-use output::{failure, hints};
+use output::failure;
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use store::voters;
+use target::Target;
 use workload::{call, deploy, plan, provider, push, rollout, scale, secret};
 
 /// Parses the command line, runs the command, and prints the error if it fails.
@@ -65,13 +66,18 @@ fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
         ParsedSubcommand::PublicApi(command, _) => matches!(**command, Command::Up(_) | Command::Demo(_)),
         ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) => true,
         ParsedSubcommand::Extension(ExtensionCommand::Dev(_)) => true,
-        ParsedSubcommand::Extension(_) | ParsedSubcommand::Ticket(_) | ParsedSubcommand::Job(_) => false,
+        _ => false,
     };
     if runs_nodes && !orbweave_platform::CAN_RUN_NODES {
         return Err(Failure::new("nodes do not run on Windows")
-            .fix("run the node in WSL or on another machine, and select it with --admin IP:PORT"));
+            .fix("run the node in WSL or on another machine, and work remotely with `orbweave accept`"));
     }
-    let runtime = if runs_nodes {
+    let (target, mut command) = Target::select(line)?;
+    if let Some(namespace) = &target.namespace {
+        args::qualify::qualify_command(&mut command, namespace)?;
+    }
+    // A session must stay alive while the command waits for a prompt or a pipe.
+    let runtime = if runs_nodes || target.is_remote() {
         tokio::runtime::Builder::new_multi_thread()
     } else {
         tokio::runtime::Builder::new_current_thread()
@@ -79,36 +85,30 @@ fn execute_command_line(line: CommandLine) -> Result<(), Failure> {
     .enable_all()
     .build()
     .map_err(|e| Failure::new(format!("cannot start the async runtime: {e}")))?;
-    let result = runtime.block_on(dispatch_subcommand(line));
+    let result = runtime.block_on(dispatch_subcommand(&target, command));
+    runtime.block_on(target.close());
     // Do not wait for threads that are still blocked on a file or a lock.
     runtime.shutdown_background();
     result
 }
 
-fn resolve_state_dir(global: &args::GlobalArgs) -> Result<StateDir, Failure> {
-    let dir = StateDir::locate(global.dir.clone())?;
-    let default_dir = std::env::var_os("ORBWEAVE_DIR").map(PathBuf::from);
-    if global.dir.is_some() && global.dir != default_dir {
-        hints::set_dir_flag_value(dir.path());
-    }
-    Ok(dir)
-}
-
-async fn dispatch_subcommand(CommandLine { global, subcommand: action }: CommandLine) -> Result<(), Failure> {
+async fn dispatch_subcommand(target: &Target, action: ParsedSubcommand) -> Result<(), Failure> {
+    let (global, client) = (&target.global, || target.client());
     let (command, flags) = match action {
         ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
-        ParsedSubcommand::Extension(command) => return dispatch_extension(&global, command).await,
+        ParsedSubcommand::Extension(command) => return dispatch_extension(target, command).await,
+        ParsedSubcommand::Rollout(command) => return access::history::run(&client().await?, command).await,
         ParsedSubcommand::Join(args, flags) => {
-            return join::run(resolve_state_dir(&global)?, *args, &flags).await;
+            return join::run(target.dir()?, *args, &flags).await;
         }
         ParsedSubcommand::Start(args, flags) => {
-            return start::run(resolve_state_dir(&global)?, *args, &flags).await;
+            return start::run(target.dir()?, *args, &flags).await;
         }
         ParsedSubcommand::Job(command) => {
-            return job::run_extension(&global.client(&resolve_state_dir(&global)?)?, command).await;
+            return job::run_extension(&client().await?, command).await;
         }
         ParsedSubcommand::Ticket(command) => {
-            return ticket::run_ticket_command(&global.client(&resolve_state_dir(&global)?)?, command).await;
+            return ticket::run_ticket_command(&client().await?, command).await;
         }
     };
     match command {
@@ -121,69 +121,85 @@ async fn dispatch_subcommand(CommandLine { global, subcommand: action }: Command
         Command::Demo(args) => return demo::run(args).await.map_err(Failure::new),
         _ => {}
     }
-    let dir = resolve_state_dir(&global)?;
-    let client = || -> Result<Client, Failure> { global.client(&dir) };
+    let dir = target.dir()?;
     match command {
+        Command::Down | Command::SupportBundle(_) if target.is_remote() => {
+            Err(Failure::new("you may not do this remotely")
+                .fix("run the command on the node, with --context local"))
+        }
         Command::Init(args) => init::run(&dir, args),
         Command::Up(args) if args.detach => daemon::run(&dir, &args, &flags.node_flags).await,
         Command::Up(args) => up::run_foreground_with_flags(dir, args, &flags.node_flags).await,
         Command::Join(args) => join::run(dir, args, &flags.node_flags).await,
-        Command::Ticket(args) => ticket::run(&client()?, args).await,
-        Command::Deploy(args) => deploy::run(&client()?, &dir, args).await,
+        Command::Ticket(args) => ticket::run(&client().await?, args, flags.parse()?).await,
+        Command::Deploy(args) => deploy::run(&client().await?, &dir, args).await,
         Command::Sign(args) => signing::run(&dir, args).await,
         Command::Push(args) => push::run(args).await,
-        Command::Delete(args) => deploy::delete(&client()?, &dir, args).await,
-        Command::Ps(args) => list::list_replicas(&client()?, args).await,
-        Command::Get(args) => list::list_workloads(&client()?, args).await,
-        Command::Nodes(args) => list::list_nodes(&client()?, args).await,
-        Command::Zones(args) => zones::run(&client()?, args).await,
-        Command::Messages(args) => messages::run(&client()?, args).await,
-        Command::Describe(args) => describe::run(&client()?, args).await,
-        Command::Why(args) => why::run(&client()?, args).await,
-        Command::Plan(args) => plan::run(&client()?, &dir, args).await,
-        Command::Scale(args) => scale::run(&client()?, &dir, args).await,
-        Command::Voters(args) => voters::run(&client()?, &dir, args, flags.parse()?).await,
-        Command::Rollout(command) => rollout::run(&client()?, &dir, command).await,
-        Command::Quota(command) => quota::run(&client()?, &dir, command).await,
-        Command::Secret(command) => secret::run(&client()?, &dir, command).await,
-        Command::Provider(command) => provider::run(&client()?, &dir, command).await,
-        Command::Job(command) => job::run(&client()?, &dir, command, &flags).await,
-        Command::Cordon(args) => cordon::cordon(&client()?, &dir, args).await,
-        Command::Drain(args) => cordon::drain(&client()?, &dir, args, flags.parse()?).await,
-        Command::Uncordon(args) => cordon::uncordon(&client()?, &dir, args).await,
-        Command::Revoke(args) => trust::revoke(&client()?, &dir, args, flags.parse()?).await,
-        Command::Grant(args) => trust::grant(&client()?, &dir, args).await,
-        Command::Call(args) => call::run(&client()?, args).await,
-        Command::Logs(args) => follow::print_logs(&client()?, args).await,
-        Command::Events(args) => follow::run_events_command(&client()?, args).await,
-        Command::Ui(args) => ui::run(&client()?, global.admin, args).await,
-        Command::Status(args) => status::run(&client()?, args).await,
-        Command::Doctor(args) => doctor::run(&client()?, &dir, global.admin.is_none(), args).await,
-        Command::SupportBundle(args) => support::run(&client()?, &dir, args).await,
-        Command::Down => status::down(&client()?, &dir).await,
+        Command::Delete(args) => deploy::delete(&client().await?, &dir, args).await,
+        Command::Ps(args) => list::list_replicas(&client().await?, args).await,
+        Command::Get(args) => list::list_workloads(&client().await?, args).await,
+        Command::Nodes(args) => list::list_nodes(&client().await?, args).await,
+        Command::Zones(args) => zones::run(&client().await?, args).await,
+        Command::Messages(args) => messages::run(&client().await?, args).await,
+        Command::Describe(args) => describe::run(&client().await?, args).await,
+        Command::Why(args) => why::run(&client().await?, args).await,
+        Command::Plan(args) => plan::run(&client().await?, &dir, args).await,
+        Command::Scale(args) => scale::run(&client().await?, &dir, args).await,
+        Command::Voters(args) => voters::run(&client().await?, &dir, args, flags.parse()?).await,
+        Command::Rollout(command) => rollout::run(&client().await?, &dir, command).await,
+        Command::Quota(command) => quota::run(&client().await?, &dir, command).await,
+        Command::Secret(command) => secret::run(&client().await?, &dir, command, &flags).await,
+        Command::Provider(command) => provider::run(&client().await?, &dir, command).await,
+        Command::Job(command) => job::run(&client().await?, &dir, command, &flags).await,
+        Command::Cordon(args) => cordon::cordon(&client().await?, &dir, args).await,
+        Command::Drain(args) => cordon::drain(&client().await?, &dir, args, flags.parse()?).await,
+        Command::Uncordon(args) => cordon::uncordon(&client().await?, &dir, args).await,
+        Command::Revoke(args) => trust::revoke(&client().await?, &dir, args, flags.parse()?).await,
+        Command::Grant(args) => trust::grant(&client().await?, &dir, args).await,
+        Command::Call(args) => call::run(&client().await?, args).await,
+        Command::Logs(args) => follow::print_logs(&client().await?, args).await,
+        Command::Events(args) => follow::run_events_command(&client().await?, args).await,
+        Command::Ui(args) => ui::run(&client().await?, global.admin, args).await,
+        Command::Status(args) => status::run(&client().await?, args).await,
+        Command::Doctor(args) => {
+            doctor::run(&client().await?, &dir, global.admin.is_none() && !target.is_remote(), args).await
+        }
+        Command::SupportBundle(args) => support::run(&client().await?, &dir, args).await,
+        Command::Down => status::down(&client().await?, &dir).await,
         Command::Schema { .. } | Command::Completion { .. } | Command::Demo(_) => Ok(()),
     }
 }
 
-async fn dispatch_extension(global: &args::GlobalArgs, command: ExtensionCommand) -> Result<(), Failure> {
-    let dir = || resolve_state_dir(global);
-    let client = || -> Result<Client, Failure> { global.client(&dir()?) };
+async fn dispatch_extension(target: &Target, command: ExtensionCommand) -> Result<(), Failure> {
+    let (dir, client) = (|| target.dir(), || target.client());
     match command {
-        ExtensionCommand::Store(command) => store::run(&client()?, &dir()?, command).await,
+        ExtensionCommand::Store(command) => store::run(&client().await?, &dir()?, command).await,
         ExtensionCommand::Contacts(mut args) => match args.command.take() {
-            Some(ContactsCommand::Set(args)) => contact_plan::set(&client()?, &dir()?, args).await,
-            None => contacts::run(&client()?, args).await,
+            Some(ContactsCommand::Set(args)) => contact_plan::set(&client().await?, &dir()?, args).await,
+            None => contacts::run(&client().await?, args).await,
         },
-        ExtensionCommand::Route(args) => contacts::route(&client()?, args).await,
+        ExtensionCommand::Route(args) => contacts::route(&client().await?, args).await,
         ExtensionCommand::New(args) => project::run_new(args).await,
         ExtensionCommand::Build(args) => project::run_build(args).await,
         ExtensionCommand::Dev(args) => develop::run(args).await,
         ExtensionCommand::Inspect(args) => inspect::component::run(args).await,
         ExtensionCommand::Convert(args) => convert::run(args).await,
-        ExtensionCommand::Part(command) => part::run(&client()?, &dir()?, command).await,
-        ExtensionCommand::Schedule(command) => schedule::run(&client()?, &dir()?, command).await,
-        ExtensionCommand::Plugin(command) => plugin::run(&client()?, command).await,
-        ExtensionCommand::Top(args) => inspect::top::run(&client()?, args).await,
+        ExtensionCommand::Part(command) => part::run(&client().await?, &dir()?, command).await,
+        ExtensionCommand::Schedule(command) => schedule::run(&client().await?, &dir()?, command).await,
+        ExtensionCommand::Plugin(command) => plugin::run(&client().await?, command).await,
+        ExtensionCommand::Top(args) => inspect::top::run(&client().await?, args).await,
+        ExtensionCommand::Namespace(command) => {
+            access::namespace::run(&client().await?, &dir()?, command).await
+        }
+        ExtensionCommand::Invite(args) => access::invitation::invite(&client().await?, &dir()?, args).await,
+        ExtensionCommand::Accept(args) => access::invitation::accept(args).await,
+        ExtensionCommand::Access(command) => access::grants::run(&client().await?, &dir()?, command).await,
+        ExtensionCommand::Context(command) => remote::contexts::run(command, target.namespace.clone()),
+        ExtensionCommand::Policy(command) => access::policy::run(&client().await?, &dir()?, command).await,
+        ExtensionCommand::Audit(args) => match args.verify.as_ref().zip(args.mesh) {
+            Some((file, mesh)) => access::audit::verify(file, mesh, args.output.format),
+            None => access::audit::run(&client().await?, args).await,
+        },
         ExtensionCommand::Man { destination } => man::run(&destination),
     }
 }

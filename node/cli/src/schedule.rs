@@ -39,6 +39,12 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, command: ScheduleComman
 
 async fn set(client: &Client, dir: &StateDir, args: &ScheduleSetArgs) -> Result<(), Failure> {
     let calendar = checked_calendar(&args.cron, &args.time_zone)?;
+    if args.change.name.as_str().len() > orbweave_core::schedules::SCHEDULE_NAME_BYTES_MAX {
+        let name = &args.change.name;
+        return Err(
+            Failure::new(format!("the name {name} is too long for a schedule")).fix("shorten the name")
+        );
+    }
     // Fail before the upload if the schedule cannot be changed.
     next_term(client, &args.change, false).await?;
     let (job, options, deadline) = template::prepare(client, dir, args).await?;

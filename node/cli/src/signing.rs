@@ -13,12 +13,24 @@ use orbweave_trust::{ReleaseStatement, SecretKey};
 use parts::PartList;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// Amount by which a release is backdated, to tolerate nodes whose clocks are behind the publisher's.
 const RELEASE_BACKDATE_DURATION: Duration = Duration::from_secs(10 * 60);
 /// Validity period of a release that `deploy` signs.
 pub const DEPLOY_RELEASE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
+
+static USER_KEY: OnceLock<SecretKey> = OnceLock::new();
+
+/// Makes a remote user's key the default for releases and workloads, in place of a state directory's keys.
+pub fn set_user_key(key: SecretKey) {
+    let _ = USER_KEY.set(key);
+}
+
+pub fn user_key() -> Option<&'static SecretKey> {
+    USER_KEY.get()
+}
 
 /// Signs a release and writes it to a file.
 pub async fn run(dir: &StateDir, args: SignArgs) -> Result<(), Failure> {
@@ -80,6 +92,16 @@ fn load_signing_key(
     description: &str,
     option: &str,
 ) -> Result<SecretKey, Failure> {
+    match USER_KEY.get().filter(|_| given.is_none()) {
+        Some(user) if matches!(key, KeyFile::Publisher | KeyFile::Operator) => return Ok(user.clone()),
+        Some(_) => {
+            return Err(Failure::new(format!(
+                "you may not do this with a context's key: it needs the {description}"
+            ))
+            .fix(format!("run the command on the node where the mesh was created, or pass {option}")));
+        }
+        None => {}
+    }
     let path = given.map_or_else(|| dir.key(key), Path::to_owned);
     if !path.exists() {
         return Err(Failure::new(format!(

@@ -69,6 +69,8 @@
 //! ```
 
 mod agent;
+#[doc(hidden)]
+pub mod audit;
 mod catalogue;
 mod common;
 #[doc(hidden)]
@@ -127,6 +129,8 @@ pub use links::{fleet, standing};
 pub use node::ContactProfileError;
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
+#[doc(hidden)]
+pub use protocol::scope;
 pub use protocol::{
     allotment, claim, cordon, entry, event, exclusive, io, letter, link_plan, message, node_info, quota,
     register, summary, vault, voting, workload,

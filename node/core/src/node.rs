@@ -1,6 +1,7 @@
 //! The sans-IO state machine of one node: its inputs, its outputs, and the order in which its subsystems run.
 
 mod absence;
+mod access;
 mod agent;
 mod attachment;
 mod blobs;
@@ -30,6 +31,7 @@ mod secrets;
 mod start;
 mod submissions;
 mod sync;
+mod tenant_limits;
 mod voters;
 mod zones;
 
@@ -80,6 +82,8 @@ const SUSPENSION_DETECTION_THRESHOLD: Duration = Duration::from_secs(3);
 /// then drain [`Node::poll_output`], then sleep until [`Node::next_timeout`].
 pub struct Node {
     pub(crate) ctx: Context,
+    /// The changes by users since the driver last took them, once it has started to.
+    pub(crate) changes_to_audit: Option<Vec<orbweave_state::record::Record>>,
     pub(crate) admission_key: Option<SecretKey>,
     pub(crate) own_node_info: NodeInfo,
     pub(crate) wire_version: WireVersion,

@@ -186,18 +186,24 @@ impl Node {
         desired.map(|desired| &desired.uses)
     }
 
-    /// Like [`Node::uses_of`], but omits the shared stores that the workload may not open: those in other
-    /// namespaces, and those that do not exist.
+    /// Like [`Node::uses_of`], but omits the resources that other namespaces do not allow the workload,
+    /// and shared stores that do not exist.
     #[doc(hidden)]
     pub fn granted_external_resources(&self, name: &WorkloadName) -> Option<Uses> {
         let mut uses = Uses::clone(self.uses_of(name)?);
         let workloads = self.catalogue.workloads();
         let namespace = workloads.get(name)?.spec.namespace();
+        let isolation = self.catalogue.isolation();
+        // `doctor` reports the reason.
+        let _ = isolation.restrict(name.as_str(), &mut uses);
+        let owner_of = |name: &WorkloadName| isolation.namespaces.owner(name.as_str()).to_owned();
         uses.retain_shared_stores(|shared: &SharedStoreName| {
             let owner = workloads
                 .get(shared.owner_workload())
                 .filter(|owner| owner.spec.deleted && !owner.deletes_stores_with_workload);
-            *shared.namespace() == namespace && owner.is_some_and(|owner| owner.spec.namespace() == namespace)
+            let has_permission = owner_of(shared.owner_workload()) != owner_of(name);
+            (has_permission || *shared.namespace() == namespace)
+                && owner.is_some_and(|owner| owner.spec.namespace() == *shared.namespace())
         });
         Some(uses)
     }

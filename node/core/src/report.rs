@@ -435,7 +435,12 @@ impl Node {
             let mut replicas = Vec::new();
             for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
                 let dark = self.links.is_on_scheduled_links(holder) && !self.links.is_linked(holder);
-                if !self.counts(holder) || dark || self.membership.is_seen_indirectly(holder) {
+                let is_untrusted = self
+                    .nodes
+                    .get(&holder)
+                    .is_some_and(|info| !desired.spec.requires.matches_trusted(&info.labels));
+                if !self.counts(holder) || dark || is_untrusted || self.membership.is_seen_indirectly(holder)
+                {
                     continue;
                 }
                 let rtt = if holder == self.ctx.me { Some(Duration::ZERO) } else { self.links.rtt(holder) };
@@ -443,7 +448,8 @@ impl Node {
                     replicas.extend((range.slots.start..range.slots.end).map(|slot| (holder, slot, rtt)));
                 }
             }
-            let (route, beyond) = (desired.spec.route.clone(), self.gateways_to_remote_replicas(name));
+            let route = desired.spec.route.clone().filter(|route| self.check_route(name, route).is_ok());
+            let beyond = self.gateways_to_remote_replicas(name);
             RouteReport { name: name.clone(), route, replicas, beyond }
         })
         .collect()

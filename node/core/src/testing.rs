@@ -169,3 +169,7 @@ impl TestMesh {
         Record::sign(signer, self.mesh, kind, key, Hlc { wall: START_TIME.wall, count: 0 }, body)
     }
 }
+
+/// A mesh without isolated namespaces.
+pub static NO_ISOLATION: std::sync::LazyLock<orbweave_model::isolation::Isolation> =
+    std::sync::LazyLock::new(Default::default);

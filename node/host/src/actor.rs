@@ -13,6 +13,7 @@ use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::ReconciliationStreams;
+use crate::policy::StartCheck;
 use crate::storage::{Progress, Refusal, Writer};
 use crate::view;
 use bytes::Bytes;
@@ -61,6 +62,7 @@ pub struct ActorContext {
     pub clock: MeshClock,
     /// The shared cell that holds the error message while the node's database rejects writes.
     pub disk_fault: SharedFailureReason,
+    pub audit: Arc<crate::audit::AuditLog>,
 }
 
 /// The reason why the node's actor task stopped without a stop request.
@@ -400,11 +402,14 @@ impl Actor {
         }
         self.lease_watchdog.set_deadlines(self.node.lent_until());
         // Update the authorizer first, so that a revoked peer cannot reconnect while it is being evicted.
-        let documents = self.node.authority().documents().count();
+        let documents =
+            self.node.authority().documents().count() + self.node.authority().access().documents().len();
         if documents != self.trust_document_count {
             self.trust_document_count = documents;
             self.context.authorizer.set_authority(self.node.authority().clone());
         }
+        let changes = self.node.take_changes_to_audit();
+        self.context.audit.append(self.node.authority(), changes);
         let store_version = Some(self.node.store_version());
         if std::mem::replace(&mut self.last_seen_record_store_version, store_version) != store_version {
             self.context.network.on_records_changed();
@@ -420,7 +425,8 @@ impl Actor {
                 Output::Letter { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
                 Output::RunLot(lot) => {
                     let input_folder = self.node.job_input_folder(&lot.job);
-                    self.batch_executor.run(*lot, input_folder);
+                    let check = StartCheck::of_batch(&self.node, &lot);
+                    self.batch_executor.run(*lot, input_folder, check);
                 }
                 Output::StopLot { job, lot } => self.batch_executor.stop(job, lot),
                 Output::Vault { id, result } => {
@@ -448,7 +454,8 @@ impl Actor {
                 Output::Start(start) => {
                     let uses =
                         Arc::new(self.node.granted_external_resources(&start.workload).unwrap_or_default());
-                    self.replica_executor.start(*start, uses);
+                    let check = StartCheck::of_replica(&self.node, &start);
+                    self.replica_executor.start(*start, uses, check);
                 }
                 Output::Stop { instance } => {
                     self.replica_executor.stop(instance);

@@ -16,6 +16,7 @@
 //! | `peers` | admission, addresses, and streams to other nodes |
 //! | `stores` | connects `orbweave-data` to the actor |
 //! | `secrets` | stores and replicates secrets |
+//! | `policy`, `audit` | evaluates policies, and keeps the records of changes |
 //! | `executor` | runs replicas and jobs |
 //! | `actor` | the task that owns the `Node` and carries out its outputs |
 //! | `queries` | gathers information from other nodes |
@@ -29,6 +30,7 @@
 mod actor;
 mod admin;
 pub mod api;
+mod audit;
 mod clock;
 mod diagnostics;
 mod disk;
@@ -40,6 +42,7 @@ mod inbox;
 mod ingress;
 mod journal;
 mod peers;
+mod policy;
 mod queries;
 mod schedules;
 mod secrets;
@@ -47,3 +50,8 @@ pub mod state_dir;
 mod storage;
 mod stores;
 mod view;
+
+#[doc(hidden)]
+pub use admin::remote_dashboard::serve_remote_dashboard;
+#[doc(hidden)]
+pub use policy::{POLICY_ARGUMENT, policy_child_main};

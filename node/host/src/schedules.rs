@@ -51,6 +51,11 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
             format!("the key {} that signed it is revoked", key.short()),
             format!("{set_again} with a valid key, or run `orbweave schedule rm {name}`"),
         ),
+        Problem::OperatorExpired(key) if !node.authority().access().grants_of(key).is_empty() => stopped(
+            "schedule-expired",
+            format!("the grant of {} has ended", orbweave_core::audit::key_name(node.authority(), key)),
+            set_again,
+        ),
         Problem::OperatorExpired(key) => stopped(
             "schedule-expired",
             format!("the delegation to the key {} that signed it has expired", key.short()),

@@ -1,6 +1,7 @@
 //! A single attempt to send a request to a replica or a relay node, either in process or over a stream.
 
 use super::body::{self, BODY_TIME_MAX, BodyError, Held, HoldTime, Holding, IngressBody, ends_with_head};
+use super::call_context::{WithContext, read_caller};
 use super::failure::CallFailure;
 use super::frame::{
     self, HEAD_BYTES_MAX, HEADERS_ADDED, HEADERS_MAX, Header, RequestHead, ResponseHead, WireFailure,
@@ -294,7 +295,7 @@ fn encode_request_head(
         relays,
         https: call.https.then_some(true),
     };
-    frame::head_bytes(&head, HEAD_BYTES_MAX)
+    frame::head_bytes(&WithContext { head, trace: None, caller: read_caller(&call.headers) }, HEAD_BYTES_MAX)
         .ok_or_else(|| CallFailure::BadRequest(format!("the headers are longer than {HEAD_BYTES_MAX} bytes")))
 }
 

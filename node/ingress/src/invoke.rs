@@ -1,6 +1,7 @@
 //! Calls an exported function on a local or remote replica.
 
 use super::attempt::{Destination, prepare_destination};
+use super::call_context::WithContext;
 use super::dispatch::{ATTEMPTS_MAX, record_failure};
 use super::failure::CallFailure;
 use super::frame::{self, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead};
@@ -8,7 +9,6 @@ use super::mesh::{LocalService, Mesh};
 use super::node_down::{NODE_DECLARED_DOWN_MESSAGE, wait_until_down};
 use super::routing::{RoutingState, TriedTargets};
 use super::target::Target;
-use super::traced_call::TracedCall;
 use super::traffic::TrafficCounter;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
@@ -164,7 +164,7 @@ async fn call_on_remote_node<M: Mesh>(
         encoded,
         relays: target.remaining_relay_hops(),
     };
-    let head = TracedCall(head, TraceContext::current());
+    let head = WithContext { head, trace: TraceContext::current(), caller: orbweave_wasm::current_caller() };
     let bytes = frame::head_bytes(&head, INVOKE_BYTES_MAX).ok_or_else(|| {
         CallFailure::BadRequest(format!("the arguments exceed the limit of {INVOKE_BYTES_MAX} bytes"))
     })?;

@@ -12,6 +12,7 @@
 mod admission;
 mod attempt;
 pub mod body;
+mod call_context;
 pub mod certificate;
 mod connection;
 mod dispatch;
@@ -40,7 +41,6 @@ mod target;
 #[cfg(test)]
 mod tests;
 pub mod tls;
-mod traced_call;
 mod traffic;
 mod upload;
 mod validity;

@@ -89,7 +89,9 @@ impl LocalService for Arc<LocalReplica> {
             write_traceparent(request.headers_mut(), context);
             invocation.span.set_text("http.request.method", method);
         }
-        let response = Traced::new(context, pin!(self.service.http_stream(request, deadline))).await;
+        let caller = super::call_context::read_caller(request.headers());
+        let response =
+            Traced::new(context, pin!(self.service.http_stream(request, deadline))).with_caller(caller).await;
         let response = response.map_err(|error| {
             invocation.set_error(&error);
             to_call_failure(redact(&invocation, error), deadline)

@@ -85,18 +85,19 @@ pub async fn handle_request<M: Mesh>(
 }
 
 /// A request extension that marks a request from a workload on this node.
-#[derive(Debug, Clone, Copy)]
-struct FromWorkload;
+#[derive(Debug, Clone)]
+struct FromWorkload(String);
 
 /// Returns whether [`handle_workload_request`] has a route for `uri`.
-pub fn has_internal_route<M: Mesh>(mesh: &M, uri: &Uri) -> bool {
-    uri.host().is_some_and(|host| mesh.routes().find_internal(host, uri.path()).is_some())
+pub fn has_internal_route<M: Mesh>(mesh: &M, caller: &str, uri: &Uri) -> bool {
+    uri.host().is_some_and(|host| mesh.routes().find_internal(caller, host, uri.path()).is_some())
 }
 
 /// Handles a request that a workload on this node sends to a `.mesh` host. The receiver sees a client on
 /// loopback.
 pub async fn handle_workload_request<M: Mesh>(
     mesh: &M,
+    caller: String,
     request: Request<IngressBody>,
 ) -> Response<IngressBody> {
     let (mut parts, body) = request.into_parts();
@@ -107,7 +108,7 @@ pub async fn handle_workload_request<M: Mesh>(
     {
         return error_response(status, text);
     }
-    parts.extensions.insert(FromWorkload);
+    parts.extensions.insert(FromWorkload(caller));
     handle_validated_request(mesh, Request::from_parts(parts, body)).await
 }
 
@@ -155,8 +156,9 @@ async fn route_request<M: Mesh>(
     let arrived = Instant::now();
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
     let routes = mesh.routes();
-    let entry = match parts.extensions.get() {
-        Some(FromWorkload) => routes.find_internal(host.as_deref().unwrap_or_default(), parts.uri.path()),
+    let caller = parts.extensions.get().map(|FromWorkload(caller)| caller.as_str());
+    let entry = match caller {
+        Some(caller) => routes.find_internal(caller, host.as_deref().unwrap_or_default(), parts.uri.path()),
         None => routes.find(host.as_deref(), parts.uri.path()),
     };
     let Some(entry) = entry else {
@@ -168,6 +170,9 @@ async fn route_request<M: Mesh>(
             no_route_message(host.as_deref(), parts.uri.path()),
         ));
     };
+    if let Some(Err(denial)) = caller.map(|caller| routes.isolation().check_call(caller, &entry.name)) {
+        return Err(RequestError::InvalidRequest(StatusCode::FORBIDDEN, denial.to_string()));
+    }
     record.set_route(mesh.traffic().telemetry(), entry);
     record.permit = mesh.traffic().client_request_permits.clone().try_acquire_owned().ok();
     if record.permit.is_none() {
@@ -179,6 +184,7 @@ async fn route_request<M: Mesh>(
     }
     let mut headers = parts.headers;
     headers.remove(HOST);
+    super::call_context::set_caller(&mut headers, caller);
     let call = HttpCall {
         workload: entry.name.clone(),
         method: parts.method,

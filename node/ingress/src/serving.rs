@@ -2,6 +2,7 @@
 
 use super::attempt::{HttpCall, build_guest_request, from_wire_headers, strip_hop_headers, to_wire_headers};
 use super::body::{self, BODY_TIME_MAX, IngressBody};
+use super::call_context::{WithContext, set_caller};
 use super::dispatch::{self, Answer};
 use super::failure::CallFailure;
 use super::frame::{
@@ -11,7 +12,6 @@ use super::invoke::{self, Called, Values};
 use super::mesh::{Cancelled, LocalService, Mesh};
 use super::node_down::abort_on_node_down;
 use super::routing::RoutingState;
-use super::traced_call::TracedCall;
 use super::traffic::TrafficCounter;
 use http::{Method, Response};
 use http_body_util::BodyExt;
@@ -45,7 +45,7 @@ pub async fn serve_stream<M: Mesh>(mesh: M, peer: NodeId, kind: StreamKind, send
 }
 
 async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv: M::Recv) -> io::Result<()> {
-    let head: RequestHead =
+    let WithContext::<RequestHead> { head, caller, .. } =
         timeout(HEAD_READ_TIMEOUT, frame::read_head("a request", &mut recv, HEAD_BYTES_MAX)).await??;
     let Ok(_permit) = mesh.traffic().peer_request_permits.clone().try_acquire_owned() else {
         return send_http_failure(&mut send, &too_many_requests_failure()).await;
@@ -69,7 +69,12 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
     };
     let is_local = service.is_some();
     let responding = async {
-        let call = http_call_from_head(head)?;
+        let mut call = http_call_from_head(head)?;
+        set_caller(&mut call.headers, caller.as_deref());
+        // The ingress of an earlier release does not know that a route is internal.
+        if caller.is_none() && mesh.routes().is_internal(&call.workload) {
+            return Err(CallFailure::NoSuchWorkload(call.workload));
+        }
         match (service, routing) {
             (Some(service), _) => {
                 let request = build_guest_request(&mesh.routes(), &call, body)?;
@@ -184,11 +189,11 @@ async fn serve_invoke<M: Mesh>(
         Ok(_permit) => {
             // The call's own deadline is inside the frame, so use a fixed timeout to read it.
             let reading = frame::read_sole_head("a call", &mut recv, INVOKE_BYTES_MAX);
-            let TracedCall(head, context) = timeout(HEAD_READ_TIMEOUT, reading).await??;
+            let WithContext { head, trace, caller } = timeout(HEAD_READ_TIMEOUT, reading).await??;
             let call = pin!(execute_peer_call(mesh, peer, head));
             tokio::select! {
                 biased;
-                response = Traced::new(context, call) => response,
+                response = Traced::new(trace, call).with_caller(caller) => response,
                 () = send.cancelled() => return Err(cancelled_error()),
             }
         }

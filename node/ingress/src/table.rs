@@ -3,6 +3,7 @@
 //! The driver builds a new table whenever its view of the mesh changes. Readers hold a snapshot.
 
 use crate::failure::CallFailure;
+use orbweave_model::isolation::{DEFAULT, Isolation, SEPARATOR};
 use orbweave_model::{NodeId, WorkloadName};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,9 @@ pub struct RouteTable {
     down_nodes: BTreeSet<NodeId>,
     may_be_missing_workloads: bool,
     stripped_prefixes: BTreeMap<WorkloadName, String>,
+    isolation: Arc<Isolation>,
+    /// The workloads whose routes only other workloads can reach.
+    internal: BTreeSet<WorkloadName>,
 }
 
 impl RouteTable {
@@ -114,6 +118,23 @@ impl RouteTable {
         Self { stripped_prefixes, ..self }
     }
 
+    /// Sets the namespaces, and the workloads whose routes only other workloads can reach.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_isolation(self, isolation: Arc<Isolation>, internal: BTreeSet<WorkloadName>) -> Self {
+        Self { isolation, internal, ..self }
+    }
+
+    /// Returns the namespaces and the permissions between them.
+    #[doc(hidden)]
+    pub fn isolation(&self) -> &Isolation {
+        &self.isolation
+    }
+
+    pub(crate) fn is_internal(&self, workload: &WorkloadName) -> bool {
+        self.internal.contains(workload)
+    }
+
     /// Returns the prefix that is removed from a request's `target` before a workload sees it, and the rest.
     pub(crate) fn split_prefix<'t>(
         &self,
@@ -128,8 +149,12 @@ impl RouteTable {
 
     /// Returns the workload for a request from another workload: the one whose route has this `.mesh` host, or
     /// else the one with this name. Other hosts are never matched, or a route could capture requests to them.
-    pub(crate) fn find_internal(&self, host: &str, path: &str) -> Option<&Arc<RouteEntry>> {
-        let host = normalize_host(host);
+    pub(crate) fn find_internal(&self, caller: &str, host: &str, path: &str) -> Option<&Arc<RouteEntry>> {
+        let namespaces = &self.isolation.namespaces;
+        let host = match namespaces.resolve(namespaces.owner(caller), &normalize_host(host)) {
+            (DEFAULT, host) => host.to_owned(),
+            (namespace, host) => format!("{namespace}{SEPARATOR}{host}"),
+        };
         let name = host.strip_suffix(MESH_SUFFIX)?;
         let has_host = |entry: &&Arc<RouteEntry>| entry.http.as_ref().is_some_and(|http| http.host.is_some());
         // A route that is limited to a path does not open the workload's other paths.
@@ -137,7 +162,7 @@ impl RouteTable {
             let entry = self.workload(&name.parse().ok()?)?;
             match_path_prefix(entry.http.as_ref()?.path.as_deref().unwrap_or_default(), path).map(|_| entry)
         };
-        self.find(Some(&host), path).filter(has_host).or_else(by_name)
+        self.best_match(Some(&host), path, true).filter(has_host).or_else(by_name)
     }
 
     /// Returns whether the table has all of the mesh's workloads.
@@ -168,9 +193,10 @@ impl RouteTable {
     /// Returns another workload whose route has the same host and path as `http`, together with the formatted
     /// route.
     pub fn rival(&self, name: &WorkloadName, http: &HttpRoute) -> Option<(&WorkloadName, String)> {
-        let wanted = route_key(name, http);
+        let wanted = route_key(&self.isolation, name, http);
         let conflicts = |e: &&Arc<RouteEntry>| {
-            e.name != *name && e.http.as_ref().is_some_and(|http| route_key(&e.name, http) == wanted)
+            e.name != *name
+                && e.http.as_ref().is_some_and(|http| route_key(&self.isolation, &e.name, http) == wanted)
         };
         self.entries.iter().find(conflicts).map(|e| (&e.name, format_route(&wanted)))
     }
@@ -181,7 +207,10 @@ impl RouteTable {
         let mut by_key: BTreeMap<RouteKey, Vec<WorkloadName>> = BTreeMap::new();
         for entry in &self.entries {
             if let Some(http) = &entry.http {
-                by_key.entry(route_key(&entry.name, http)).or_default().push(entry.name.clone());
+                by_key
+                    .entry(route_key(&self.isolation, &entry.name, http))
+                    .or_default()
+                    .push(entry.name.clone());
             }
         }
         let shared = by_key.into_iter().filter(|(_, workloads)| workloads.len() > 1);
@@ -191,10 +220,18 @@ impl RouteTable {
     /// Returns the workload for a request's `Host` header and path. A route with a host takes precedence over
     /// one without, then the longest path wins, then the first workload by name.
     pub fn find(&self, host: Option<&str>, path: &str) -> Option<&Arc<RouteEntry>> {
-        let host = host.map(normalize_host);
+        self.best_match(host, path, false)
+    }
+
+    fn best_match(&self, host: Option<&str>, path: &str, is_from_workload: bool) -> Option<&Arc<RouteEntry>> {
+        let (host, namespaces) = (host.map(normalize_host), &self.isolation.namespaces);
+        let owner = host.as_deref().map_or(DEFAULT, |host| namespaces.host_owner(host));
         self.entries
             .iter()
             .filter_map(|e| Some((rank_route_match(e, host.as_deref(), path)?, e)))
+            // A route without a host matches only the hosts of its own namespace.
+            .filter(|((names_host, _), e)| *names_host || namespaces.owner(e.name.as_str()) == owner)
+            .filter(|(_, e)| is_from_workload || !self.is_internal(&e.name))
             .min_by_key(|(rank, e)| (Reverse(*rank), &e.name))
             .map(|(_, e)| e)
     }
@@ -212,11 +249,13 @@ pub struct Conflict {
 /// The normalized host and path of a route. A host of `None` matches any host.
 type RouteKey = (Option<String>, String);
 
-fn route_key(name: &WorkloadName, http: &HttpRoute) -> RouteKey {
+fn route_key(isolation: &Isolation, name: &WorkloadName, http: &HttpRoute) -> RouteKey {
     let host = match (&http.host, &http.path) {
         (Some(host), _) => Some(host.to_ascii_lowercase()),
         (None, None) => Some(format!("{name}{MESH_SUFFIX}")),
-        (None, Some(_)) => None,
+        (None, Some(_)) => Some(isolation.namespaces.owner(name.as_str()))
+            .filter(|owner| *owner != DEFAULT)
+            .map(|owner| format!("{owner}{SEPARATOR}*")),
     };
     (host, http.path.as_deref().unwrap_or_default().trim_end_matches('/').to_owned())
 }

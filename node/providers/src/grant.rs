@@ -26,6 +26,7 @@ use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use orbweave_core::migration::Report;
+use orbweave_model::isolation::{JOB_PREFIX, SEPARATOR, full_name};
 use orbweave_model::uses::{
     ContainerUse, MESH, PluginInterface, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path,
 };
@@ -216,7 +217,7 @@ impl NodeProviders {
         // Jobs cannot have `mesh` stores, and their access to shared stores was not checked against a
         // namespace.
         uses.retain_shared_stores(|_| false);
-        self.new_workload(format!("job/{job}"), &uses).into_providers(self.0.file_space.as_ref())
+        self.new_workload(format!("{JOB_PREFIX}{job}"), &uses).into_providers(self.0.file_space.as_ref())
     }
 
     /// Opens the directory that the operator allows as `name`. If there is none, every operation fails.
@@ -368,11 +369,23 @@ impl WorkloadProviders {
     }
 }
 
+/// The configuration key under which a guest finds the workload that called it.
+const CALLER_CONFIG_KEY: &str = "orbweave.caller";
+
 impl Config for WorkloadProviders {
     fn get(&self, key: &str) -> Option<String> {
         let uses = &self.granted_resources.load().declared_uses;
-        match uses.secrets.get(key) {
-            Some(used) => secrets::value_for_guest(self.retained_state.egress.secrets()?, key, used),
+        if key == CALLER_CONFIG_KEY {
+            return orbweave_wasm::current_caller().map(|caller| caller.to_string());
+        }
+        let by_full_name = || {
+            uses.has_full_secret_names?;
+            let workload = self.retained_state.egress.workload_name.trim_start_matches(JOB_PREFIX);
+            let (namespace, _) = workload.split_once(SEPARATOR).filter(|_| !uses.config.contains_key(key))?;
+            uses.secrets.get_key_value(&*full_name(namespace, key))
+        };
+        match by_full_name().or_else(|| uses.secrets.get_key_value(key)) {
+            Some((name, used)) => secrets::value_for_guest(self.retained_state.egress.secrets()?, name, used),
             None => uses.config.get(key).cloned(),
         }
     }

@@ -131,10 +131,14 @@ impl HttpClientInner {
         let is_named = |destination: &Destination| {
             !destination.is_any_host() && target.matches_any(std::slice::from_ref(destination))
         };
-        if let Some(routes) = self.egress.mesh_routes().filter(|routes| routes.serves(request.uri()))
+        if let Some(routes) = self
+            .egress
+            .mesh_routes()
+            .filter(|routes| routes.serves(&self.egress.workload_name, request.uri()))
             && self.allowed_destinations.iter().any(is_named)
         {
-            let response = timeout(timeouts.first_byte, routes.send(request)).await;
+            let response =
+                timeout(timeouts.first_byte, routes.send(&self.egress.workload_name, request)).await;
             let response = response.map_err(|_| HttpError::HttpResponseTimeout)?;
             let egress = Arc::clone(&self.egress);
             let reserve = move |bytes| egress.resource_quota.try_acquire_buffer_permit(bytes);

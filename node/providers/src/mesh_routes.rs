@@ -7,9 +7,9 @@ use orbweave_wasm::HttpBody;
 /// The routes of the mesh's services.
 pub trait MeshRoutes: Send + Sync {
     /// Returns whether a service of the mesh handles requests for `uri`.
-    fn serves(&self, uri: &Uri) -> bool;
+    fn serves(&self, caller: &str, uri: &Uri) -> bool;
 
     /// Sends a request to that service. As for any client, a failure is a response with an error status.
     /// The response's body must be read within the node's runtime.
-    fn send(&self, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>>;
+    fn send(&self, caller: &str, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>>;
 }

@@ -64,6 +64,7 @@ mod state_files;
 mod stores;
 mod support;
 mod swaps;
+mod teams;
 mod telemetry;
 mod tickets;
 mod toolchains;

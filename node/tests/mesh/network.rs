@@ -3,7 +3,7 @@
 mod fleet;
 mod internet;
 
-use crate::support::{acquire_all_permits, secs, wait_for};
+use crate::support::{ORBWEAVE, User, acquire_all_permits, component_path, manifest, secs, wait_for};
 use fleet::{DEADLINE, Fleet, timed};
 use internet::{Internet, Nat};
 use orbweave_node::api::event::EventKind;
@@ -198,5 +198,43 @@ async fn a_hub_that_does_not_relay_causes_no_duplicates_and_doctor_names_it() {
     while started.elapsed() < secs(15) {
         assert_eq!(fleet.replica_nodes("hello").await.len(), 3);
         tokio::time::sleep(secs(1) / 4).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn users_without_a_node_work_from_behind_nat_and_a_firewall() {
+    let _permit = crate::support::acquire_permit().await;
+    let Some(mut internet) = Internet::new("users") else { return };
+    internet.add_cloud_host("cloud", "198.51.100.1");
+    internet.add_home_host("plant", "203.0.113.1", Nat::Symmetric);
+    internet.add_home_host("home", "203.0.113.2", Nat::Symmetric);
+    internet.add_office_host("office", "203.0.113.3", Some(443));
+    let mut fleet =
+        Fleet::init(internet, "cloud", &["--advertise", "198.51.100.1", "--fallback-port", "443"]).await;
+    fleet.join("plant", &[]).await;
+    fleet.wait_until_all_alive().await;
+    fleet.node("cloud").run_line("namespace set red").await.ok();
+    for host in ["home", "office"] {
+        let user = User { program: fleet.internet.command(host, ORBWEAVE), ..User::new(host) };
+        let user = user.invited(fleet.node("cloud"), "-n red --role deployer").await;
+        let spec = format!(
+            "route: {{ host: {host}.mesh }}\nplacement: {{ requires: [at=plant] }}\nuses: {{ config: {{ a: b }} }}"
+        );
+        user.deploy(&manifest(host, "read-config", &spec)).await.ok();
+        let (mut logs, mut ui) =
+            (user.follow(&format!("--via plant logs -f --here {host}")), user.follow("ui --no-open"));
+        fleet.request("cloud", &format!("red--{host}")).await;
+        logs.wait_for("").await;
+        user.run(&format!("job run {}", component_path("hash-input").display())).await.ok();
+
+        ui.wait_for("#token=").await;
+        let (page, token) = ui.lines[0].split_once("#token=").unwrap();
+        let mut curl = tokio::process::Command::from(fleet.internet.command(host, "curl"));
+        curl.args(["-s", "--compressed", "--oauth2-bearer", token, page, &format!("{page}v1/workloads")]);
+        let shown = String::from_utf8(curl.output().await.unwrap().stdout).unwrap();
+        assert!(shown.contains("<html") && shown.contains(&format!("red--{host}")), "{shown}");
+
+        fleet.node("cloud").run_line(&format!("revoke {}", user.key().public())).await.ok();
+        assert!(logs.failure().await.contains("was revoked"));
     }
 }

@@ -47,6 +47,8 @@ async fn responses_and_tokens_match_the_openapi_description() {
 /// Creates a ticket, a secret, a service with data in a mesh store, a finished job and a schedule.
 async fn populate(node: &Node) {
     node.run(&["ticket", "create"]).await.ok();
+    node.run_line("namespace set red --host red.example").await.ok();
+    node.run_line("invite ada --role viewer -n red").await.ok();
     node.set_secret("token", "battery-staple").await;
     let spec = "uses: { keyvalue: { default: mesh } }\nroute: { host: visits.mesh }\n";
     node.deploy(&manifest(SERVICE, "counter", spec)).await;

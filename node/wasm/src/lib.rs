@@ -89,4 +89,4 @@ pub use stdio::log::{LogChunk, LogChunkSink, LogLine, LogSink, LogStream};
 pub use stdio::output::{Input, Output, OutputError, Written};
 pub use stdio::streams::Program;
 #[doc(hidden)]
-pub use trace::{TraceContext, Traced};
+pub use trace::{TraceContext, Traced, current_caller};

@@ -1,4 +1,4 @@
-//! The trace context of the code that is running.
+//! The trace context and the caller of the code that is running.
 //!
 //! The context is a thread-local value that [`Traced`] sets while it polls a future. It thus reaches providers
 //! and log sinks without being an argument of their traits.
@@ -7,10 +7,39 @@ use std::cell::Cell;
 use std::fmt;
 use std::num::{NonZeroU64, NonZeroU128};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 thread_local! {
     static CURRENT: Cell<Option<TraceContext>> = const { Cell::new(None) };
+    static CALLER: Cell<Option<Arc<str>>> = const { Cell::new(None) };
+}
+
+/// Returns the workload whose call, request or message the running code handles.
+pub fn current_caller() -> Option<Arc<str>> {
+    let caller = replace_caller(None);
+    replace_caller(caller.clone());
+    caller
+}
+
+#[inline(never)]
+fn replace_caller(caller: Option<Arc<str>>) -> Option<Arc<str>> {
+    CALLER.replace(caller)
+}
+
+/// Restores the thread's values when it is dropped, so that a panic cannot leave them to another task.
+struct Swapped<'a>(&'a mut Option<TraceContext>, &'a mut Option<Arc<str>>);
+
+impl Swapped<'_> {
+    fn swap(&mut self) {
+        (*self.0, *self.1) = (TraceContext::replace_current(*self.0), replace_caller(self.1.take()));
+    }
+}
+
+impl Drop for Swapped<'_> {
+    fn drop(&mut self) {
+        self.swap();
+    }
 }
 
 /// The position of a span in a trace. It is displayed as a W3C `traceparent`.
@@ -77,13 +106,20 @@ fn parse_hex(text: &str, digits: usize) -> Option<u128> {
 /// A future that has a trace context of its own.
 pub struct Traced<F> {
     context: Option<TraceContext>,
+    caller: Option<Arc<str>>,
     future: F,
 }
 
 impl<F: Future + Unpin> Traced<F> {
     /// Runs `future` in `context`.
     pub fn new(context: Option<TraceContext>, future: F) -> Self {
-        Self { context, future }
+        Self { context, caller: current_caller(), future }
+    }
+
+    /// Sets the [caller](current_caller), which is otherwise inherited.
+    #[must_use]
+    pub fn with_caller(self, caller: Option<Arc<str>>) -> Self {
+        Self { caller, ..self }
     }
 
     /// Keeps the current context for a future that may continue in another task.
@@ -96,10 +132,10 @@ impl<F: Future + Unpin> Future for Traced<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let outer = TraceContext::replace_current(self.context);
-        let polled = Pin::new(&mut self.future).poll(cx);
-        self.context = TraceContext::replace_current(outer);
-        polled
+        let Self { context, caller, future } = &mut *self;
+        let mut swapped = Swapped(context, caller);
+        swapped.swap();
+        Pin::new(future).poll(cx)
     }
 }
 

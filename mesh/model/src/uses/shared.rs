@@ -76,6 +76,11 @@ impl SharedStoreName {
         &self.owner_workload
     }
 
+    /// Returns the store's name within its namespace.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Returns the namespace whose workloads may use the store.
     pub fn namespace(&self) -> &Namespace {
         &self.namespace

@@ -53,6 +53,16 @@ async fn dispatch_stream(
             drop(permit);
         });
     }
+    if kind == Some(crate::stream::RELAYED_SESSION_STREAM_KIND)
+        && let Ok(permit) = Arc::clone(&shared.relayed_session_permits).try_acquire_owned()
+    {
+        let task = Arc::clone(shared);
+        return shared.spawn(async move {
+            let ended = super::sessions::accept_relayed(&task, tokio::io::join(recv, send)).await;
+            debug!(?ended, "a relayed session ended");
+            drop(permit);
+        });
+    }
     let Some(kind) = kind.and_then(StreamKind::from_byte) else {
         increment(&shared.counters.streams_refused);
         let _ = send.reset(close::PROTOCOL_VIOLATION.into());

@@ -78,6 +78,9 @@ async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming
             let result = introduction::relay_join(shared, &connection, request, (verdict, recv)).await;
             debug!(peer = %peer.short(), ?result, "a joining node requested a relay to its ticket's issuer");
         }
+        Ok(AcceptOutcome::SessionRequested(request, stream)) => {
+            super::sessions::accept(shared, (peer, connection), request, stream).await
+        }
         Err(error) => report_link_failure(shared, peer, error).await,
     }
 }

@@ -7,7 +7,7 @@ use orbweave_paths::tunnel_placeholder_address;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::mpsc;
 
 /// The table of open TCP tunnels. Removing a tunnel from the table closes it.
@@ -15,9 +15,26 @@ use tokio::sync::mpsc;
 pub(crate) struct TunnelTable {
     open_tunnels: Mutex<BTreeMap<SocketAddr, (NodeId, mpsc::Sender<Bytes>)>>,
     next_tunnel_number: AtomicU64,
+    pins: Mutex<BTreeMap<SocketAddr, Weak<()>>>,
 }
 
 impl TunnelTable {
+    /// Keeps a tunnel that carries a user's session, and so no link, open until the result is dropped.
+    pub(crate) fn pin(&self, tunnel: SocketAddr) -> Arc<()> {
+        let (pin, mut pins) = (Arc::new(()), self.pins.lock().unwrap_or_else(PoisonError::into_inner));
+        pins.retain(|_, pin| pin.strong_count() > 0);
+        pins.insert(tunnel, Arc::downgrade(&pin));
+        pin
+    }
+
+    pub(crate) fn is_pinned(&self, tunnel: &SocketAddr) -> bool {
+        self.pins
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(tunnel)
+            .is_some_and(|pin| pin.strong_count() > 0)
+    }
+
     /// Queues datagrams to be sent through `tunnel`. A full queue drops them, so that QUIC's congestion
     /// control sees the loss.
     pub(crate) fn send<'a>(&self, tunnel: SocketAddr, datagrams: impl Iterator<Item = &'a [u8]>) {
@@ -33,8 +50,11 @@ impl TunnelTable {
     pub(crate) fn insert(&self, peer: NodeId, queue: mpsc::Sender<Bytes>) -> SocketAddr {
         let address = tunnel_placeholder_address(self.next_tunnel_number.fetch_add(1, Ordering::Relaxed));
         let mut open = self.lock_open_tunnels();
-        let peer_tunnels: Vec<_> =
-            open.iter().filter(|(_, (node, _))| *node == peer).map(|(at, _)| *at).collect();
+        let peer_tunnels: Vec<_> = open
+            .iter()
+            .filter(|(at, (node, _))| *node == peer && !self.is_pinned(at))
+            .map(|(at, _)| *at)
+            .collect();
         if peer_tunnels.len() >= TUNNELS_PER_PEER_MAX {
             open.remove(&peer_tunnels[0]);
         }

@@ -20,7 +20,7 @@ use crate::role::Roles;
 use crate::ticket_book::{TICKET_USES_MAX, TICKETS_MAX, TicketBook, TicketError};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId, PublicKey, Wall};
+use orbweave_model::{Hash, Labels, NodeId, PublicKey, Wall};
 use signed::{Signed, TERMS_PREFIX, proof_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -116,6 +116,8 @@ pub struct TicketSummary {
     pub storing_nodes: Vec<NodeId>,
     /// The reason why no further node can join, if any.
     pub refusal: Option<TicketRefusal>,
+    /// The trusted labels of the nodes that join with the ticket.
+    pub labels: Labels,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -148,6 +150,8 @@ struct TicketTerms {
     /// The key that verifies a [`TicketProof`]. `None` for a ticket from a [`TicketBook`].
     #[n(4)]
     proof_key: Option<PublicKey>,
+    #[n(5)]
+    labels: Option<Labels>,
 }
 
 /// The persisted ledger. It is a map, whereas a [`TicketBook`] is an array.
@@ -166,6 +170,17 @@ impl TicketLedger {
         token: &[u8; 32],
         uses: u32,
         expires: Wall,
+    ) -> Result<(), TicketError> {
+        self.issue_with_labels(me, token, (uses, expires), Labels::default())
+    }
+
+    /// Like [`TicketLedger::issue`], for a ticket that fixes the trusted labels of its nodes.
+    pub fn issue_with_labels(
+        &mut self,
+        me: &Admitter<'_>,
+        token: &[u8; 32],
+        (uses, expires): (u32, Wall),
+        labels: Labels,
     ) -> Result<(), TicketError> {
         if uses == 0 || uses > TICKET_USES_MAX {
             return Err(TicketError::Uses { uses });
@@ -186,6 +201,7 @@ impl TicketLedger {
             expires,
             max_uses: uses,
             proof_key: Some(proof_key(token).public()),
+            labels: Some(labels).filter(|labels| !labels.is_empty()),
         };
         self.0.insert(id, Entry::new(me, terms));
         self.prune(me);
@@ -240,6 +256,7 @@ impl TicketLedger {
         let summarise = |entry: &Entry| {
             let TicketTerms { id, issuer, expires, max_uses: uses, .. } = entry.terms.value;
             TicketSummary {
+                labels: entry.terms.value.labels.clone().unwrap_or_default(),
                 id,
                 issuer,
                 expires,
@@ -284,7 +301,14 @@ impl TicketLedger {
                         .collect(),
                     ..Entry::new(
                         me,
-                        TicketTerms { id, issuer: me.node, expires, max_uses: uses, proof_key: None },
+                        TicketTerms {
+                            id,
+                            issuer: me.node,
+                            expires,
+                            max_uses: uses,
+                            proof_key: None,
+                            labels: None,
+                        },
                     )
                 };
                 book.entries().map(convert).collect()

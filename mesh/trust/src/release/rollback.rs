@@ -83,6 +83,12 @@ impl RollbackGuard {
         self.0.get(&(*publisher, name.to_owned())).copied()
     }
 
+    /// Returns the name of each entry.
+    #[doc(hidden)]
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(|(_, name)| name.as_str())
+    }
+
     /// Checks that `sequence` is not below the highest admitted one. An equal number is allowed, because a
     /// release can arrive by several routes.
     pub fn check(&self, publisher: &PublicKey, name: &str, sequence: u64) -> Result<(), RollbackError> {

@@ -1,5 +1,6 @@
 //! Integration tests of the crate's guarantees, grouped by subject.
 
+mod access;
 mod authority;
 mod certificate;
 mod fixture;

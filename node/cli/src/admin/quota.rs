@@ -69,6 +69,14 @@ async fn set_quota(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Resul
     let namespace = &args.namespace;
     submit_quota(client, dir, namespace, args.admission_key.as_deref(), bounds).await?;
     output::print(&format!("Set the quota of namespace {namespace}\n"))?;
+    let isolated =
+        crate::client::fetch_access(client).await?.map(|access| access.namespaces).unwrap_or_default();
+    if !isolated.is_empty()
+        && *namespace != Default::default()
+        && !isolated.iter().any(|of| of.name == namespace.as_str())
+    {
+        output::warn(&format!("{namespace} is not an isolated namespace: see `orbweave namespace ls`"));
+    }
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     let uncovered =
         quotas.iter().find(|quota| quota.namespace == *namespace).map_or(0, |quota| quota.uncovered);

@@ -1,25 +1,30 @@
 //! The `ticket` command, which creates, lists and removes join tickets.
 
+use crate::args::access::TicketCreateFlags;
 use crate::args::ticket::{TicketExtensionCommand, TicketRemoveArgs, TicketWithHosts};
 use crate::args::{TicketCommand, TicketCreateArgs};
 use crate::inspect::paths;
 use crate::output::{self, Format, TextColour, cell, format_table, sanitise_for_terminal};
 use orbweave_api::Client;
+use orbweave_api::access::LabelledTicketRequest;
 use orbweave_api::ticket::{
     TicketList, TicketRemoval, TicketRemovalRequest, TicketState, TicketView, UnreachedAdmitter,
 };
 use orbweave_api::types::{TicketRequest, TicketResponse};
 use orbweave_failure::Failure;
 use orbweave_input::address::is_private;
-use orbweave_model::Hash;
+use orbweave_model::{Hash, Labels};
 use orbweave_trust::Ticket;
 use std::net::SocketAddr;
 
 /// Creates a ticket. Only the ticket goes to standard output, so that it can be piped.
-pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure> {
+pub async fn run(client: &Client, command: TicketCommand, flags: TicketCreateFlags) -> Result<(), Failure> {
     let TicketCommand::Create(TicketCreateArgs { uses, ttl, output }) = command;
-    let request = TicketRequest { uses, ttl_ms: ttl.millis() };
-    let response: TicketResponse = client.post("/v1/tickets", &request).await?;
+    let (ttl_ms, labels) = (ttl.millis(), Labels::from_iter(flags.labels));
+    let response: TicketResponse = match labels.is_empty() {
+        true => client.post("/v1/tickets", &TicketRequest { uses, ttl_ms }).await?,
+        false => client.post("/v1/tickets/labelled", &LabelledTicketRequest { uses, ttl_ms, labels }).await?,
+    };
     // An older node cannot list tickets, and the ticket must be printed in any case.
     if let Ok(TicketList { unreached, .. }) = client.get("/v1/tickets").await
         && !unreached.is_empty()

@@ -12,8 +12,22 @@ use std::ffi::{OsStr, OsString};
 
 const VARIABLE_PREFIX: &str = "ORBWEAVE_";
 /// The variables that a node's commands read besides those of node flags, without the prefix.
-const OTHER_VARIABLES: [&str; 9] =
-    ["ADMIN", "DIR", "FOUND", "FOUNDER", "LOG", "NAME", "TICKET", "TICKET_FILE", "TOKEN"];
+const OTHER_VARIABLES: [&str; 14] = [
+    "ADDRESS",
+    "ADMIN",
+    "CONTEXT",
+    "CREDENTIALS",
+    "NAMESPACE",
+    "VIA",
+    "DIR",
+    "FOUND",
+    "FOUNDER",
+    "LOG",
+    "NAME",
+    "TICKET",
+    "TICKET_FILE",
+    "TOKEN",
+];
 
 /// Returns the name of a flag's variable.
 pub(super) fn variable_name(flag: &Arg) -> String {

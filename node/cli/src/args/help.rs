@@ -13,7 +13,8 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ("Inspect workloads", &["get", "ps", "top", "describe", "why", "logs", "events", "messages", "ui"]),
     ("Manage data", &["store", "voters", "provider", "secret"]),
     ("Manage nodes", &["nodes", "zones", "contacts", "route", "plugin", "cordon", "drain", "uncordon"]),
-    ("Control access", &["grant", "revoke", "quota"]),
+    ("Control access", &["namespace", "invite", "access", "policy", "audit", "grant", "revoke", "quota"]),
+    ("Work remotely", &["accept", "context"]),
     ("Troubleshoot", &["status", "doctor", "support-bundle"]),
     ("Set up editors and shells", &["schema", "completion", "man"]),
 ];

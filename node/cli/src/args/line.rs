@@ -5,6 +5,7 @@
 //! the API. Add a new subcommand to [`ExtensionCommand`] instead. To add flags to a released subcommand, register
 //! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
 
+use super::access::{self, RolloutExtensionCommand, TargetArgs};
 use super::contacts::{ContactsArgs, RouteArgs};
 use super::convert::ConvertArgs;
 use super::develop::{DevArgs, InspectArgs};
@@ -53,6 +54,24 @@ pub(crate) enum ExtensionCommand {
     Plugin(PluginCommand),
     /// Show the live request rate, errors, latency, CPU and memory of workloads and nodes
     Top(TopArgs),
+    /// Create and list isolated namespaces
+    #[command(subcommand)]
+    Namespace(access::NamespaceCommand),
+    /// Invite a person or a pipeline to work remotely
+    Invite(access::InviteArgs),
+    /// Accept an invitation with a new key, and save a context
+    Accept(access::AcceptArgs),
+    /// List, renew and withdraw the grants of invited users
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// Select the mesh and the key for remote work
+    #[command(subcommand)]
+    Context(access::ContextCommand),
+    /// Restrict what may run, with Rego policies
+    #[command(subcommand)]
+    Policy(access::PolicyCommand),
+    /// List who changed what and when
+    Audit(access::AuditArgs),
     /// Write the man pages to a directory
     Man {
         /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist
@@ -63,12 +82,19 @@ pub(crate) enum ExtensionCommand {
 
 /// Builds the clap definition used for parsing, help and completion.
 pub(crate) fn build_command() -> clap::Command {
-    let released = Cli::command()
+    let released = with_extension_flags::<TargetArgs>(Cli::command())
+        .mut_subcommand("rollout", |rollout| {
+            augment_preserving_description(rollout, RolloutExtensionCommand::augment_subcommands)
+        })
+        .mut_subcommand("secret", |secret| {
+            secret.mut_subcommand("set", with_extension_flags::<access::SecretSetFlags>)
+        })
         .mut_subcommand("up", node_flags::add_node_flags)
         .mut_subcommand("join", |join| ticket::add_ticket_sources(node_flags::add_node_flags(join)))
         .subcommand(start::command())
         .mut_subcommand("ticket", |ticket| {
             augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)
+                .mut_subcommand("create", with_extension_flags::<access::TicketCreateFlags>)
         })
         .mut_subcommand("job", |job| {
             augment_preserving_description(job, JobExtensionCommand::augment_subcommands)
@@ -101,6 +127,9 @@ fn augment_preserving_description(
 #[derive(Debug)]
 pub(crate) struct CommandLine {
     pub global: GlobalArgs,
+    pub target: TargetArgs,
+    /// Whether `--dir` or `--admin` is a flag, and `--context` is not.
+    pub names_local_node: bool,
     pub subcommand: ParsedSubcommand,
 }
 
@@ -115,6 +144,8 @@ pub(crate) enum ParsedSubcommand {
     Start(Box<StartArgs>, Box<NodeFlags>),
     Ticket(TicketExtensionCommand),
     Job(JobExtensionCommand),
+    /// A subcommand of `rollout` that the released enum lacks.
+    Rollout(RolloutExtensionCommand),
 }
 
 /// The flags that were added to a subcommand after its public argument struct was released.
@@ -164,11 +195,20 @@ impl CommandLine {
             {
                 ParsedSubcommand::Job(JobExtensionCommand::from_arg_matches(subcommand_matches)?)
             }
+            "rollout"
+                if subcommand_matches
+                    .subcommand_name()
+                    .is_some_and(RolloutExtensionCommand::has_subcommand) =>
+            {
+                ParsedSubcommand::Rollout(RolloutExtensionCommand::from_arg_matches(subcommand_matches)?)
+            }
             _ if ExtensionCommand::has_subcommand(name) => {
                 ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?)
             }
             _ => released(Command::from_arg_matches(matches)?, NodeFlags::default()),
         };
-        Ok(Self { global, subcommand })
+        let is_flag = |id| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+        let names_local_node = (is_flag("dir") || is_flag("admin")) && !is_flag("context");
+        Ok(Self { global, target: TargetArgs::from_arg_matches(matches)?, names_local_node, subcommand })
     }
 }

@@ -5,7 +5,7 @@ use crate::args::{GetArgs, ListArgs, PsArgs};
 use crate::client::naming::{
     fetch_application_workloads, find_workload, is_in_application, workload_not_found_error,
 };
-use crate::client::workloads::fetch_spec;
+use crate::client::workloads::fetch_spec_if_allowed;
 use crate::output::{
     self, Format, TextColour, cell, format_table, hints, name_or_fallback, node_state_colour, phase_colour,
     sanitise_for_terminal,
@@ -174,7 +174,7 @@ pub async fn list_workloads(client: &Client, args: GetArgs) -> Result<(), Failur
 /// failed.
 async fn print_rollback_notes(client: &Client, workloads: &[WorkloadView]) -> Result<(), Failure> {
     for workload in workloads.iter().filter(|workload| workload.rolled_back_to.is_some()) {
-        let (name, spec) = (&workload.name, fetch_spec(client, &workload.name).await?);
+        let (name, spec) = (&workload.name, fetch_spec_if_allowed(client, &workload.name).await?);
         if let Some(runs) = spec.and_then(|spec| describe_rollback(workload, &spec)) {
             let why = format!("see `orbweave events {name}` for the reason");
             output::note(&hints::with_dir_flag(&format!("{name} runs {runs}; {why}")));
@@ -186,6 +186,7 @@ async fn print_rollback_notes(client: &Client, workloads: &[WorkloadView]) -> Re
 fn format_workload_table(listed: &[WorkloadRow<'_>]) -> String {
     let now = output::now_ms();
     let has_data = listed.iter().any(|listed| !listed.data.is_empty());
+    let has_namespaces = listed.iter().any(|listed| listed.workload.namespace != Default::default());
     let rows = listed.iter().map(|&WorkloadRow { workload: w, ref data, stopped, degraded }| {
         let (running, paint) = match w {
             _ if w.deleted => ("deleted".to_owned(), TextColour::Dim),
@@ -211,10 +212,12 @@ fn format_workload_table(listed: &[WorkloadRow<'_>]) -> String {
                 None => cell("-", None),
             }
         }));
+        row.extend(has_namespaces.then(|| cell(w.namespace.as_str(), None)));
         row
     });
     let mut header = vec!["NAME", "RUNNING", "VERSION", "GENERATION", "ROUTE", "COMPONENT", "CHANGED"];
     header.extend(has_data.then_some("DATA"));
+    header.extend(has_namespaces.then_some("NAMESPACE"));
     format_table(&header, rows.collect())
 }
 

@@ -18,7 +18,18 @@ struct DashboardUrlOutput {
 /// Starts the node's dashboard, prints its address, and opens it if there is a desktop.
 pub async fn run(client: &Client, forwarded: Option<SocketAddr>, args: UiArgs) -> Result<(), Failure> {
     let request = DashboardRequest { may_change: args.may_change };
-    let opened: DashboardResponse = client.post("/v1/dashboard", &request).await?;
+    if !client.is_remote() {
+        return show(client.post("/v1/dashboard", &request).await?, forwarded, &args);
+    }
+    client.get_bytes("/v1/access").await?;
+    let (opened, serving) =
+        orbweave_host::serve_remote_dashboard(client.clone(), args.may_change).await.map_err(Failure::new)?;
+    show(opened, None, &args)?;
+    crate::output::note("The dashboard is available until you stop this command");
+    serving.await.map_err(Failure::new)
+}
+
+fn show(opened: DashboardResponse, forwarded: Option<SocketAddr>, args: &UiArgs) -> Result<(), Failure> {
     // A port forwarded from another machine may have a different local number.
     let page = format!("http://{}/", forwarded.unwrap_or(opened.address));
     // Browsers do not send the URL fragment to the server.

@@ -9,6 +9,7 @@ use super::{
     ensure_job_succeeded, fetch_job, fetch_job_ticket, files, find_job, json, require_coordinator_quorum,
     submit_job_ticket, wait_and_print_job_result, wait_until_finished,
 };
+use crate::args::qualify::qualify;
 use crate::args::{JobRunArgs, JobRunFlags};
 use crate::client::upload_blob;
 use crate::output::{self, Format};
@@ -26,6 +27,7 @@ use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::component::unmet::{self, Role};
 use orbweave_input::component::{Component, fit};
 use orbweave_input::manifest::jobs::Job;
+use orbweave_model::isolation::{DEFAULT, ISOLATION_LABEL, JOB_PREFIX, SEPARATOR};
 use orbweave_model::uses::{EXTENSIONS_LABEL, input_folder_labels};
 use orbweave_model::{Resources, Wall, WorkloadName, limit};
 use orbweave_trust::SecretKey;
@@ -112,7 +114,8 @@ pub async fn run(
         };
     }
     let path = args.file.unwrap_or_default();
-    let (jobs, output_dirs, base_dir) = manifests::read_jobs_and_output_dirs(&path, args.expand_env)?;
+    let (mut jobs, output_dirs, base_dir) = manifests::read_jobs_and_output_dirs(&path, args.expand_env)?;
+    client.namespace().map_or(Ok(()), |namespace| qualify(namespace, &mut jobs.metadata.name))?;
     if save_to.is_some() && output_dirs.is_empty() {
         return Err(no_files_error("add `outputDir: /out` to a job of the manifest"));
     }
@@ -127,9 +130,9 @@ pub async fn run(
     let jobs: Vec<(WorkloadName, Job)> =
         jobs.into_iter().map(|(name, job)| (name, job.within(&base_dir))).collect();
     let (mut programs, mut packed) = (BTreeMap::new(), Vec::new());
-    for (_, job) in &jobs {
+    for (name, job) in &jobs {
         let program = submitter.load_job_component(job, programs.get(&job.component)).await?;
-        crate::workload::secret::check(client, &job.uses).await?;
+        crate::workload::secret::check(client, name, &job.uses).await?;
         packed.push(program.clone().with_files(&job.uses.files, &base_dir)?);
         programs.insert(job.component.clone(), program);
     }
@@ -219,7 +222,9 @@ impl JobSubmitter<'_> {
             Some(program) => program,
             None => self.load_job_component(job, None).await?,
         };
-        let name = name.map_or_else(|| generate_job_name(&job_name_prefix(&program.name)), Ok)?;
+        let namespace = self.client.namespace().map(|name| name.as_str()).filter(|name| *name != DEFAULT);
+        let name =
+            name.map_or_else(|| generate_job_name(&job_name_prefix_in(namespace, &program.name)), Ok)?;
         let described = self.describe(&name, has_explicit_name, job, &program, output_dir).await?;
         self.send(name, has_explicit_name, described).await
     }
@@ -233,9 +238,15 @@ impl JobSubmitter<'_> {
         program: &Component,
         output_dir: Option<&str>,
     ) -> Result<(JobSpec, JobOptions), Failure> {
-        let (client, status, component) = (self.client, &self.node_status, job_name_prefix(&program.name));
-        let source = match &job.from {
-            Some(from) => Some(self.resolve_source_job(from).await?),
+        let (client, status) = (self.client, &self.node_status);
+        let namespace = crate::client::isolated_namespace_of(client, name.as_str()).await?;
+        let component = job_name_prefix_in(namespace, &program.name);
+        let source = match job.from.clone() {
+            Some(mut from) => {
+                orbweave_model::isolation::qualify(namespace.unwrap_or(DEFAULT), &mut from)
+                    .map_err(Failure::new)?;
+                Some(self.resolve_source_job(&from).await?)
+            }
             None => None,
         };
         let (tasks, UploadedInputs { batch_size, batch_inputs: inputs }) = match &source {
@@ -249,7 +260,7 @@ impl JobSubmitter<'_> {
         let (validity, mesh) = (signing::DEPLOY_RELEASE_VALIDITY, Some(status.mesh));
         // No workload can have this name. Otherwise, a workload deployed later could count as a newer release
         // of the component and stop the job.
-        let signed_as = format!("job/{component}");
+        let signed_as = format!("{JOB_PREFIX}{component}");
         let signed = signing::sign_release(
             &self.publisher_key,
             &program.bytes,
@@ -268,6 +279,9 @@ impl JobSubmitter<'_> {
         }
         if output_dir.is_some() {
             requires.and(EXTENSIONS_LABEL).map_err(fit::too_many_conditions)?;
+        }
+        if namespace.is_some() {
+            requires.and(ISOLATION_LABEL).map_err(fit::too_many_conditions)?;
         }
         let spec = JobSpec {
             release: signed.into(),
@@ -298,6 +312,7 @@ impl JobSubmitter<'_> {
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
         options.uses.iter_mut().for_each(|uses| uses.output_dir = output_dir.map(str::to_owned));
+        options.uses.iter_mut().for_each(|uses| uses.qualify_secrets(namespace.unwrap_or(DEFAULT)));
         options.expected_task_ms = self.flags.expect_time.map(|time| time.millis());
         options.expected_output_bytes = self.flags.expect_output;
         options.input_folder.clone_from(&self.flags.input_folder);
@@ -405,6 +420,15 @@ fn job_name_prefix(component: &str) -> String {
     let name = name.trim_matches('-');
     let name: String = name.chars().take(limit::NAME_BYTES_MAX - JOB_NAME_SUFFIX_DIGITS - 1).collect();
     if name.parse::<WorkloadName>().is_ok() { name } else { "job".to_owned() }
+}
+
+fn job_name_prefix_in(namespace: Option<&str>, component: &str) -> String {
+    let prefix = job_name_prefix(component);
+    let Some(namespace) = namespace else { return prefix };
+    format!("{namespace}{SEPARATOR}{prefix}")
+        .chars()
+        .take(limit::NAME_BYTES_MAX - JOB_NAME_SUFFIX_DIGITS - 1)
+        .collect()
 }
 
 fn generate_job_name(component: &str) -> Result<WorkloadName, Failure> {

@@ -27,7 +27,7 @@ const SNI_CERTIFICATES_MAX: usize = 256;
 /// Maximum number of plugins on a node. Each call to one uses a file descriptor.
 const NODE_PLUGINS_MAX: usize = 16;
 /// Maximum number of labels that a node adds to advertise its features.
-const FEATURE_LABELS_MAX: usize = 5;
+const FEATURE_LABELS_MAX: usize = 6;
 /// Default value of `--port`, the first of the node's four consecutive ports.
 const DEFAULT_PORT: u16 = 8080;
 /// Default for the maximum number of replicas on a node.
@@ -39,6 +39,14 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
     if labels.len() > limit::LABELS_MAX {
         let (given, max) = (labels.len(), limit::LABELS_MAX);
         return Err(Failure::new(format!("too many labels: {given}, the limit is {max}")));
+    }
+    if let Some(label) =
+        labels.iter().find(|label| label.key.starts_with(orbweave_model::TRUSTED_LABEL_PREFIX))
+    {
+        let label = format!("{}={}", label.key, label.value);
+        return Err(Failure::new(format!("a node cannot give itself the trusted label {label}")).fix(
+            format!("remove the label, and join with a ticket from `orbweave ticket create --label {label}`"),
+        ));
     }
     let denied = settings.denies.as_ref().map_or(0, Vec::len);
     if denied > DENIES_MAX {

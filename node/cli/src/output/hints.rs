@@ -5,10 +5,14 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 static DIR_FLAG_VALUE: OnceLock<String> = OnceLock::new();
+static CONTEXT_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
 /// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
 /// `--dir` flag is added to it.
-const COMMANDS_NEEDING_DIR_FLAG: [&str; 25] = [
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 28] = [
+    "access",
+    "namespace",
+    "policy",
     "secret",
     "init",
     "up",
@@ -45,10 +49,23 @@ pub fn set_dir_flag_value(dir: &Path) {
 
 /// Returns `text` with the recorded `--dir` flag, if any, added to the `orbweave` commands in it.
 pub fn with_dir_flag(text: &str) -> String {
-    DIR_FLAG_VALUE.get().map_or_else(|| text.to_owned(), |dir| insert_dir_flag(text, dir))
+    match (DIR_FLAG_VALUE.get(), CONTEXT_FLAG_VALUE.get()) {
+        (Some(dir), _) => insert_dir_flag(text, dir),
+        (None, Some(context)) => insert_flag(text, &format!("--context {context} ")),
+        (None, None) => text.to_owned(),
+    }
+}
+
+/// Sets the value of `--context`, which takes the place of `--dir`.
+pub fn set_context_flag_value(context: &str) {
+    let _ = CONTEXT_FLAG_VALUE.set(context.to_owned());
 }
 
 fn insert_dir_flag(text: &str, dir: &str) -> String {
+    insert_flag(text, &format!("--dir {dir} "))
+}
+
+fn insert_flag(text: &str, flag: &str) -> String {
     const PROGRAM_PREFIX: &str = "orbweave ";
     // A command to be run on another machine uses a different directory.
     if text.starts_with("on ") {
@@ -61,7 +78,7 @@ fn insert_dir_flag(text: &str, dir: &str) -> String {
         let is_remote = part.split_once('`').is_some_and(|(_, rest)| rest.starts_with(" there"));
         out.push_str(PROGRAM_PREFIX);
         if COMMANDS_NEEDING_DIR_FLAG.contains(&command) && !is_remote {
-            out.push_str(&format!("--dir {dir} "));
+            out.push_str(flag);
         }
         out.push_str(part);
     }

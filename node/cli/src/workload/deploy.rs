@@ -4,6 +4,7 @@ mod delete;
 pub(crate) mod parts;
 pub(crate) mod references;
 mod releases;
+pub(crate) mod review;
 pub mod shared;
 
 pub use delete::delete;
@@ -117,7 +118,7 @@ pub struct Source {
 /// If an application's manifest names an existing standalone workload, that workload becomes part of the
 /// application.
 pub async fn prepare_manifest(client: &Client, dir: &StateDir, args: &SourceArgs) -> Result<Source, Failure> {
-    let files = manifests::read_workloads(&args.file, args.expand_env)?;
+    let files = manifests::read_workloads(client, &args.file, args.expand_env).await?;
     let application = files.first().and_then(|file| file.application.clone());
     if application.is_some() && args.release.is_some() {
         return Err(Failure::new(
@@ -274,7 +275,7 @@ async fn prepare_workload(
     }
     let mut options = file.workload_options();
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
-    secret::check(client, &file.manifest.spec.uses).await?;
+    secret::check(client, name, &file.manifest.spec.uses).await?;
     provider::preserve_provider_overrides(name, &current_options, &mut options)?;
     options.stores = voters::choose_store_voters(client, name, &spec, (&current_options, &options)).await?;
     Ok(PreparedWorkload {
@@ -315,6 +316,9 @@ pub async fn run_adjusted(
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let mut source = prepare_manifest(client, dir, &args.source).await?;
     source.workloads.iter_mut().for_each(adjust);
+    for prepared in &source.workloads {
+        review::find_refusal(client, prepared).await?.map_or(Ok(()), |refusal| Err(Failure::new(refusal)))?;
+    }
     let owners = shared::prepare_shared_stores(client, &source.workloads, &source.dropped).await?;
     // Upload all components before any workload of an application changes.
     for prepared in &source.workloads {

@@ -1,16 +1,37 @@
 //! Reads manifests for commands. Variables come from the process environment, and warnings go to standard
 //! error.
 
+use crate::client::is_isolated;
 use crate::output;
+use orbweave_api::Client;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::jobs::{Jobs, OutputDirs};
 use orbweave_input::manifest::{self, Environment, ManifestError, ManifestFile};
 use std::path::{Path, PathBuf};
 
 /// Reads the workloads of a manifest.
-pub fn read_workloads(path: &Path, expand_env: bool) -> Result<Vec<ManifestFile>, Failure> {
-    let (files, warnings) = ManifestFile::read_with(path, env_var_lookup(expand_env))?;
+pub async fn read_workloads(
+    client: &Client,
+    path: &Path,
+    expand_env: bool,
+) -> Result<Vec<ManifestFile>, Failure> {
+    let (mut files, warnings) =
+        ManifestFile::read_in_namespace(path, env_var_lookup(expand_env), client.namespace())?;
     print_warnings(&warnings);
+    let stated = files.first().map(|file| file.manifest.metadata.namespace.clone()).unwrap_or_default();
+    let is_isolated = is_isolated(client, stated.as_str()).await?;
+    let owner = if is_isolated { stated.clone() } else { Default::default() };
+    if let Some(selected) = client.namespace().filter(|selected| **selected != owner) {
+        return Err(Failure::new(format!(
+            "{} states the namespace {stated}, but {selected} is selected",
+            path.display()
+        ))
+        .fix(format!("remove `metadata.namespace`, or pass -n {owner}")));
+    }
+    for file in files.iter_mut().filter(|_| is_isolated) {
+        file.isolate()
+            .map_err(|error| Failure::new(error).fix("shorten the name, which includes its namespace"))?;
+    }
     Ok(files)
 }
 

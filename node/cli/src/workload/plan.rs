@@ -84,6 +84,16 @@ async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Resu
     let mut plans = Vec::new();
     for prepared in &workloads {
         let mut plan = fetch_plan(client, prepared.name(), &prepared.spec).await?;
+        if let Some(refusal) = super::deploy::review::find_refusal(client, prepared).await? {
+            plan = Plan {
+                changes: true,
+                fits: false,
+                refused: Some(refusal),
+                slots: Vec::new(),
+                unsought: 0,
+                ..plan
+            };
+        }
         // Changes that affect no slot, such as a new route, also count.
         plan.changes |= !prepared.is_unchanged();
         let running_spec = prepared

@@ -1,11 +1,15 @@
 //! `secret`: manages confidential values. A node receives a secret only if the node is eligible to run a
 //! workload whose manifest names that secret.
 
+use crate::args::access::SecretSetFlags;
+use crate::args::line::ExtensionFlags;
 use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
+use crate::client::isolated_namespace_of;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use http::StatusCode;
 use orbweave_api::secret::{SecretCopies, SecretView, SetSecret};
+use orbweave_api::types::NodeView;
 use orbweave_api::types::Status;
 use orbweave_api::{Client, ClientError};
 use orbweave_core::secrets::{SALT_BYTES, Secret, VALUE_BYTES_MAX};
@@ -13,8 +17,9 @@ use orbweave_dir::{StateDir, random_bytes};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::{self, NO_SECRET_NAME, Uses};
 use orbweave_input::words;
+use orbweave_model::isolation::{DEFAULT, full_name};
 use orbweave_model::uses::is_plain_name;
-use orbweave_model::{Hash, Hlc, PublicKey, Wall, WorkloadName, wire};
+use orbweave_model::{Hash, Hlc, PublicKey, Selector, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use serde::Serialize;
@@ -39,21 +44,32 @@ struct SecretRow {
     nodes: Vec<String>,
     /// The key whose revocation causes this secret to be withheld from workloads, if any.
     revoked: Option<PublicKey>,
+    #[serde(skip_serializing_if = "Selector::is_empty")]
+    requires: Selector,
 }
 
 /// Runs a `secret` subcommand.
-pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
+pub async fn run(
+    client: &Client,
+    dir: &StateDir,
+    command: SecretCommand,
+    flags: &ExtensionFlags,
+) -> Result<(), Failure> {
     match command {
-        SecretCommand::Set(args) => set_secret(client, dir, args).await,
+        // A full name may belong to another namespace than the selected one.
+        SecretCommand::Set(args) => set_secret(&client.in_namespace(None), dir, args, flags.parse()?).await,
         SecretCommand::Ls(output) => list_secrets(client, output.format).await,
         SecretCommand::Rm(args) => remove_secret(client, dir, args).await,
     }
 }
 
 /// Fails if a manifest names a secret that is not set.
-pub async fn check(client: &Client, uses: &Uses) -> Result<(), Failure> {
+pub async fn check(client: &Client, user: &WorkloadName, uses: &Uses) -> Result<(), Failure> {
     for name in uses.secrets.keys() {
-        if !is_secret_set(client, name).await? {
+        let own = isolated_namespace_of(client, user.as_str()).await?;
+        let name = &full_name(own.unwrap_or(DEFAULT), name);
+        // The secrets of other namespaces are not listed.
+        if isolated_namespace_of(client, name).await? == own && !is_secret_set(client, name).await? {
             return Err(Failure::new(format!(
                 "the secret {name} is not set, but the manifest lists it in `uses.secrets`"
             ))
@@ -68,7 +84,12 @@ pub async fn is_secret_set(client: &Client, name: &str) -> Result<bool, Failure>
     Ok(find_secret(client, name).await?.is_some_and(|secret| !secret.deleted))
 }
 
-async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(), Failure> {
+async fn set_secret(
+    client: &Client,
+    dir: &StateDir,
+    args: SecretSetArgs,
+    flags: SecretSetFlags,
+) -> Result<(), Failure> {
     let name = &args.name;
     if !is_plain_name(name) {
         return Err(Failure::new(NO_SECRET_NAME));
@@ -85,13 +106,24 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
     }
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let before = find_secret(client, name).await?;
+    let requires = match (flags.requires, &before) {
+        (None, Some(_)) => fetch_secret_copy_counts(client)
+            .await?
+            .into_iter()
+            .find(|of| of.name == *name)
+            .map(|of| of.requires),
+        (given, _) => given,
+    };
+    let requires = requires.unwrap_or_default();
+    check_receiving_node(client, &requires).await?;
     let from = args.file.as_ref().map_or("the value".into(), |path| path.to_string_lossy());
     let bytes = read_secret_value(name, args.file.as_deref())
         .map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
     let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
     let salted = [&salt, decode_secret_value(&bytes)?.as_bytes()].concat();
     let record =
-        sign_secret_record(client, &operator, name, before.as_ref(), Some(Hash::of(&salted))).await?;
+        sign_secret_record(client, &operator, name, before.as_ref(), Some((Hash::of(&salted), requires)))
+            .await?;
     client.post_bytes(SECRETS_API_PATH, wire::encode(&SetSecret { record, salted }).into()).await?;
     let users = before.as_ref().map(format_dependent_workloads).filter(|users| !users.is_empty());
     let users = users.map(|users| format!("; it reaches {users} without a restart")).unwrap_or_default();
@@ -112,6 +144,24 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
         _ => {}
     }
     Ok(())
+}
+
+/// The node that receives a value keeps it, so it must meet the conditions too.
+async fn check_receiving_node(client: &Client, requires: &Selector) -> Result<(), Failure> {
+    if requires.is_empty() {
+        return Ok(());
+    }
+    // An earlier version lacks this route, and would ignore the conditions.
+    client.get_bytes("/v1/access").await?;
+    let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
+    let Some(node) = nodes.iter().find(|node| node.this && !requires.matches(&node.labels)) else {
+        return Ok(());
+    };
+    Err(Failure::new(format!(
+        "the node {} may not receive this secret, which requires {requires}",
+        node.name
+    ))
+    .fix("run the command on a node with these labels, or select one with a context and --via NODE"))
 }
 
 fn format_copy_count(copies: u32) -> String {
@@ -191,6 +241,7 @@ async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
             copies_wanted: copies.map(|copies| copies.wanted),
             nodes: copies.map(|copies| copies.nodes.clone()).unwrap_or_default(),
             revoked,
+            requires: copies.map(|copies| copies.requires.clone()).unwrap_or_default(),
             secret: SecretView { deleted: false, ..secret },
         });
     }
@@ -240,11 +291,13 @@ async fn sign_secret_record(
     operator: &SecretKey,
     name: &str,
     before: Option<&SecretView>,
-    hash: Option<Hash>,
+    value: Option<(Hash, Selector)>,
 ) -> Result<Vec<u8>, Failure> {
     let status: Status = client.get("/v1/status").await?;
     let zone = status.settings.map(|settings| settings.zone).unwrap_or_default();
+    let (hash, requires) = value.unzip();
     let body = Secret { version: next_version(before), hash, origin: status.node, zone }.encode();
+    let body = Secret::restrict_holders(body, requires.unwrap_or_default());
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let wall = Wall(output::now_ms().max(before.map_or(0, |secret| secret.changed_ms + 1)));
     Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, Hlc { wall, count: 0 }, body))

@@ -92,6 +92,13 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
             fields.insert(format!("spec.uses.{name}"), format_destinations(destinations).join(", "));
         }
     }
+    for permission in &uses.permissions {
+        let field = format!("spec.allow.{}.{}", permission.field, permission.resource);
+        let callers =
+            fields.entry(field.trim_end_matches('.').to_owned()).and_modify(|callers| *callers += ", ");
+        *callers.or_default() += &permission.caller;
+    }
+    fields.extend(uses.is_route_internal.map(|value| ("spec.route.internal".to_owned(), value.to_string())));
     let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
     fields.extend(
         stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), format_store_provider(used))),

@@ -4,6 +4,7 @@
 
 mod claims;
 mod cordons;
+mod permissions;
 mod quotas;
 mod revoked;
 mod topics;
@@ -16,6 +17,7 @@ pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 use crate::claim::Claim;
 use crate::cordon::Cordon;
 use crate::quota::Quota;
+use orbweave_model::isolation::Isolation;
 use orbweave_model::{Mono, Namespace, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::contract::Contract;
 use orbweave_state::record::Record;
@@ -55,6 +57,7 @@ pub(crate) struct Catalogue {
     initial_sync: InitialSync,
     /// The quota of each namespace, with the time of its record.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
+    isolation: Arc<Isolation>,
     changes: CatalogueChanges,
 }
 
@@ -106,6 +109,7 @@ impl Catalogue {
             records_of_revoked_authors: BTreeMap::new(),
             initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
+            isolation: Arc::default(),
             changes: CatalogueChanges::default(),
         }
     }

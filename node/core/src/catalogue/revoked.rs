@@ -8,12 +8,13 @@
 
 use super::Catalogue;
 use crate::context::Context;
+use crate::protocol::scope::is_author_trusted;
 use crate::workload::{Rollout, WorkloadSpec};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, PublicKey, Wall, WorkloadName, limit, wire};
 use orbweave_state::record::Record;
-use orbweave_trust::{Authority, Release, Roles, Strict};
+use orbweave_trust::{Authority, Release, Strict};
 
 /// Maximum generation number reported for a workload whose record was signed by a revoked key. The cap
 /// prevents that key from exhausting the generation numbers.
@@ -112,7 +113,7 @@ impl Catalogue {
         authority: &Authority,
         revoked_at: impl Fn() -> Wall,
     ) {
-        let is_lost = |record: &Record| !authority.was_entrusted(&record.id().author, Roles::OPERATE);
+        let is_lost = |record: &Record| !is_author_trusted(authority, record);
         let mut lost =
             self.desired_workloads.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
         if lost.peek().is_none() {

@@ -14,9 +14,15 @@ impl Catalogue {
     }
 
     /// Returns the workloads that subscribe to a topic.
-    pub fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
-        let subscribes = |name: &&WorkloadName| self.topics_of(name).is_some_and(|t| t.subscribes_to(topic));
+    pub fn subscribers(&self, publisher: &WorkloadName, topic: &Topic) -> Vec<WorkloadName> {
+        let subscribes = |name: &&WorkloadName| self.receives(name, publisher, topic);
         self.subscribing_workloads.iter().filter(subscribes).cloned().collect()
+    }
+
+    /// Returns whether a workload subscribes to a publisher's topic, and both may use that topic.
+    pub fn receives(&self, subscriber: &WorkloadName, publisher: &WorkloadName, topic: &Topic) -> bool {
+        self.topics_of(subscriber)
+            .is_some_and(|topics| topics.receives(&self.isolation, subscriber, publisher, topic))
     }
 
     /// Updates a workload's entry in the set of subscribing workloads.

@@ -9,6 +9,7 @@ use crate::io::Output;
 use crate::messaging::Topics;
 use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::register::StoreVoters;
+use crate::protocol::scope::is_author_trusted;
 use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
 use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, Wall, WorkloadName};
@@ -18,7 +19,7 @@ use orbweave_scheduler::lots;
 use orbweave_scheduler::quota::Covered;
 use orbweave_scheduler::rivals::Reconcile;
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::{Release, ReleaseError, Roles, RollbackGuard};
+use orbweave_trust::{Release, ReleaseError, RollbackGuard};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -176,7 +177,7 @@ impl Catalogue {
         let valid = view
             .record_store
             .rivals(RecordKind::WORKLOAD, name.as_str())
-            .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::OPERATE))
+            .filter(|r| is_author_trusted(view.authority, r))
             .filter_map(|r| Some((WorkloadRecordBody::from_record(r).ok()?, r)))
             .max_by_key(|(body, r)| (body.spec.generation, r.hlc(), r.id().author));
         let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, *record));
@@ -200,6 +201,7 @@ impl Catalogue {
             self.index_placement_rules(name, None);
             self.index_partition_contract(name, None);
             self.index_subscriptions(name);
+            self.index_permissions(name);
             self.changes.may_have_unused_components = true;
             return;
         };
@@ -290,6 +292,7 @@ impl Catalogue {
         self.changes.may_have_unused_components |=
             self.desired_workloads.insert(name.clone(), desired).is_some();
         self.index_subscriptions(name);
+        self.index_permissions(name);
         self.changes.changed_workloads.insert(name.clone());
         self.update_quota_coverage_if_limited(ctx, view, &new_namespace);
         namespace

@@ -1,10 +1,9 @@
 //! Utilities shared by several subsystems.
 
-mod cbor;
 mod quorum;
 
-pub(crate) use cbor::concat_cbor_maps;
 pub(crate) use orbweave_model::Backoff;
+pub(crate) use orbweave_model::wire::concat_cbor_maps;
 pub(crate) use quorum::Quorum;
 
 use std::time::Duration;

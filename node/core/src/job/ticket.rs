@@ -5,9 +5,10 @@ use crate::job::outcome::Receipt;
 use crate::job::source::Source;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
+use orbweave_model::isolation::{Denial, Isolation, JOB_PREFIX};
 use orbweave_model::uses::Uses;
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId, PublicKey, Resources, Selector, Wall, limit};
+use orbweave_model::{Hash, NodeId, PublicKey, Resources, Selector, Wall, WorkloadName, limit};
 use orbweave_state::record::Record;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +120,14 @@ pub struct JobOptions {
 }
 
 impl JobOptions {
+    /// Checks that a job may use all the resources that it names.
+    pub(crate) fn check_permissions(&self, isolation: &Isolation, name: &WorkloadName) -> Result<(), Denial> {
+        let job = format!("{JOB_PREFIX}{name}");
+        let folder = self.input_folder.as_ref().and_then(|folder| folder.split('/').next());
+        folder.iter().try_for_each(|folder| isolation.check_folder(&job, folder))?;
+        isolation.restrict(&job, &mut self.uses.clone().unwrap_or_default())
+    }
+
     /// Decodes the options from a ticket and checks their limits.
     pub fn of(record: &Record) -> Result<Self, WireError> {
         let what = "the options of a job";

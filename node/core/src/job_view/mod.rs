@@ -13,6 +13,7 @@ use crate::cordon::Service;
 use crate::node_info::NodeInfo;
 use crate::protocol::assignment::AssignmentMessage;
 use crate::standing::Standing;
+use orbweave_model::isolation::Isolation;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall};
 use orbweave_state::membership::MemberState;
 use orbweave_trust::{Authority, RollbackGuard};
@@ -26,6 +27,7 @@ pub(crate) const JOB_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 /// A read-only view of the node's other subsystems, as needed by jobs.
 pub(crate) struct JobsView<'a> {
     pub authority: &'a Authority,
+    pub isolation: &'a Isolation,
     pub rollback_guard: &'a RollbackGuard,
     /// This node's own labels.
     pub labels: &'a Labels,

@@ -2,16 +2,19 @@
 
 use crate::context::Context;
 use crate::job::source::exceeds_input_limit;
+use crate::job::ticket::JobOptions;
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
 use crate::job_view::JOB_RETENTION;
 use crate::job_view::JobsView;
 use crate::protocol::assignment::{BatchOrder, BatchRef};
 use crate::protocol::calendar::Calendar;
 use crate::protocol::job_schedule::{Tick, open_ticket};
+use crate::protocol::scope::{self, ScopeCheck, ScopeError};
+use orbweave_model::isolation::Denial;
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
 use orbweave_state::record::{Record, RecordError, RecordKind};
-use orbweave_trust::{Release, ReleaseError, Roles};
+use orbweave_trust::{Release, ReleaseError};
 use std::sync::Arc;
 
 /// A job's name, its ticket, and the ticket's specification.
@@ -50,6 +53,10 @@ pub(crate) enum TicketError {
     #[error("the job has expired: its deadline and retention time have passed")]
     JobExpired,
     #[error(transparent)]
+    Scope(#[from] ScopeError),
+    #[error(transparent)]
+    Denied(#[from] Box<Denial>),
+    #[error(transparent)]
     InvalidRecord(#[from] RecordError),
     #[error(transparent)]
     InvalidName(#[from] IdError),
@@ -64,9 +71,11 @@ impl JobsView<'_> {
     /// also checks that its time is a tick of that schedule, and has come.
     pub fn verify_ticket(&self, ctx: &Context, bytes: &[u8]) -> Result<ParsedTicket, TicketError> {
         let examined = self.parse_ticket_without_authorization(ctx, bytes)?;
-        if !self.authority.was_entrusted(&examined.1.id().author, Roles::OPERATE) {
-            return Err(TicketError::NotAnOperator);
+        if !scope::is_author_trusted(self.authority, &examined.1) {
+            let error = scope::missing_grant_error(self.authority, &examined.1);
+            return Err(error.map_or(TicketError::NotAnOperator, Into::into));
         }
+        ScopeCheck { authority: self.authority, signatures: &*ctx.signature_verifier }.record(&examined.1)?;
         if let Some(tick) = Tick::open(bytes, ctx.mesh, &*ctx.signature_verifier) {
             let plan = tick.schedule.plan.as_ref();
             let calendar = plan.and_then(|plan| Calendar::new(&plan.cron, &plan.time_zone).ok());
@@ -75,7 +84,7 @@ impl JobsView<'_> {
                 return Err(TicketError::NotDue);
             }
             // Any member can derive a tick's ticket, so the schedule must not outlast its author's delegation.
-            let is_authorized_at = |time| self.authority.may(&examined.1.id().author, Roles::OPERATE, time);
+            let is_authorized_at = |time| scope::may_submit(self.authority, &examined.1, time);
             if !is_authorized_at(tick.time) && !is_authorized_at(ctx.wall_time()) {
                 return Err(TicketError::DelegationExpired);
             }
@@ -121,7 +130,8 @@ impl JobsView<'_> {
 
     /// Parses the order for a batch on scheduled links, and verifies its ticket and release.
     pub fn verify_order(&self, ctx: &Context, order: &BatchOrder) -> Result<ParsedOrder, TicketError> {
-        let (_, _, spec) = self.verify_ticket(ctx, &order.ticket)?;
+        let (name, ticket, spec) = self.verify_ticket(ctx, &order.ticket)?;
+        self.check_resources(&name, &JobOptions::of(&ticket)?)?;
         Release::verify_for_resume(
             &spec.release,
             self.authority,
@@ -146,8 +156,16 @@ impl JobsView<'_> {
 
     /// Checks that a ticket's author is currently authorized to submit jobs.
     pub fn authorize_submission(&self, ctx: &Context, ticket: &Record) -> Result<(), TicketError> {
-        let may = self.authority.may(&ticket.id().author, Roles::OPERATE, ctx.wall_time());
-        if may { Ok(()) } else { Err(TicketError::DelegationExpired) }
+        if scope::may_submit(self.authority, ticket, ctx.wall_time()) {
+            return Ok(());
+        }
+        Err(scope::missing_grant_error(self.authority, ticket)
+            .map_or(TicketError::DelegationExpired, Into::into))
+    }
+
+    /// Checks that a job may use all the resources that it names.
+    pub fn check_resources(&self, name: &WorkloadName, options: &JobOptions) -> Result<(), TicketError> {
+        Ok(options.check_permissions(self.isolation, name).map_err(Box::new)?)
     }
 
     /// Checks that this node may start to coordinate a job, and returns the job's verified release.

@@ -162,14 +162,12 @@ impl Messages {
 impl MessagingView<'_> {
     /// Returns whether the target's current specification allows it to receive `message`.
     fn may_receive(&self, target: &DeliveryTarget, message: &Message) -> bool {
-        match (
-            message.destination(),
-            target.workload().map(|workload| self.node_queries.workload_status(workload)),
-        ) {
-            (MessageAddress::Topic(topic), Some(WorkloadStatus::Deployed(topics))) => {
-                topics.subscribes_to(topic)
+        let Some(workload) = target.workload() else { return false };
+        match (message.destination(), self.node_queries.workload_status(workload)) {
+            (MessageAddress::Topic(topic), WorkloadStatus::Deployed(topics)) => {
+                topics.receives(self.node_queries.isolation(), workload, &message.workload, topic)
             }
-            (MessageAddress::Inbox { .. }, Some(WorkloadStatus::Deployed(_))) => true,
+            (MessageAddress::Inbox { .. }, WorkloadStatus::Deployed(_)) => true,
             _ => false,
         }
     }

@@ -40,7 +40,9 @@ impl Messages {
             MessageAddress::parse(reply_to)?;
         }
         let is_allowed = match (view.node_queries.workload_status(workload), &to) {
-            (WorkloadStatus::Deployed(topics), MessageAddress::Topic(topic)) => topics.may_publish(topic),
+            (WorkloadStatus::Deployed(topics), MessageAddress::Topic(topic)) => {
+                topics.may_publish(topic) && topic.is_open_to(view.node_queries.isolation(), workload)
+            }
             // Any workload that receives messages may reply to them.
             (WorkloadStatus::Deployed(topics), MessageAddress::Inbox { .. }) => !topics.subscribes.is_empty(),
             _ => false,
@@ -52,7 +54,7 @@ impl Messages {
             return Err(PublishError::TooLong { len: body.len() });
         }
         ctx.disk.check_writable().map_err(PublishError::Unwritable)?;
-        let targets = view.resolve_targets(&to, &[]);
+        let targets = view.resolve_targets(workload, &to, &[]);
         let at = (ctx.wall_time(), ctx.rng.random());
         let message = Message::from_publication((ctx.mesh, ctx.me), publication, to, at)
             .map_err(|why| PublishError::Unwritable(why.to_string()))?;
@@ -82,8 +84,11 @@ impl Messages {
                 view.has_discovered_all_members
                     && !view.is_on_scheduled_links
                     && queued.targets.keys().all(|to| *to == DeliveryTarget::UnresolvedSubscribers)
-                    && view.resolve_targets(queued.message.destination(), &queued.excluded_workloads)
-                        == [DeliveryTarget::UnresolvedSubscribers]
+                    && view.resolve_targets(
+                        &queued.message.workload,
+                        queued.message.destination(),
+                        &queued.excluded_workloads,
+                    ) == [DeliveryTarget::UnresolvedSubscribers]
             };
             let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
             let Some(number) = unwanted.map(|(number, _)| number) else {
@@ -112,6 +117,7 @@ impl MessagingView<'_> {
     /// subscriber.
     pub(super) fn resolve_targets(
         &self,
+        publisher: &WorkloadName,
         to: &MessageAddress,
         all_but: &[WorkloadName],
     ) -> Vec<DeliveryTarget> {
@@ -121,8 +127,11 @@ impl MessagingView<'_> {
             }
             MessageAddress::Topic(topic) => topic,
         };
-        let subscribers =
-            self.node_queries.subscribers(topic).into_iter().filter(|name| !all_but.contains(name));
+        let subscribers = self
+            .node_queries
+            .subscribers(publisher, topic)
+            .into_iter()
+            .filter(|name| !all_but.contains(name));
         if self.is_on_scheduled_links {
             // A node on scheduled links knows only the workloads that run or ran on it.
             let here = subscribers.filter(|name| !self.node_queries.local_instances(name).is_empty());

@@ -134,8 +134,10 @@ impl Messages {
         }
         self.extend_expiry(ctx, self.queue.queue_number_of(message.id), ttl);
         let all_but = share.all_but.as_deref().unwrap_or_default();
-        let others =
-            share.all_but.iter().flat_map(|all_but| view.resolve_targets(message.destination(), all_but));
+        let others = share
+            .all_but
+            .iter()
+            .flat_map(|all_but| view.resolve_targets(&message.workload, message.destination(), all_but));
         let named = DeliveryTarget::from_wire_subscribers(&message, share)
             .into_iter()
             .filter(|target| *target != DeliveryTarget::UnresolvedSubscribers);

@@ -129,12 +129,14 @@ impl Messages {
     fn assign_messages_to_new_subscribers(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
         let waiting = self.queue.ready_messages_by_target().get(&DeliveryTarget::UnresolvedSubscribers);
         let numbers: Vec<u64> = waiting.into_iter().flatten().map(|(_, number)| *number).collect();
-        let mut subscribers: BTreeMap<Topic, Vec<WorkloadName>> = BTreeMap::new();
+        let mut subscribers: BTreeMap<(WorkloadName, Topic), Vec<WorkloadName>> = BTreeMap::new();
         for number in numbers {
             let Some(queued) = self.queue.get(number) else { continue };
             let MessageAddress::Topic(topic) = queued.message.destination() else { continue };
-            let all =
-                subscribers.entry(topic.clone()).or_insert_with(|| view.node_queries.subscribers(topic));
+            let key = (queued.message.workload.clone(), topic.clone());
+            let all = subscribers
+                .entry(key)
+                .or_insert_with_key(|(from, _)| view.node_queries.subscribers(from, topic));
             let mut new = all
                 .iter()
                 .filter(|name| !queued.excluded_workloads.contains(name))

@@ -2,6 +2,7 @@
 
 use crate::messaging::{Topic, Topics};
 use orbweave_contact::Contact;
+use orbweave_model::isolation::Isolation;
 use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
@@ -33,7 +34,9 @@ pub(crate) enum WorkloadStatus<'a> {
 pub(crate) trait MessagingQueries {
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_>;
     /// Returns the workloads that subscribe to a topic.
-    fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName>;
+    fn subscribers(&self, publisher: &WorkloadName, topic: &Topic) -> Vec<WorkloadName>;
+    /// Returns the namespaces and their permissions.
+    fn isolation(&self) -> &Isolation;
     /// Returns the running local instances of a workload, with their slots.
     fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)>;
     /// Returns the maximum duration of one call to a workload.

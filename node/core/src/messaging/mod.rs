@@ -4,6 +4,7 @@
 mod address;
 mod bundle;
 pub mod custody;
+mod namespaces;
 mod topic;
 
 pub(crate) use address::MessageAddress;

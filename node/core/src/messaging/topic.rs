@@ -100,14 +100,19 @@ impl TopicFilter {
 
     /// Returns whether `topic` matches this filter.
     pub fn passes(&self, topic: &Topic) -> bool {
-        let (mut filter, mut words) = (self.0.split('.'), topic.0.split('.'));
-        loop {
-            match (filter.next(), words.next()) {
-                (Some(TAIL_WILDCARD), Some(_)) | (None, None) => return true,
-                (Some(SINGLE_WILDCARD), Some(_)) => {}
-                (Some(wanted), Some(word)) if wanted == word => {}
-                _ => return false,
-            }
+        covers(&self.0, &topic.0)
+    }
+}
+
+/// Returns whether `filter` matches a topic, or every topic that another filter matches.
+pub(super) fn covers(filter: &str, topic: &str) -> bool {
+    let (mut filter, mut words) = (filter.split('.'), topic.split('.'));
+    loop {
+        match (filter.next(), words.next()) {
+            (Some(TAIL_WILDCARD), Some(_)) | (None, None) => return true,
+            (Some(SINGLE_WILDCARD), Some(word)) if word != TAIL_WILDCARD => {}
+            (Some(wanted), Some(word)) if wanted == word => {}
+            _ => return false,
         }
     }
 }

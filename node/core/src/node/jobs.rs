@@ -198,6 +198,7 @@ impl NodeStateForJobs<'_> {
     pub fn view(&self) -> JobsView<'_> {
         JobsView {
             authority: self.authority,
+            isolation: self.catalogue.isolation(),
             rollback_guard: self.catalogue.rollback_guard(),
             labels: &self.own_node_info.labels,
             is_leaving: self.is_leaving,

@@ -14,6 +14,7 @@ use crate::node_info::NodeInfo;
 use crate::workload::CALL_TIME_MAX;
 use crate::zones::Zones;
 use orbweave_contact::Contact;
+use orbweave_model::isolation::Isolation;
 use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::membership::Membership;
@@ -55,7 +56,11 @@ impl Node {
 
     /// Returns the next messaging action for the driver. Drain it after [`Node::poll_output`].
     pub fn poll_message_output(&mut self) -> Option<MessageOutput> {
-        self.messages.poll_output()
+        let mut output = self.messages.poll_output()?;
+        if let MessageOutput::Deliver(delivery) = &mut output {
+            delivery.translate_topics(self.catalogue.isolation());
+        }
+        Some(output)
     }
 
     /// Returns the number of messages that this node has discarded since it started. A message is discarded
@@ -104,8 +109,12 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
         }
     }
 
-    fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
-        self.catalogue.subscribers(topic)
+    fn isolation(&self) -> &Isolation {
+        self.catalogue.isolation()
+    }
+
+    fn subscribers(&self, publisher: &WorkloadName, topic: &Topic) -> Vec<WorkloadName> {
+        self.catalogue.subscribers(publisher, topic)
     }
 
     fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {

@@ -52,7 +52,10 @@ impl Node {
                 Err(error) => self.on_record_rejected(None, error.to_string()),
             }
         }
-        records.sort_by_key(|r| processing_order(r.id().kind));
+        // An access document of a user depends on earlier ones.
+        let roots = &self.authority.genesis().roots;
+        let is_by_user = |r: &Record| r.id().kind == RecordKind::TRUST && !roots.contains(&r.id().author);
+        records.sort_by_key(|r| (processing_order(r.id().kind), is_by_user(r).then(|| r.hlc())));
         for record in records {
             self.ingest_record(record, source);
         }
@@ -154,7 +157,9 @@ impl Node {
     pub(crate) fn index_record(&mut self, record: &Record) {
         let RecordId { kind, key, author } = record.id();
         let node = NodeId::from(*author);
+        self.queue_for_audit(record);
         match *kind {
+            RecordKind::TRUST if self.apply_access_record(record) => {}
             RecordKind::NODE => {
                 if let Ok(body) = NodeRecordBody::from_record(record) {
                     self.set_roster_support(node, body.supports_rosters);

@@ -86,7 +86,9 @@ impl Node {
         for old in due {
             let successor = old.successor(&self.authority, issuer, now);
             if let (Ok(renewed), Some(key)) = (successor, &self.admission_key) {
-                let body = renewed.issue(key);
+                let labels =
+                    self.nodes.get(&old.node).map(|info| Certificate::labels_unchecked(&info.certificate));
+                let body = renewed.issue_with_labels(key, labels.unwrap_or_default());
                 let hlc = self.ctx.hlc.tick(now);
                 let key_text = old.node.to_string();
                 let bytes = Record::sign(key, self.ctx.mesh, RecordKind::CERTIFICATE, &key_text, hlc, body);
@@ -136,6 +138,8 @@ impl Node {
         };
         let newer = self.certificates.get(&self.ctx.me).is_none_or(|own| renewed.serial > own.serial);
         if renewed.node == self.ctx.me && newer {
+            self.own_node_info.labels =
+                self.own_node_info.labels.with_trusted(&Certificate::labels_unchecked(body));
             self.own_node_info.certificate = body.to_vec().into();
             self.certificates.insert(self.ctx.me, renewed.into());
             self.ctx.emit(Output::Renewed { certificate: body.to_vec() });

@@ -4,12 +4,14 @@ use crate::catalogue::InitialSync;
 use crate::io::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeRecordBody;
+use crate::protocol::scope::{has_revoked_grant, is_author_trusted};
 use crate::records::processing_order;
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{MeshId, NodeId, PublicKey, WorkloadName};
 use orbweave_state::record::{Opener, Record, RecordKind, Scope};
-use orbweave_trust::{Authority, Roles, SecretKey};
+use orbweave_trust::access::Document;
+use orbweave_trust::{Authority, SecretKey};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -28,7 +30,10 @@ pub(crate) fn restore_records(
         envelopes.iter().filter_map(|bytes| Record::open(bytes, mesh, check).ok()).collect();
     records.sort_by_key(|r| processing_order(r.id().kind));
     for record in records.iter().filter(|r| r.id().kind == RecordKind::TRUST) {
-        let _ = authority.apply(record.body(), check);
+        match Document::open(record.body(), mesh, check) {
+            Some(document) => authority.apply_access(document),
+            None => drop(authority.apply(record.body(), check)),
+        }
     }
     records
 }
@@ -53,9 +58,7 @@ impl Node {
             .collect();
         // Before other records of the same workloads, so that an older generation never wins in between.
         let mut orphaned = Vec::new();
-        for record in
-            workloads.iter().filter(|r| !self.authority.was_entrusted(&r.id().author, Roles::OPERATE))
-        {
+        for record in workloads.iter().filter(|r| !is_author_trusted(&self.authority, r)) {
             if let Ok(name) = record.id().key.parse::<WorkloadName>() {
                 self.catalogue.restore_record_of_revoked_author(name.clone(), record.clone());
                 orphaned.push(name);
@@ -71,7 +74,7 @@ impl Node {
             {
                 continue;
             }
-            if self.records.restore(&record) {
+            if !has_revoked_grant(&self.authority, &record) && self.records.restore(&record) {
                 self.index_record(&record);
             }
         }

@@ -5,6 +5,7 @@ use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::cordon::Cordon;
 use crate::io::Output;
 use crate::node::Node;
+use crate::protocol::scope;
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use orbweave_model::{NodeId, PublicKey, WorkloadName};
@@ -13,7 +14,7 @@ use orbweave_trust::{Roles, TrustStatement};
 use std::collections::BTreeMap;
 
 impl Node {
-    /// Bans a revoked key and removes all records that it signed.
+    /// Bans a revoked key and removes all records that it signed, and those of the users whom it invited.
     pub(crate) fn evict_revoked_key(&mut self, key: PublicKey) {
         let store = self.records.store();
         let revoked_at = || {
@@ -24,7 +25,9 @@ impl Node {
             dates.min().unwrap_or_default()
         };
         self.catalogue.retain_records_of_revoked_authors(&self.authority, revoked_at);
-        for id in self.records.ban_author(&mut self.ctx, key) {
+        let mut removed = self.records.ban_author(&mut self.ctx, key);
+        removed.extend(self.records.remove_where(|record| scope::has_revoked_grant(&self.authority, record)));
+        for id in removed {
             // The record of an orphaned workload stays on disk.
             let known = id.key.parse().ok().filter(|name| self.catalogue.has_record_of_revoked_author(name));
             let orphan = known.and_then(|name| self.catalogue.workloads().get(&name));
@@ -48,6 +51,10 @@ impl Node {
         }
         self.with_catalogue(Catalogue::resolve_all_cordons);
         self.with_catalogue(Catalogue::resolve_all_quotas);
+        if !self.authority.access().documents().is_empty() {
+            // The secrets of users whose grants depended on the key are no longer valid.
+            self.ctx.emit(Output::RoutesChanged);
+        }
     }
 
     /// Returns why a revocation stopped a workload, and how to start it again.
@@ -76,7 +83,9 @@ impl Node {
                 RecordKind::SECRET => (Roles::OPERATE, Secret::decode(body).map(|secret| secret.version)),
                 _ => continue,
             };
-            if let (true, Ok(generation)) = (self.authority.was_entrusted(&id.author, role), generation) {
+            let is_trusted = self.authority.was_entrusted(&id.author, role)
+                || scope::is_by_deployer(&self.authority, record, Default::default());
+            if let (true, Ok(generation)) = (is_trusted, generation) {
                 let held = best.entry((id.kind, &id.key)).or_insert((generation, record));
                 // Records are in order of their authors, so the highest author wins a tie.
                 if (generation, record.hlc()) >= (held.0, held.1.hlc()) {

@@ -111,7 +111,7 @@ impl Node {
             generation,
             addresses,
             zone: config.zone,
-            labels: config.labels,
+            labels: config.labels.with_trusted(&Certificate::labels_unchecked(&config.certificate)),
             capacity: config.capacity,
             certificate: config.certificate.into(),
             version: config.version,
@@ -139,6 +139,7 @@ impl Node {
         let registers = Registers::new(&mut ctx);
         let mut node = Self {
             ctx,
+            changes_to_audit: None,
             admission_key: config.admission,
             own_contact_plan: OwnContactPlan::new(&info),
             contacts: Default::default(),

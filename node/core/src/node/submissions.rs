@@ -60,6 +60,8 @@ pub(crate) enum SubmitError {
     )]
     SpecOmitsExistingStores { name: WorkloadName },
     #[error(transparent)]
+    Namespace(#[from] Box<super::access::NamespaceError>),
+    #[error(transparent)]
     InvalidRecord(#[from] RecordError),
     #[error(transparent)]
     Unauthorised(#[from] AuthorisationError),
@@ -238,6 +240,7 @@ impl Node {
         }
         let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
         view.authorise_submission(&self.ctx, &record)?;
+        self.validate_namespace_rules(&record).map_err(Box::new)?;
         if record.id().kind == RecordKind::WORKLOAD {
             let spec = WorkloadRecordBody::from_record(&record)?.spec.clone();
             self.validate_spec_update(&record, &spec)?;

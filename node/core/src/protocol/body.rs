@@ -35,7 +35,8 @@ pub(crate) struct NodeRecordBody {
 impl NodeRecordBody {
     pub fn from_record(record: &Record) -> Result<Arc<Self>, WireError> {
         record.read(|body| {
-            let info = NodeInfo::decode(body)?;
+            let mut info = NodeInfo::decode(body)?;
+            info.labels = info.labels.with_trusted(&Certificate::labels_unchecked(&info.certificate));
             let addresses = info.socket_addresses().into();
             let contact_settings = ContactSettings::of_node_record(body);
             let capacity = contact_settings.and_then(|settings| settings.capacity).unwrap_or_default();

@@ -20,6 +20,7 @@ pub mod message;
 pub mod node_info;
 pub mod quota;
 pub mod register;
+pub mod scope;
 pub mod summary;
 pub(crate) mod support;
 pub mod vault;

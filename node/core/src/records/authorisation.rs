@@ -11,6 +11,7 @@ use crate::durability::roster::Roster;
 use crate::node_info::NodeInfo;
 use crate::protocol::body::{self, NodeRecordBody, WorkloadRecordBody};
 use crate::protocol::contact_profile::ContactProfile;
+use crate::protocol::scope::{self, ScopeCheck, ScopeError};
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use crate::summary::Summary;
@@ -21,6 +22,7 @@ use orbweave_model::uses::is_plain_name;
 use orbweave_model::wire::WireError;
 use orbweave_model::{Hash, IdError, Namespace, NodeId, PublicKey, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_trust::access::{AccessError, Document};
 use orbweave_trust::{Authority, Certificate, CertificateError, Roles, TrustError, TrustStatement};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,6 +87,12 @@ pub(crate) enum AuthorisationError {
     TrustRecordKeyMismatch,
     #[error("the trust record is not signed by a root key")]
     TrustRecordNotSignedByRoot,
+    #[error("the trust record has another author or date than its document")]
+    AccessRecordMismatch,
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Scope(#[from] ScopeError),
     #[error(transparent)]
     InvalidRecordKey(#[from] IdError),
     #[error(transparent)]
@@ -123,7 +131,11 @@ impl AuthorisationView<'_> {
         let require_role =
             |role, refusal: AuthorisationError| match self.authority.may(author, role, signed_at) {
                 true => Ok(()),
-                false => Err(refusal),
+                false if scope::is_by_deployer(self.authority, record, signed_at) => {
+                    Ok(ScopeCheck { authority: self.authority, signatures: &*ctx.signature_verifier }
+                        .record(record)?)
+                }
+                false => Err(scope::missing_grant_error(self.authority, record).map_or(refusal, Into::into)),
             };
         match *kind {
             RecordKind::NODE => {
@@ -230,6 +242,13 @@ impl AuthorisationView<'_> {
     /// backdating the record cannot bypass an expiry.
     pub fn authorise_submission(&self, ctx: &Context, record: &Record) -> Result<(), AuthorisationError> {
         let RecordId { kind, author, .. } = record.id();
+        if scope::may_submit(self.authority, record, ctx.wall_time().max(record.hlc().wall)) {
+            ScopeCheck { authority: self.authority, signatures: &*ctx.signature_verifier }.record(record)?;
+            return self.authorise(ctx, record);
+        }
+        if let Some(error) = scope::missing_grant_error(self.authority, record) {
+            return Err(error.into());
+        }
         // Other kinds are signed by a node's key, wrapped by a root key, or from a newer version.
         let is_exempt =
             *kind == RecordKind::TRUST || self.check_is_known_member(NodeId::from(*author)).is_ok();
@@ -248,6 +267,12 @@ impl AuthorisationView<'_> {
         let genesis = self.authority.genesis();
         if record.id().key != Hash::of(record.body()).to_string() {
             return Err(AuthorisationError::TrustRecordKeyMismatch);
+        }
+        if let Some(document) = Document::open(record.body(), ctx.mesh, &*ctx.signature_verifier) {
+            if !document.signers.contains(&record.id().author) || document.issued_at != record.hlc().wall {
+                return Err(AuthorisationError::AccessRecordMismatch);
+            }
+            return Ok(self.authority.access().check(&document)?);
         }
         if !genesis.roots.contains(&record.id().author) {
             return Err(AuthorisationError::TrustRecordNotSignedByRoot);

@@ -332,6 +332,14 @@ impl Records {
         self.store.bar(key)
     }
 
+    /// Removes records from the store without banning their authors, and returns their IDs.
+    pub fn remove_where(&mut self, matches: impl Fn(&Record) -> bool) -> Vec<RecordId> {
+        let ids: Vec<_> =
+            self.store.iter().filter(|record| matches(record)).map(Record::id).cloned().collect();
+        ids.iter().for_each(|id| self.store.remove(id));
+        ids
+    }
+
     /// Returns this node's published node record.
     pub fn own_node_record(&self, me: NodeId) -> Option<&Record> {
         self.store.get(&RecordId { kind: RecordKind::NODE, key: me.to_string(), author: me.into() })

@@ -129,12 +129,12 @@ impl Schedules {
         self.by_name.is_empty() && self.retired_blobs.is_empty()
     }
 
-    /// Returns the records of the versions that are in effect, including removals, newest first. Removals
+    /// Returns the records of the versions that are in effect, newest first, and then removals. These
     /// accumulate, so the result has at most twice [`SCHEDULES_MAX`] records.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
-        let mut records: Vec<&Record> = self.by_name.values().map(|current| &current.record).collect();
-        records.sort_by_key(|record| std::cmp::Reverse(record.hlc()));
-        records.into_iter().take(2 * SCHEDULES_MAX)
+        let mut all: Vec<_> = self.by_name.values().collect();
+        all.sort_by_key(|current| (current.schedule.plan.is_none(), std::cmp::Reverse(current.record.hlc())));
+        all.into_iter().map(|current| &current.record).take(2 * SCHEDULES_MAX)
     }
 
     /// Returns the hashes of the components and inputs that this node stores for schedules.

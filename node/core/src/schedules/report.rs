@@ -144,6 +144,7 @@ impl Current {
         let mut keys = Vec::new();
         match view.jobs.authorize_submission(ctx, &self.record) {
             Ok(()) => keys.push((operator, Roles::OPERATE)),
+            Err(TicketError::Scope(error)) => problems.push(Problem::Invalid(error.to_string())),
             Err(_) => problems.push(Problem::OperatorExpired(operator)),
         }
         match view.jobs.verify_release(ctx, &plan.job).as_ref().map_err(TicketError::to_string) {
@@ -158,6 +159,8 @@ impl Current {
         if let Some(Err(error)) = &self.calendar {
             problems.push(Problem::Invalid(error.to_string()));
         }
+        // The expiry of an invited user's grant has its own finding.
+        keys.retain(|(key, role)| view.jobs.authority.was_entrusted(key, *role));
         problems.extend(keys.into_iter().filter_map(|(key, role)| {
             Some(Problem::DelegationExpires(
                 key,

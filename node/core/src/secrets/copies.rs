@@ -105,6 +105,8 @@ struct NodeSecretHoldings {
     /// only to verified nodes.
     is_certificate_verified: bool,
     holder_rank: Hash,
+    /// The values that are restricted to nodes with other labels.
+    forbidden_values: BTreeSet<Hash>,
 }
 
 /// Describes how a secret would be under-replicated if a given node were stopped.
@@ -124,6 +126,7 @@ impl NodeSecretHoldings {
     fn can_receive_copy(&self, value: &Hash) -> bool {
         !self.is_permanently_drained
             && self.inventory.accepts_secret_copies
+            && !self.forbidden_values.contains(value)
             && !self.inventory.value_hashes_on_disk.contains(value)
     }
 
@@ -297,6 +300,9 @@ impl Secrets<'_> {
     /// inventory of each node is used.
     pub fn build_census(self, inventories: Vec<SecretInventory>, zones: &[ZoneReport]) -> SecretCopyCensus {
         let mut seen = BTreeSet::new();
+        let selectors =
+            self.stored_secrets().filter_map(|s| Some((s.secret.hash?, self.holder_selector(s.name))));
+        let restricted: Vec<_> = selectors.filter(|(_, requires)| !requires.is_empty()).collect();
         let entry = |mut inventory: SecretInventory| {
             let node = inventory.node;
             if self.authority.is_revoked(&node.into()) || !seen.insert(node) {
@@ -307,7 +313,11 @@ impl Secrets<'_> {
                 self.nodes.contains_key(&node) || zones.iter().any(|zone| zone.gateways.contains(&node));
             inventory.accepts_secret_copies &= !is_drained;
             let is_leaving = is_drained && !self.catalogue.is_drained_keeping_data(node);
+            let labels = self.nodes.get(&node).map(|info| &info.labels);
+            let forbidden =
+                restricted.iter().filter(|(_, requires)| !labels.is_some_and(|own| requires.matches(own)));
             Some(NodeSecretHoldings {
+                forbidden_values: forbidden.map(|(hash, _)| *hash).collect(),
                 inventory,
                 is_permanently_drained: is_leaving,
                 is_certificate_verified: is_verified,
@@ -340,6 +350,7 @@ mod tests {
             };
             NodeSecretHoldings {
                 inventory,
+                forbidden_values: BTreeSet::new(),
                 is_permanently_drained: flags.contains('l'),
                 is_certificate_verified: true,
                 holder_rank: Hash([number; 32]),

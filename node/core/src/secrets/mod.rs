@@ -21,7 +21,7 @@ pub use view::StoredSecret;
 use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId, PublicKey, limit};
+use orbweave_model::{Hash, NodeId, PublicKey, Selector, limit};
 
 /// Maximum size of a secret's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024;
@@ -70,7 +70,31 @@ struct WithheldSecretFields {
     value_hash: Hash,
 }
 
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct HolderSelectorField {
+    #[n(12)]
+    requires: Selector,
+}
+
 impl Secret {
+    /// Adds the conditions that a node must meet to receive the value to a record body.
+    #[doc(hidden)]
+    pub fn restrict_holders(body: Vec<u8>, requires: Selector) -> Vec<u8> {
+        if requires.is_empty() {
+            body
+        } else {
+            concat_cbor_maps(&body, &wire::encode(&HolderSelectorField { requires }))
+        }
+    }
+
+    /// Returns the conditions that [`Secret::restrict_holders`] added.
+    #[doc(hidden)]
+    pub fn holder_selector(body: &[u8]) -> Selector {
+        let field = wire::decode_open::<HolderSelectorField>("a secret", body, limit::RECORD_BYTES_MAX);
+        field.map(|field| field.requires).unwrap_or_default()
+    }
+
     /// Encodes a record body that marks the secret as withheld: nodes keep the value but provide it to no
     /// workload. `revoked` is the revoked key with which the secret was set.
     #[doc(hidden)]

@@ -7,10 +7,12 @@ use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
 use crate::protocol::body::NodeRecordBody;
 use crate::protocol::job_schedule::{Tick, open_ticket};
+use crate::protocol::scope::is_author_trusted;
+use orbweave_model::isolation::JOB_PREFIX;
 use orbweave_model::{Labels, NodeId, PublicKey, Selector, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
-use orbweave_trust::{Authority, Certificate, Roles};
+use orbweave_trust::{Authority, Certificate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -60,7 +62,7 @@ impl<'a> Secrets<'a> {
     fn winning_record(self, name: &str) -> Option<Record> {
         self.store
             .rivals(RecordKind::SECRET, name)
-            .filter(|record| self.authority.was_entrusted(&record.id().author, Roles::OPERATE))
+            .filter(|record| is_author_trusted(self.authority, record))
             .filter_map(|record| Some((Secret::decode(record.body()).ok()?.version, record)))
             .max_by_key(|(version, record)| (*version, record.hlc(), record.id().author))
             .map(|(_, record)| record.clone())
@@ -81,7 +83,24 @@ impl<'a> Secrets<'a> {
         let workloads = self.catalogue.workloads().iter().filter(|(_, desired)| !desired.spec.deleted);
         workloads
             .filter(move |(_, desired)| desired.uses.secret_names().any(|named| named == name))
+            .filter(move |(workload, _)| self.may_read(workload.as_str(), name))
             .map(|(workload, desired)| (workload, &desired.spec.requires))
+    }
+
+    fn may_read(self, workload: &str, secret: &str) -> bool {
+        self.catalogue.isolation().check_secret(workload, secret).is_ok()
+    }
+
+    /// Returns the conditions that a node must meet to receive a secret.
+    #[doc(hidden)]
+    pub fn holder_selector(self, name: &str) -> Selector {
+        self.winning_record(name).map(|record| Secret::holder_selector(record.body())).unwrap_or_default()
+    }
+
+    /// Returns whether this node meets those conditions.
+    #[doc(hidden)]
+    pub fn may_hold(self, name: &str) -> bool {
+        self.holder_selector(name).matches(&self.own_info.labels)
     }
 
     /// Returns every secret with its name, the time at which it was signed, and whether this node should
@@ -110,7 +129,12 @@ impl<'a> Secrets<'a> {
             desired.spec.requires.matches(&self.own_info.labels)
                 || self.catalogue.claimed_slot_count(name, self.ctx.me) > 0
         });
-        workloads.flat_map(|(_, desired)| desired.uses.secret_names()).map(String::as_str).collect()
+        let named = workloads.flat_map(|(workload, desired)| {
+            desired.uses.secret_names().filter(move |name| self.may_read(workload.as_str(), name))
+        });
+        let mut names: BTreeSet<&str> = named.map(String::as_str).collect();
+        names.retain(|name| self.may_hold(name));
+        names
     }
 
     pub(super) fn may_run_workload_using_secret(self, name: &str, labels: &Labels) -> bool {
@@ -138,7 +162,8 @@ impl<'a> Secrets<'a> {
         let is_authorised = node == secret.origin
             || self.may_run_workload_using_secret(&request.name, labels)
             || may_run_job();
-        (certificate.node == node && is_authorised).then_some(node)
+        (certificate.node == node && is_authorised && self.holder_selector(&request.name).matches(labels))
+            .then_some(node)
     }
 
     /// Returns the node selector of the job named in a request's ticket, if the job may still run and uses
@@ -153,7 +178,8 @@ impl<'a> Secrets<'a> {
             return None;
         }
         let (spec, uses) = (JobSpec::of(&ticket).ok()?, JobOptions::of(&ticket).ok()?.uses?);
-        let is_valid = self.authority.was_entrusted(&ticket.id().author, Roles::OPERATE)
+        let is_valid = is_author_trusted(self.authority, &ticket)
+            && self.may_read(&format!("{JOB_PREFIX}{}", ticket.id().key), &request.name)
             && !spec.cancelled
             && spec.deadline > self.ctx.wall_time()
             && uses.secret_names().any(|name| *name == request.name);

@@ -108,6 +108,9 @@ impl Submitter {
         let examined = view.verify_ticket(ctx, bytes);
         let examined = examined.and_then(|(name, ticket, spec)| {
             view.authorize_submission(ctx, &ticket)?;
+            if let (false, Ok(options)) = (spec.cancelled, crate::job::ticket::JobOptions::of(&ticket)) {
+                view.check_resources(&name, &options)?;
+            }
             Ok((name, view.verify_release(ctx, &spec)?, spec, ticket))
         });
         let (name, release, spec, ticket) = match examined {

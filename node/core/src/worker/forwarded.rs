@@ -101,7 +101,7 @@ impl Worker {
         (name, number): &BatchKey,
     ) -> Option<Vec<Pack>> {
         let (batch, known) = (self.batches.get(&(name.clone(), *number))?, self.known_jobs.get(name)?);
-        let release = view.verify_job_release(ctx, known).ok()?;
+        let release = view.verify_job_release(ctx, name, known).ok()?;
         let component = Pack { hash: release.statement().blake3, size: release.statement().size };
         let input = known.spec.inputs.get(*number as usize).copied();
         Some(input.into_iter().chain(batch.upstream_outputs.iter().copied()).chain([component]).collect())

@@ -202,7 +202,7 @@ impl Worker {
             let Some(known) = self.known_jobs.get(&key.0) else { continue };
             let (spec, options, identity) =
                 (Arc::clone(&known.spec), known.options.clone(), known.identity_hash);
-            let release = match view.verify_job_release(ctx, known) {
+            let release = match view.verify_job_release(ctx, &key.0, known) {
                 Ok(release) => release,
                 Err(why) => {
                     self.record_batch_outcome(ctx, key.0, key.1, Err(why));
@@ -382,7 +382,7 @@ impl Worker {
         }
         let is_running = |batch: &Batch| batch.concurrent_task_count > 0 && batch.receipt.is_none();
         let is_trusted = |job: &WorkloadName| {
-            self.known_jobs.get(job).is_some_and(|known| view.verify_job_release(ctx, known).is_ok())
+            self.known_jobs.get(job).is_some_and(|known| view.verify_job_release(ctx, job, known).is_ok())
         };
         let jobs: BTreeSet<&WorkloadName> =
             self.batches.iter().filter(|(_, batch)| is_running(batch)).map(|((job, _), _)| job).collect();
@@ -427,10 +427,16 @@ impl Worker {
 
 impl JobsView<'_> {
     /// Verifies a job's release against the current trust state, so that a revoked component stops running.
-    fn verify_job_release(&self, ctx: &Context, known: &KnownJob) -> Result<Release, String> {
-        if !self.authority.was_entrusted(&known.author, Roles::OPERATE) {
+    fn verify_job_release(
+        &self,
+        ctx: &Context,
+        name: &WorkloadName,
+        known: &KnownJob,
+    ) -> Result<Release, String> {
+        if !self.authority.was_entrusted_with(&known.author, Roles::OPERATE, name.as_str()) {
             return Err("the key of the job's author was revoked".to_owned());
         }
+        self.check_resources(name, &known.options).map_err(|e| e.to_string())?;
         let (spec, guard) = (&known.spec, self.rollback_guard);
         Release::verify_for_resume(
             &spec.release,

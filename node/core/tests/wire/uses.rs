@@ -6,7 +6,7 @@ use orbweave_core::migration::{Ledger, Member, Phase, Progress, Report};
 use orbweave_core::secrets::{Request, Secret};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_golden::pinned;
-use orbweave_model::uses::{ContainerUse, Migration, MigrationStage, SecretUse, StoreUse, Uses};
+use orbweave_model::uses::{ContainerUse, Migration, MigrationStage, Permission, SecretUse, StoreUse, Uses};
 use orbweave_model::wire::{decode_open, encode};
 use orbweave_model::{Hash, NodeId};
 use std::fmt::Debug;
@@ -66,4 +66,19 @@ fn shared_stores_and_across_zones_keep_their_encoding() {
     let mut options = WorkloadOptions::default();
     (options.uses, options.spread_voters_across_zones) = (Some(uses), Some(true));
     pin("options-shared-stores", options);
+}
+
+#[test]
+fn permissions_and_restricted_secrets_keep_their_encoding() {
+    let mut uses = Uses::default();
+    uses.permissions =
+        vec![Permission { field: "stores".into(), resource: "orders".into(), caller: "b--*".into() }];
+    (uses.is_route_internal, uses.has_full_secret_names) = (Some(true), Some(true));
+    pin("uses-permissions", uses);
+
+    let secret = Secret { version: 2, hash: None, origin: NODE, zone: "north".to_owned() };
+    let golden =
+        pinned!("secret-restricted", &Secret::restrict_holders(secret.encode(), "a=b".parse().unwrap()));
+    assert_eq!(Secret::holder_selector(&golden).to_string(), "a=b");
+    assert_eq!(Secret::decode(&golden), Ok(secret));
 }

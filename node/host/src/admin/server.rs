@@ -8,6 +8,9 @@ use super::dashboard::{self, LoopbackListenerHandle};
 use super::live::{self, LiveStateStream};
 use super::metrics;
 use super::metrics_access::serve_to_other_machines;
+use super::routes::access::{AccessState, add_routes};
+use super::scope::{self, Grants};
+use super::sessions::RemoteAccess;
 use super::shared::{AdminState, AdminStateExtractor};
 use super::streams;
 use axum::body::Body;
@@ -108,6 +111,18 @@ impl AdminServer {
     /// Serves requests until `stop` is cancelled. Streams are then closed, and other requests run to
     /// completion.
     pub async fn serve<B: Backend>(self, backend: B, stop: CancellationToken) -> io::Result<()> {
+        self.serve_with(backend, None, stop).await
+    }
+
+    /// Like [`serve`](Self::serve). With `remote`, also serves remote users and limits requests to namespaces.
+    pub(crate) async fn serve_with<B: Backend>(
+        self,
+        backend: B,
+        remote: Option<(RemoteAccess, AccessState)>,
+        stop: CancellationToken,
+    ) -> io::Result<()> {
+        let (remote, access) = remote.unzip();
+        let scoped = remote.as_ref().map(|remote| remote.grants.clone()).zip(access);
         let (loopback, listen_requests) = LoopbackListenerHandle::new();
         let shared = Arc::new(AdminState {
             backend,
@@ -116,7 +131,10 @@ impl AdminServer {
         });
         let (live, loopback) =
             (Extension(Arc::new(LiveStateStream::default())), Extension(Arc::new(loopback)));
-        let routes = |guarded| build_router(shared.clone(), guarded).layer((live.clone(), loopback.clone()));
+        let routes = |guarded| {
+            build_router(shared.clone(), scoped.clone(), guarded).layer((live.clone(), loopback.clone()))
+        };
+        let _sessions = remote.map(|remote| remote.serve(routes(false)));
         let unix = axum::serve(self.unix_listener, routes(false))
             .with_graceful_shutdown(stop.clone().cancelled_owned());
         let scraped = async {
@@ -143,18 +161,27 @@ impl AdminServer {
 }
 
 /// Builds the router. If `require_token` is set, each route requires a token with the matching access level.
-fn build_router<B: Backend>(shared: Arc<AdminState<B>>, require_token: bool) -> Router {
-    let own = shared.backend.extra_routes();
+fn build_router<B: Backend>(
+    shared: Arc<AdminState<B>>,
+    scoped: Option<(Grants, AccessState)>,
+    require_token: bool,
+) -> Router {
+    let (grants, access) = scoped.unzip();
+    let own = access.into_iter().fold(shared.backend.extra_routes(), add_routes);
     let mut reading = read_only_routes().merge(own.read_only.with_state(()));
     let mut changing = full_access_routes().merge(own.full_access.with_state(()));
     if require_token {
         reading = reading.route_layer(middleware::from_fn(access::require_read_access));
         changing = changing.route_layer(middleware::from_fn(access::require_full_access));
     }
-    reading
+    let mut router = reading
         .merge(changing)
         .merge(dashboard::asset_routes())
-        .route("/v1/dashboard/token", post(dashboard::redeem_code))
+        .route("/v1/dashboard/token", post(dashboard::redeem_code));
+    if let Some(grants) = grants {
+        router = router.route_layer(middleware::from_fn_with_state(grants, scope::enforce));
+    }
+    router
         .fallback(unknown_route_error)
         .method_not_allowed_fallback(unknown_route_error)
         .layer(DefaultBodyLimit::max(JSON_BODY_BYTES_MAX))
@@ -438,14 +465,18 @@ async fn create_join_ticket<B: Backend>(
     request: Result<Json<TicketRequest>, JsonRejection>,
 ) -> Result<Json<TicketResponse>, ApiError> {
     let Json(TicketRequest { uses, ttl_ms }) = request.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let ticket = api.backend.create_ticket(uses, validate_ticket_terms(uses, ttl_ms)?).await?;
+    Ok(Json(TicketResponse { ticket }))
+}
+
+pub(super) fn validate_ticket_terms(uses: u32, ttl_ms: u64) -> Result<Duration, ApiError> {
     let ttl = Duration::from_millis(ttl_ms);
     if uses == 0 || ttl.is_zero() || ttl > TICKET_TTL_MAX {
         return Err(ApiError::bad_request(
             "a ticket must have at least one use and a lifetime of 1 ms to 366 days",
         ));
     }
-    let ticket = api.backend.create_ticket(uses, ttl).await?;
-    Ok(Json(TicketResponse { ticket }))
+    Ok(ttl)
 }
 
 async fn call_function<B: Backend>(

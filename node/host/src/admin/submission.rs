@@ -2,12 +2,15 @@
 //! it is stored.
 
 use crate::inbox::ActorHandle;
+use crate::policy::Policies;
 use crate::view;
 use orbweave_api::error::ApiError;
 use orbweave_core::Node;
 use orbweave_core::report::Submission;
 use orbweave_input::component::interfaces;
 use orbweave_net::Net;
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::access::{Document, Statement};
 use orbweave_trust::{Release, Strict};
 
 /// Validates a workload record before it is submitted. The workload's component must be on this node, match
@@ -69,4 +72,27 @@ fn is_deployed_with_same_component(node: &Node, submission: &Submission) -> bool
     known.route.is_some() >= submission.route.is_some()
         && Release::read(&known.release, &Strict)
             .is_ok_and(|old| (old.blake3, old.sha256, old.size) == (new.blake3, new.sha256, new.size))
+}
+
+/// Refuses work that violates a policy, and a policy that cannot be evaluated.
+pub async fn check_policies(
+    actor: &ActorHandle,
+    policies: &Policies,
+    record: &Record,
+) -> Result<(), ApiError> {
+    let copy = record.clone();
+    if let Some(refusal) = actor.query_node(move |node| node.authorisation_refusal(&copy)).await.flatten() {
+        return Err(ApiError::refused(refusal));
+    }
+    if record.id().kind == RecordKind::TRUST
+        && let Some(Document { statement: Statement::Policy(policy), .. }) =
+            Document::open(record.body(), actor.mesh_id(), &Strict)
+        && !policy.source.is_empty()
+    {
+        policies.try_out(actor, &policy).await.map_err(ApiError::refused)?;
+    }
+    policies
+        .check_submission(record)
+        .await
+        .map_err(|why| ApiError::refused(why).fix("see `orbweave policy ls`"))
 }

@@ -1,6 +1,7 @@
 //! Self-diagnosis of a running node. Gathers the facts that [`crate::doctor`] evaluates, and queries peers
 //! for their time and for whether they can reach this node.
 
+pub(crate) mod access;
 pub mod contacts;
 pub mod diagnosis;
 mod expiry;
@@ -67,6 +68,8 @@ pub struct Diagnostics {
     pub secrets: SecretsHandle,
     pub providers: ProviderQueries,
     pub activity: ActivityQueries,
+    pub policies: crate::policy::Policies,
+    pub audit: std::sync::Arc<crate::audit::AuditLog>,
     pub events: EventLog,
     pub routes: SharedRouteTable,
     pub ingress: IngressHandle,
@@ -120,6 +123,7 @@ struct HealthFacts {
     contact_findings: Vec<Finding>,
     schedule_findings: Vec<Finding>,
     program_findings: Vec<Finding>,
+    access_findings: Vec<Finding>,
 }
 
 impl HealthFacts {
@@ -148,6 +152,7 @@ impl HealthFacts {
             voter_groups: view::groups::monitored_voter_groups(node),
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
+            access_findings: access::findings(node, now),
             program_findings: crate::doctor::programs::findings(&node.exiting_programs()),
             contact_findings: contacts::findings(node, &members),
             schedule_findings: crate::schedules::findings(node),
@@ -274,6 +279,9 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(links::advertised(&handle.net.watch_addresses().borrow(), &facts.member_addresses));
     found.extend(handle.activity.degraded_workloads().into_iter().map(telemetry::degraded_finding));
     found.extend(telemetry::export_findings(handle.activity.telemetry.sink()));
+    found.extend(facts.access_findings.iter().cloned());
+    found.extend(handle.policies.deployed_violations().into_iter().map(access::violation_finding));
+    found.extend(handle.audit.fault.get().map(access::audit_finding));
     found.extend(disk_finding);
     found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;

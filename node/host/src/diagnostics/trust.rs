@@ -90,7 +90,14 @@ mod tests {
     #[test]
     fn secrets_are_reported_by_their_copies_and_their_key() {
         let codes = |copies, wanted, revoked| {
-            let secret = SecretCopies { name: "db".to_owned(), copies, wanted, nodes: Vec::new(), revoked };
+            let secret = SecretCopies {
+                name: "db".to_owned(),
+                copies,
+                wanted,
+                nodes: Vec::new(),
+                revoked,
+                requires: Default::default(),
+            };
             secret_findings(&[secret]).into_iter().map(|finding| finding.code).collect::<Vec<_>>()
         };
         assert_eq!(codes(1, 1, None), [""; 0]);

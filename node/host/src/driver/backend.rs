@@ -239,10 +239,17 @@ impl Backend for NodeHandle {
     }
 
     async fn submit(&self, record: Vec<u8>) -> Result<(), ApiError> {
+        // The node reports a record that cannot be opened.
+        let opened = Record::open(&record, self.mesh(), &orbweave_trust::Strict).ok();
+        if let Some(opened) = &opened {
+            submission::check_policies(&self.0.actor, &self.0.diagnostics.policies, opened).await?;
+        }
         // Serialize submissions, so that the second of two records with the same host sees the first. Jobs
         // are exempt: a job waits for its coordinators, and names nothing that could conflict.
         if Record::peek_kind(&record) == Some(RecordKind::JOB) {
-            return Ok(self.0.actor.submit_record(record).await?);
+            self.0.actor.submit_record(record).await?;
+            self.0.diagnostics.audit.append(&self.gate().authority().load(), opened.into_iter().collect());
+            return Ok(());
         }
         let _guard = self.0.submission_lock.lock().await;
         submission::check_submission(&self.0.actor, self.net(), &record).await?;
@@ -273,7 +280,7 @@ impl Backend for NodeHandle {
     async fn create_ticket(&self, uses: u32, ttl: Duration) -> Result<String, ApiError> {
         let tickets = self.gate().tickets().ok_or_else(|| ApiError::unavailable("the node is starting"))?;
         let addresses = network::ticket_addresses(&self.0.network).await;
-        Ok(tickets.create(addresses, uses, ttl).await?.to_string())
+        Ok(tickets.create(addresses, uses, ttl, Default::default()).await?.to_string())
     }
 
     async fn call(&self, request: CallRequest) -> Result<CallResponse, ApiError> {

@@ -179,7 +179,8 @@ pub fn serve_admin(
     node: NodeHandle,
     stop: CancellationToken,
 ) -> BoxFuture<'static, io::Result<()>> {
-    Box::pin(server.serve(node, stop))
+    let remote = node.0.remote_access();
+    Box::pin(server.serve_with(node, Some(remote), stop))
 }
 
 async fn run_node(
@@ -342,6 +343,7 @@ async fn run_node(
     ));
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(stores.run_sweeper());
+    tokio::spawn(parts.diagnostics.policies.clone().monitor(parts.actor.clone()));
     if let Some(links) = links {
         tokio::spawn(links.watch_for_changes(
             parts.actor.clone(),

@@ -2,7 +2,11 @@
 
 use crate::actor::ActorContext;
 use crate::admin::query_server::QueryServer;
+use crate::admin::routes::access::AccessState;
 use crate::admin::routes::drain::DrainQueries;
+use crate::admin::scope::Grants;
+use crate::admin::sessions::RemoteAccess;
+use crate::audit::AuditLog;
 use crate::clock::MeshClock;
 use crate::diagnostics::Diagnostics;
 use crate::executor::ReplicaContext;
@@ -13,6 +17,7 @@ use crate::ingress::{IngressHandle, LocalReplicaRegistry, SharedRouteTable};
 use crate::journal::{EventLog, GuestLogBuffer, SharedFailureReason};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, NetworkHandle};
+use crate::policy::Policies;
 use crate::queries::ProviderQueries;
 use crate::queries::activity::ActivityQueries;
 use crate::queries::jobs::JobQueries;
@@ -150,6 +155,8 @@ impl NodeParts {
             events: events.clone(),
             routes: routes.clone(),
             clock: clock.clone(),
+            policies: Policies::new(Arc::clone(gate.authority())),
+            audit: AuditLog::new(gate.folder()),
             state_dir: gate.folder().to_owned(),
             settings,
             disk_fault: disk_fault.clone(),
@@ -205,11 +212,23 @@ impl NodeParts {
             events: self.events.clone(),
             clock: self.clock.clone(),
             disk_fault: self.disk_fault.clone(),
+            audit: Arc::clone(&self.diagnostics.audit),
         }
+    }
+
+    pub fn remote_access(&self) -> (RemoteAccess, AccessState) {
+        let Diagnostics { network, clock, policies, audit, .. } = self.diagnostics.clone();
+        let (gate, zones) = (Arc::clone(&self.authorizer), self.zone_queries.clone());
+        let grants = Grants { authority: Arc::clone(gate.authority()), clock: clock.clone() };
+        (
+            RemoteAccess { grants, gate: Arc::clone(&gate), zones },
+            AccessState { network, gate, clock, policies, audit },
+        )
     }
 
     pub fn replica_context(&self) -> ReplicaContext {
         ReplicaContext {
+            policies: self.diagnostics.policies.clone(),
             actor: self.actor.clone(),
             net: self.net.clone(),
             providers: self.providers.clone(),
@@ -223,6 +242,7 @@ impl NodeParts {
 
     pub fn job_context(&self) -> JobContext {
         JobContext {
+            policies: self.diagnostics.policies.clone(),
             telemetry: ReplicaTelemetry::new(self.local_replicas.telemetry().workload(JOBS)),
             actor: self.actor.clone(),
             net: self.net.clone(),

@@ -10,6 +10,7 @@ mod transfer;
 use super::load_component;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
+use crate::policy::{Policies, StartCheck};
 use crate::secrets::{self, SecretsHandle};
 use bytes::Bytes;
 use files::ReturnedFiles;
@@ -56,6 +57,7 @@ type JobProgramCache = program_cache::ProgramCache<Service>;
 pub struct JobContext {
     pub actor: ActorHandle,
     pub net: Net,
+    pub policies: Policies,
     pub providers: NodeProviders,
     pub secrets: SecretsHandle,
     /// The measurements of all jobs on this node.
@@ -85,7 +87,7 @@ impl BatchExecutor {
 
     /// Runs a batch in the background, and reports the outcome to the node. `input_folder` is the job's
     /// `NAME` or `NAME/PREFIX`, if it reads a directory of this node.
-    pub fn run(&mut self, lot: RunLot, input_folder: Option<String>) {
+    pub fn run(&mut self, lot: RunLot, input_folder: Option<String>, check: StartCheck) {
         self.running_batches.retain(|_, task| !task.is_finished());
         let key = (lot.job.clone(), lot.lot);
         let (runtime, handle, ready) =
@@ -94,7 +96,7 @@ impl BatchExecutor {
         let task = tokio::spawn(async move {
             let _guard = guard;
             let (job, number) = (lot.job.clone(), lot.lot);
-            let outcome = run_batch(&runtime, &handle, &ready, lot, input_folder).await;
+            let outcome = run_batch(&runtime, &handle, &ready, lot, input_folder, check).await;
             handle.actor.send_input(Input::Lot { job, lot: number, outcome }).await;
         });
         self.running_batches.insert(key, task.abort_handle());
@@ -124,11 +126,13 @@ async fn run_batch(
     programs: &JobProgramCache,
     lot: RunLot,
     input_folder: Option<String>,
+    check: StartCheck,
 ) -> Result<LotOutput, String> {
     if input_folder.is_some() && !(lot.tasks == (0..1) && matches!(lot.input, LotInput::None)) {
         return Err("a job with an input folder must have one task and no other input".to_owned());
     }
     let service = load_program(runtime, handle, programs, &lot).await?;
+    handle.policies.check_start(check, &handle.net, &lot.release).await?;
     let _secrets = secrets::acquire_job_secrets(&handle.secrets, &lot.job, &lot.uses).await?;
     let inputs = match &lot.input {
         LotInput::None => vec![TaskInput::from(Bytes::new()); lot.tasks.len()],

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 /// A workload that serves an import of another component.
 struct LinkTarget {
     ingress: IngressHandle,
-    caller: WorkloadName,
+    caller: Arc<str>,
     workload: WorkloadName,
     /// The tokio runtime on which the calls run. It is needed because compute-bound guests run on dedicated
     /// threads, which have no timers.
@@ -29,7 +29,7 @@ pub fn create_links(handle: &IngressHandle, caller: &WorkloadName, links: &[work
         let (handle, name) = (handle.clone(), link.workload.clone());
         let answer = Arc::new(LinkTarget {
             ingress: handle,
-            caller: caller.clone(),
+            caller: caller.as_str().into(),
             workload: name,
             runtime: Handle::current(),
         });
@@ -40,17 +40,16 @@ pub fn create_links(handle: &IngressHandle, caller: &WorkloadName, links: &[work
 
 impl Answer for LinkTarget {
     fn call(&self, function: String, params: Vec<u8>, within: Duration) -> Answered {
+        if let Err(denial) = self.ingress.routes().isolation().check_call(&self.caller, &self.workload) {
+            return Box::pin(std::future::ready(Err(denial.to_string())));
+        }
         let (handle, name) = (self.ingress.clone(), self.workload.clone());
-        handle
-            .traffic()
-            .telemetry()
-            .workload(name.as_str())
-            .record_caller(self.caller.as_str(), Trigger::Call);
+        handle.traffic().telemetry().workload(name.as_str()).record_caller(&self.caller, Trigger::Call);
         let call =
             Box::pin(async move { ingress::call_encoded(&handle, &name, &function, params, within).await });
         // Dropping the returned future aborts the call.
         let mut calls = JoinSet::new();
-        calls.spawn_on(Traced::inherit(call), &self.runtime);
+        calls.spawn_on(Traced::inherit(call).with_caller(Some(Arc::clone(&self.caller))), &self.runtime);
         Box::pin(async move {
             match calls.join_next().await {
                 Some(Ok(answer)) => answer.map_err(|failure| failure.to_string()),

@@ -102,7 +102,9 @@ impl Messages {
         let parent = traceparent.as_deref().and_then(TraceContext::parse);
         let mut invocation = replica.telemetry.start(Trigger::Message, parent, &message.topic, timeout);
         let delivery = pin!(replica.service.deliver(id.to_string(), message, timeout));
-        let delivered = Traced::new(invocation.span.context(), delivery).await;
+        let delivered = Traced::new(invocation.span.context(), delivery)
+            .with_caller(Some(publisher.as_str().into()))
+            .await;
         invocation.set_result(&delivered);
         let error = delivered.err().map(|error| invocation.redact(error.to_string()));
         let telemetry = replica.telemetry.workload();

@@ -18,6 +18,7 @@ use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, LocalReplicaRegistry};
 use crate::journal::GuestLogBuffer;
+use crate::policy::{Policies, StartCheck};
 use crate::secrets::{self, SecretsHandle};
 use data::SlotStoreHandle;
 use leases::ExclusiveInstances;
@@ -55,6 +56,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ReplicaContext {
     pub actor: ActorHandle,
     pub net: Net,
+    pub policies: Policies,
     pub providers: NodeProviders,
     pub secrets: SecretsHandle,
     pub local_replicas: LocalReplicaRegistry,
@@ -116,7 +118,7 @@ impl Executor {
     }
 
     /// Starts an instance of a locally stored component, with access to the resources in `uses`.
-    pub fn start(&mut self, mut start: Start, uses: Arc<Uses>) {
+    pub fn start(&mut self, mut start: Start, uses: Arc<Uses>, check: StartCheck) {
         self.instance_tasks.retain(|_, (task, _)| !task.is_finished());
         let instance = start.instance;
         let slot = (&start.workload, start.slot);
@@ -136,7 +138,7 @@ impl Executor {
             let is_program = matches!(program, Ok(Some(_)));
             let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
             let reason = match (
-                start_instance(&runtime, &handle, start, is_program, &stopped, &resources).await,
+                start_instance(&runtime, &handle, (start, check), is_program, &stopped, &resources).await,
                 program,
             ) {
                 (Ok(service), Ok(Some(program))) => {
@@ -230,12 +232,13 @@ pub async fn load_component(runtime: &Runtime, net: &Net, release: &Release) -> 
 async fn start_instance(
     runtime: &Arc<Runtime>,
     handle: &ReplicaContext,
-    start: Start,
+    (start, check): (Start, StartCheck),
     is_program: bool,
     stopped: &AtomicBool,
     (exclusive, messages, providers, uses): &InstanceResources,
 ) -> Result<Service, String> {
     let loaded = load_component(runtime, &handle.net, &start.release).await?;
+    handle.policies.check_start(check, &handle.net, &start.release).await?;
     let compiled = ExecutorEvent::Compiled { cached: loaded.from_cache(), took: loaded.compile_time() };
     report_event(handle, start.instance, compiled).await;
 

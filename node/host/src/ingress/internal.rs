@@ -10,16 +10,17 @@ use orbweave_wasm::{HttpBody, HttpError};
 use tokio_util::task::AbortOnDropHandle;
 
 impl MeshRoutes for IngressHandle {
-    fn serves(&self, uri: &Uri) -> bool {
-        orbweave_ingress::has_internal_route(self, uri)
+    fn serves(&self, caller: &str, uri: &Uri) -> bool {
+        orbweave_ingress::has_internal_route(self, caller, uri)
     }
 
-    fn send(&self, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>> {
+    fn send(&self, caller: &str, request: Request<HttpBody>) -> BoxFuture<'static, Response<HttpBody>> {
         let (ingress, request) =
             (self.clone(), request.map(|body| body.map_err(BodyError::from).boxed_unsync()));
+        let caller = caller.to_owned();
         // In a task of its own, the receiver does not run on the sender's stack.
         let handling = AbortOnDropHandle::new(tokio::spawn(async move {
-            let response = orbweave_ingress::handle_workload_request(&ingress, request).await;
+            let response = orbweave_ingress::handle_workload_request(&ingress, caller, request).await;
             response.map(|body| body.map_err(|_| HttpError::HttpResponseIncomplete).boxed_unsync())
         }));
         Box::pin(async move {

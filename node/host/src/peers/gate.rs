@@ -162,6 +162,20 @@ impl NodeGate {
         self.authority.load().was_entrusted(key, Roles::OPERATE)
     }
 
+    /// Returns the node's current trust state.
+    pub(crate) fn authority(&self) -> &Arc<ArcSwap<Authority>> {
+        &self.authority
+    }
+
+    /// Returns the proof that this node is a member.
+    pub(crate) fn own_credentials(&self) -> JoinResponse {
+        JoinResponse {
+            genesis: self.genesis.clone(),
+            certificate: self.own_certificate.load().to_vec(),
+            documents: Vec::new(),
+        }
+    }
+
     /// Returns whether the peer has presented a valid certificate since this node started, even if the peer
     /// then refused the link.
     pub(crate) fn has_peer_authenticated(&self, peer: NodeId) -> bool {
@@ -188,7 +202,8 @@ impl NodeGate {
         ttl: Duration,
     ) -> Result<String, String> {
         let tickets = self.tickets().ok_or("the node is starting")?;
-        let ticket = tickets.issue_locally(addresses, uses, ttl).map_err(|e| e.to_string())?;
+        let ticket =
+            tickets.issue_locally(addresses, uses, ttl, Default::default()).map_err(|e| e.to_string())?;
         Ok(Ticket { issuer, ..ticket }.to_string())
     }
 }

@@ -100,10 +100,7 @@ async fn route(zones: &ZoneQueries, node: NodeId, mut query: ForwardedQuery) -> 
     if zones.net.is_up(node) || query.zone == zones.own_zone_name {
         return query::send_request(&zones.net, node, &query.request).await;
     }
-    let mut known = zones.actor.query_node(Node::zones).await.unwrap_or_default();
-    known.retain(|zone| zone.name == query.zone || zone.own);
-    known.sort_by_key(|zone| zone.own);
-    let gateway = known.into_iter().flat_map(|zone| zone.gateways).find(|gateway| zones.net.is_up(*gateway));
+    let gateway = next_gateway(zones, &query.zone).await;
     let Some((gateway, remaining)) = gateway.zip(query.remaining_gateways.min(GATEWAYS_MAX).checked_sub(1))
     else {
         return Err(io::Error::other(format!("no gateway to zone {} is reachable", query.zone)));
@@ -117,6 +114,14 @@ async fn route(zones: &ZoneQueries, node: NodeId, mut query: ForwardedQuery) -> 
     send.write_all(&[outer, inner].concat()).await?;
     send.finish()?;
     Ok(recv)
+}
+
+/// Returns a linked gateway of a zone, or else one of this zone.
+pub async fn next_gateway(zones: &ZoneQueries, name: &str) -> Option<NodeId> {
+    let mut known = zones.actor.query_node(Node::zones).await.unwrap_or_default();
+    known.retain(|zone| zone.name == name || zone.own);
+    known.sort_by_key(|zone| zone.own);
+    known.into_iter().flat_map(|zone| zone.gateways).find(|gateway| zones.net.is_up(*gateway))
 }
 
 /// Passes a member's query on towards `node`, and the response back.

@@ -89,7 +89,7 @@ fn verify_report(handle: &JobQueries, report: JobReport) -> Option<VerifiedRepor
     let ticket = open_ticket(&report.ticket, handle.actor.mesh_id(), &Strict).ok()?;
     let spec = JobSpec::of(&ticket).ok().filter(|spec| spec.flaw().is_none())?;
     let is_valid = ticket.id().kind == RecordKind::JOB
-        && handle.authorizer.was_operator(&ticket.id().author)
+        && orbweave_core::scope::is_author_trusted(&handle.authorizer.authority().load(), &ticket)
         && spec.stewards.contains(&report.steward);
     is_valid.then_some(VerifiedReport { job_ticket: ticket, spec, report })
 }

@@ -408,6 +408,7 @@ async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<SecretCopyCe
             nodes.sort();
             let (copies, wanted) = (nodes.len() as u32, census.target_copy_count(value) as u32);
             Some(SecretCopies {
+                requires: node.secrets().holder_selector(stored.name),
                 name: stored.name.to_owned(),
                 copies,
                 wanted,

@@ -67,7 +67,7 @@ pub(super) struct DesiredSecret {
     pub signed_at: Wall,
     pub value_hash: Option<Hash>,
     pub retention: Keep,
-    /// Whether the value is stored but withheld from workloads, because the key that set it is revoked.
+    /// Whether the value is stored but withheld from workloads: its key is revoked, or the node lacks a label.
     pub is_withheld: bool,
 }
 
@@ -404,7 +404,10 @@ impl Keyring {
         .await;
         self.get(name).ok_or_else(|| match self.has_newest_value(name) {
             None if self.desired_version(name).is_some() => {
-                format!("the key that set the secret {name} was revoked: run `orbweave secret set {name}`")
+                format!(
+                    "the key that set the secret {name} was revoked: run `orbweave secret set {name}`; or this node \
+                     lacks a label that the secret requires: add it to `placement.requires`"
+                )
             }
             None => format!("the secret {name} is not set: run `orbweave secret set {name}`"),
             Some(_) => {

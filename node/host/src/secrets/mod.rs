@@ -84,7 +84,7 @@ async fn sync_keyring(handle: &SecretsHandle) -> Option<()> {
                         signed_at: signed,
                         value_hash: secret.hash,
                         retention: keep,
-                        is_withheld: revoked.is_some(),
+                        is_withheld: revoked.is_some() || !node.secrets().may_hold(name),
                     },
                 )
             };

@@ -1,5 +1,6 @@
 //! Converts the node's reports into API views and the ingress route table.
 
+pub mod access;
 pub mod activity;
 pub mod contacts;
 pub mod explain;
@@ -255,7 +256,11 @@ pub fn route_table(node: &Node) -> RouteTable {
     let routes = node.routes();
     let prefix = |name: &WorkloadName| Some((name.clone(), node.uses_of(name)?.stripped_prefix.clone()?));
     let prefixes = routes.iter().filter_map(|report| prefix(&report.name)).collect();
+    let is_internal =
+        |name: &WorkloadName| node.uses_of(name).is_some_and(|uses| uses.is_route_internal == Some(true));
+    let internal = routes.iter().map(|report| report.name.clone()).filter(is_internal).collect();
     RouteTable::new(routes.into_iter().map(route_entry))
+        .with_isolation(node.isolation().clone(), internal)
         .with_stripped_prefixes(prefixes)
         .with_down(node.down())
         .with_initial_sync_complete(node.has_caught_up())

@@ -2,6 +2,7 @@
 
 use orbweave_api::uses::{ContainerView, FileView, StoreView, UsesView};
 use orbweave_core::Node;
+use orbweave_model::isolation::ISOLATION_LABEL;
 use orbweave_model::uses::{
     ContainerUse, Destination, EXTENSIONS_LABEL, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER,
     PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL,
@@ -27,6 +28,7 @@ pub fn advertised_labels<'f>(
         .chain(folder_input)
         .chain([EXTENSIONS_LABEL.to_owned()])
         .chain(plugins.map(PluginInterface::label))
+        .chain([ISOLATION_LABEL.to_owned()])
         .take(free_slots);
     labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
 }
@@ -34,7 +36,7 @@ pub fn advertised_labels<'f>(
 /// Returns the labels that the operator set, without the internal ones.
 pub fn user_labels(labels: &Labels) -> Labels {
     let is_user_label = |key: &str| {
-        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL, EXTENSIONS_LABEL].contains(&key)
+        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL, EXTENSIONS_LABEL, ISOLATION_LABEL].contains(&key)
             && !key.starts_with(HAS_FOLDER)
             && !key.starts_with(PLUGIN_LABEL_PREFIX)
     };

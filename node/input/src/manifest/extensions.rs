@@ -3,6 +3,7 @@
 //! Callers can construct those types, so they cannot grow. These fields are moved out of the tree before it is
 //! deserialized, and are merged into the published schemas.
 
+mod allow;
 pub mod composition;
 mod plugins;
 pub mod program;
@@ -12,14 +13,16 @@ use super::de;
 use super::error::ManifestError;
 use super::tree::{YamlNode, YamlValue};
 use super::types::ServiceSpec;
+use orbweave_model::isolation::ISOLATION_LABEL;
 use orbweave_model::uses::{EXTENSIONS_LABEL, Uses};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Deserialize;
 
 /// The extension fields directly under `spec`.
-const SPEC_FIELDS: [&str; 4] = ["reuse", "compose", "stubUnknownImports", "args"];
+const SPEC_FIELDS: [&str; 5] = ["allow", "reuse", "compose", "stubUnknownImports", "args"];
 /// The extension fields in sections of `spec`, with the section's name.
-const SECTION_FIELDS: [(&str, &str); 2] = [("route", "stripPrefix"), ("uses", "plugins")];
+const SECTION_FIELDS: [(&str, &str); 3] =
+    [("route", "internal"), ("route", "stripPrefix"), ("uses", "plugins")];
 
 /// The extension fields of one service.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -37,6 +40,12 @@ pub struct Extensions {
     /// The arguments of a program that runs as a service.
     #[serde(default)]
     pub args: program::Arguments,
+    /// The permissions for workloads of other isolated namespaces.
+    #[serde(default)]
+    pub allow: allow::Allow,
+    /// Whether the service is in an isolated namespace.
+    #[serde(skip)]
+    pub is_isolated: bool,
     /// The extension fields of `route`.
     #[serde(default)]
     #[schemars(skip)]
@@ -60,6 +69,9 @@ pub struct RouteExtensions {
     /// Whether `path` is removed from a request's path before the component sees it.
     #[serde(default)]
     pub strip_prefix: bool,
+    /// Serve only other workloads, under a `.mesh` host, and no clients.
+    #[serde(default)]
+    pub internal: bool,
 }
 
 /// The extension fields of `uses`.
@@ -84,6 +96,9 @@ impl Extensions {
             }
         }
         let extensions: Self = de::deserialize_node(&fields)?;
+        if let (Err(why), Some(allow)) = (extensions.allow.validate(), fields.get("allow")) {
+            return Err(ManifestError::new(why).with_field_prefix("allow", allow.position));
+        }
         let path = spec.get("route").and_then(|route| route.get("path")?.scalar_text());
         match spec.get("route").filter(|_| extensions.route.strip_prefix && path.is_none()) {
             Some(route) => Err(ManifestError::new("`stripPrefix` needs a `path` to remove")
@@ -95,6 +110,8 @@ impl Extensions {
 
     /// Adds the settings that nodes need to `uses`.
     pub(super) fn apply(&self, spec: &ServiceSpec, uses: &mut Uses) {
+        uses.permissions = self.allow.permissions();
+        uses.is_route_internal = self.route.internal.then_some(true);
         uses.reuse = self.reuse.limits();
         uses.plugins = self.uses.plugins.names().to_vec();
         uses.stubs_unknown_imports = self.stub_unknown_imports.then_some(true);
@@ -108,7 +125,13 @@ impl Extensions {
     pub(super) fn required_labels(&self) -> Vec<String> {
         let is_needed =
             self.stub_unknown_imports || self.route.strip_prefix || self.is_program || self.has_newer_imports;
-        is_needed.then(|| EXTENSIONS_LABEL.to_owned()).into_iter().chain(self.uses.plugins.labels()).collect()
+        let isolation = (self.is_isolated || self.route.internal).then(|| ISOLATION_LABEL.to_owned());
+        is_needed
+            .then(|| EXTENSIONS_LABEL.to_owned())
+            .into_iter()
+            .chain(isolation)
+            .chain(self.uses.plugins.labels())
+            .collect()
     }
 }
 
@@ -116,7 +139,7 @@ impl Extensions {
 pub(super) fn fields_beside(known: &[&str]) -> &'static [&'static str] {
     match known {
         ["component", "version", "replicas", ..] => &SPEC_FIELDS,
-        ["host", "path", ..] => &["stripPrefix"],
+        ["host", "path", ..] => &["stripPrefix", "internal"],
         ["component", "args", ..] => &["outputDir"],
         ["config", "http", ..] => &["plugins"],
         _ => &[],

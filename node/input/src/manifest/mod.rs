@@ -54,7 +54,8 @@ pub use uses::{StoreServer, StoreSource, Uses};
 use crate::location::source;
 use extensions::Extensions;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
-use orbweave_model::{LabelError, NodeId, WorkloadName};
+use orbweave_model::isolation::{full_name, qualify};
+use orbweave_model::{IdError, LabelError, Namespace, NodeId, WorkloadName};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -142,9 +143,36 @@ impl ManifestFile {
         path: &Path,
         environment: Option<&Environment<'_>>,
     ) -> Result<(Vec<Self>, Vec<ManifestError>), ManifestError> {
-        let (mut files, warnings) = read_manifest(path, environment, parse_workloads)?;
+        Self::read_in_namespace(path, environment, None)
+    }
+
+    /// Like [`ManifestFile::read_with`]. `namespace` applies if the manifest states none.
+    #[doc(hidden)]
+    pub fn read_in_namespace(
+        path: &Path,
+        environment: Option<&Environment<'_>>,
+        namespace: Option<&Namespace>,
+    ) -> Result<(Vec<Self>, Vec<ManifestError>), ManifestError> {
+        let (mut files, warnings) =
+            read_manifest(path, environment, |tree| parse_workloads(tree, namespace))?;
         files.iter_mut().for_each(|file| file.base_dir = parent_dir(path));
         Ok((files, warnings))
+    }
+
+    /// Replaces the names in the manifest with their full names, because its namespace is isolated.
+    #[doc(hidden)]
+    pub fn isolate(&mut self) -> Result<(), IdError> {
+        self.extensions.is_isolated = true;
+        let Manifest { metadata, spec, .. } = &mut self.manifest;
+        let namespace = metadata.namespace.as_str();
+        let hosts = spec.route.iter_mut().flat_map(|route| &mut route.host);
+        for host in hosts.filter(|host| host.0.ends_with(".mesh")) {
+            host.0 = full_name(namespace, &host.0).into_owned();
+        }
+        let linked = spec.links.iter_mut().map(|link| &mut link.workload);
+        let near = spec.placement.near.iter_mut().flat_map(|near| &mut near.workload);
+        let others = linked.chain(near).chain(&mut spec.placement.apart_from).chain(&mut self.application);
+        others.chain([&mut metadata.name]).try_for_each(|name| qualify(namespace, name))
     }
 
     /// Returns [`Manifest::options`] with the file's `acrossZones` setting and extension fields applied.
@@ -154,6 +182,9 @@ impl ManifestFile {
         options.spread_voters_across_zones = self.store_sharing.private_stores_span_zones.then_some(true);
         let mut uses = options.uses.take().unwrap_or_default();
         self.extensions.apply(&self.manifest.spec, &mut uses);
+        if self.extensions.is_isolated {
+            uses.qualify_secrets(self.manifest.metadata.namespace.as_str());
+        }
         options.uses = (!uses.is_empty()).then_some(uses);
         options
     }
@@ -209,7 +240,12 @@ impl ManifestFile {
 }
 
 /// Deserializes the services of a manifest, with paths relative to the current directory.
-fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestError> {
+fn parse_workloads(
+    tree: &mut YamlNode,
+    namespace: Option<&Namespace>,
+) -> Result<Vec<ManifestFile>, ManifestError> {
+    let namespace =
+        namespace.filter(|_| tree.get("metadata").and_then(|fields| fields.get("namespace")).is_none());
     let kind = de::deserialize_node::<ManifestKindField>(tree)?.kind;
     let sharing_fields = sharing::extract_sharing_fields(tree, kind == Some(AnyManifestKind::Application));
     let mut extensions = extract_extensions(tree, kind == Some(AnyManifestKind::Application))?;
@@ -225,6 +261,9 @@ fn parse_workloads(tree: &mut YamlNode) -> Result<Vec<ManifestFile>, ManifestErr
         Some(AnyManifestKind::Service) | None => (None, vec![de::deserialize_node(tree)?]),
     };
     let file = |mut manifest: Manifest| {
+        if let Some(namespace) = namespace {
+            manifest.metadata.namespace.clone_from(namespace);
+        }
         let name = manifest.metadata.name.as_str();
         let component =
             application.as_ref().and_then(|application| name.get(application.as_str().len() + 1..));
@@ -291,7 +330,7 @@ fn parse_document(text: &str) -> Result<YamlNode, ManifestError> {
 fn read_manifest<T>(
     path: &Path,
     environment: Option<&Environment<'_>>,
-    read: fn(&mut YamlNode) -> Result<T, ManifestError>,
+    read: impl Fn(&mut YamlNode) -> Result<T, ManifestError>,
 ) -> Result<(T, Vec<ManifestError>), ManifestError> {
     let parse = |text: &str| -> Result<(T, Vec<ManifestError>), ManifestError> {
         let mut tree = parse_document(text)?;

@@ -175,8 +175,11 @@ fn resolve_shared_store_name(
         }
         (Err(_), _) => de::deserialize_node::<String>(node)?,
     };
-    SharedStoreName::new(&manifest.metadata.namespace, &name)
-        .map_err(|error| ManifestError::new(error.to_string()))
+    let foreign =
+        name.split_once(orbweave_model::isolation::SEPARATOR).filter(|_| node.scalar_text() == Some(&name));
+    let foreign = foreign.and_then(|(namespace, name)| Some((namespace.parse().ok()?, name)));
+    let (namespace, name) = foreign.unwrap_or((manifest.metadata.namespace.clone(), &name));
+    SharedStoreName::new(&namespace, name).map_err(|error| ManifestError::new(error.to_string()))
 }
 
 impl ExtractedSharingFields {
@@ -200,7 +203,7 @@ mod tests {
     fn read(kind: &str, spec: &str) -> Result<Vec<ManifestFile>, String> {
         let head = "apiVersion: orbweave.dev/v1alpha1\nmetadata: { name: shop, namespace: team }";
         let mut tree = parse_document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
-        parse_workloads(&mut tree).map_err(|error| error.to_string())
+        parse_workloads(&mut tree, None).map_err(|error| error.to_string())
     }
 
     fn service(uses: &str) -> String {

@@ -39,7 +39,7 @@ fn error_with(line: &str, replacement: &str) -> String {
 
 /// Parses a service or application manifest into its application name and workloads.
 fn parse_any(text: &str) -> Result<(Option<WorkloadName>, Vec<Manifest>), ManifestError> {
-    let files = parse_workloads(&mut parse_document(text)?)?;
+    let files = parse_workloads(&mut parse_document(text)?, None)?;
     let application = files.first().and_then(|file| file.application.clone());
     Ok((application, files.into_iter().map(|file| file.manifest).collect()))
 }
@@ -98,7 +98,7 @@ fn unknown_field_is_rejected_with_a_suggestion() {
     assert_eq!(
         error_with("  env:", "  colour: red\n  env:"),
         "manifest:13:3: spec: unknown field `colour`; expected one of: component, version, replicas, \
-         placement, resources, limits, env, route, links, messages, uses, update, partition, health, reuse, \
+         placement, resources, limits, env, route, links, messages, uses, update, partition, health, allow, reuse, \
          compose, stubUnknownImports, args"
     );
 }

@@ -9,19 +9,27 @@ pub struct Following {
     /// The lines that the command has printed.
     pub lines: Vec<String>,
     output: Lines<BufReader<ChildStdout>>,
-    _process: Child,
+    process: Child,
 }
 
 impl Following {
     pub fn start(node: &Node, args: &[&str]) -> Self {
         let mut command = Command::new(&node.program);
-        command.arg("--dir").arg(node.dir.path()).args(args).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.arg("--dir").arg(node.dir.path()).args(args).stderr(Stdio::null());
+        Self::spawn(command)
+    }
+
+    /// Waits until the command fails by itself, and returns its standard error if that is piped.
+    pub async fn failure(self) -> String {
+        let output = tokio::time::timeout(secs(60), self.process.wait_with_output()).await.unwrap().unwrap();
+        assert_eq!(output.status.code(), Some(1));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    }
+
+    pub fn spawn(mut command: Command) -> Self {
+        command.stdout(Stdio::piped());
         let mut process = command.kill_on_drop(true).spawn().unwrap();
-        Self {
-            lines: Vec::new(),
-            output: BufReader::new(process.stdout.take().unwrap()).lines(),
-            _process: process,
-        }
+        Self { lines: Vec::new(), output: BufReader::new(process.stdout.take().unwrap()).lines(), process }
     }
 
     /// Reads up to a line that contains `text`.

@@ -13,6 +13,7 @@ pub mod passes;
 mod ports;
 mod routes;
 mod servers;
+mod user;
 mod web;
 mod writes;
 
@@ -27,6 +28,7 @@ pub use load::Load;
 pub use node::{CommandOutput, Mesh, Node, ORBWEAVE, corrupt_file};
 pub use routes::ROUTES;
 pub use servers::{PASSWORD, Server};
+pub use user::User;
 pub use web::{
     HttpResponse, http_expect_continue, http_post_chunked, http_post_form, http_put, http_request,
     http_with_method,

@@ -33,12 +33,14 @@ pub struct CommandOutput {
 
 impl CommandOutput {
     /// Asserts that the command succeeded, and returns its standard output.
+    #[track_caller]
     pub fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{}\n{}", self.stderr, self.stdout);
         self.stdout
     }
 
     /// Asserts that the command failed without panicking, and returns its standard error.
+    #[track_caller]
     pub fn failed(self) -> String {
         assert!(matches!(self.code, Some(1 | 2)), "{:?}\n{}\n{}", self.code, self.stderr, self.stdout);
         assert!(!self.stderr.contains("panicked"), "{}", self.stderr);

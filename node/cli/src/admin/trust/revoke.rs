@@ -9,6 +9,7 @@ use crate::output::{self, Format, cell, format_table};
 use crate::signing;
 use crate::workload::wait;
 use http::StatusCode;
+use orbweave_api::access::GrantView;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
 use orbweave_api::types::{NodeView, Status};
 use orbweave_api::{Client, ClientError};
@@ -145,7 +146,14 @@ pub async fn revoke(
 
 async fn resolve_key_or_node(client: &Client, text: &str) -> Result<(PublicKey, Option<NodeView>), Failure> {
     let Ok(key) = text.parse::<PublicKey>() else {
-        let node = find_node(client, text).await?;
+        let grants: Vec<GrantView> = client.get("/v1/grants").await.unwrap_or_default();
+        let node = find_node(client, text).await.map_err(|failure| {
+            match grants.iter().any(|of| of.name.as_str() == text) {
+                true => failure
+                    .fix(format!("to revoke the user {text}, pass the key that `orbweave access ls` shows")),
+                false => failure,
+            }
+        })?;
         return Ok((node.id.into(), Some(node)));
     };
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;

@@ -172,7 +172,11 @@ impl<'a> RecordReplacer<'a> {
                     Action::Withhold => secret.encode_withheld(revoked.unwrap_or(self.revoked_key)),
                     _ => secret.encode(),
                 };
-                (RecordKind::SECRET, Roles::OPERATE, body)
+                (
+                    RecordKind::SECRET,
+                    Roles::OPERATE,
+                    Secret::restrict_holders(body, Secret::holder_selector(&dependent.body)),
+                )
             }
             DependentKind::Workload | DependentKind::KeptData | DependentKind::DeletedWorkload => {
                 let name: WorkloadName = dependent.record_key.parse().map_err(Failure::new)?;

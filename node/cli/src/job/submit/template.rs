@@ -44,7 +44,7 @@ pub(crate) async fn prepare(
     };
     let mut program = submitter.load_job_component(&job, None).await?;
     if args.file.is_some() {
-        crate::workload::secret::check(client, &job.uses).await?;
+        crate::workload::secret::check(client, &args.change.name, &job.uses).await?;
         program = program.with_files(&job.uses.files, &base_dir)?;
     }
     let (mut spec, options) =

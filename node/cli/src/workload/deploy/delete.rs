@@ -26,7 +26,7 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let mut names: Vec<_> = args.names.into_iter().map(|name| (name, None)).collect();
     if let Some(path) = &args.file {
-        let first_file = manifests::read_workloads(path, false)?.into_iter().next();
+        let first_file = manifests::read_workloads(client, path, false).await?.into_iter().next();
         names.extend(first_file.map(|file| {
             let metadata = file.manifest.metadata;
             (file.application.unwrap_or(metadata.name), Some(metadata.namespace))
@@ -55,12 +55,14 @@ pub async fn delete(client: &Client, dir: &StateDir, args: DeleteArgs) -> Result
 
     let mut used = BTreeSet::new();
     for name in &workloads {
+        let namespace = fetch_spec(client, name).await?.map(|spec| spec.namespace());
         used.extend(
             fetch_workload_options(client, name)
                 .await?
                 .uses
                 .iter()
-                .flat_map(|uses| uses.shared_store_names()),
+                .flat_map(|uses| uses.shared_store_names())
+                .filter(|store| Some(store.namespace()) == namespace.as_ref()),
         );
         delete_workload(client, &operator, name, args.data).await?;
         output::print(&format!("Deleted {name}\n"))?;

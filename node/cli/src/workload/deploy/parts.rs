@@ -44,7 +44,10 @@ impl Publishers {
         let status: Status = client.get("/v1/status").await?;
         // The report lists the publishers that remain without the given key, and nobody has this one.
         let report: KeyReport = client.get(&format!("/v1/keys/{}", PublicKey([0; 32]))).await?;
-        Ok(Self { mesh: status.mesh, keys: report.publishers })
+        let mut keys = report.publishers;
+        // Only deployers get the report, and the node checks the namespace when the workload is submitted.
+        keys.extend(signing::user_key().map(SecretKey::public));
+        Ok(Self { mesh: status.mesh, keys })
     }
 
     /// Returns whether `key` may publish now.

@@ -7,6 +7,7 @@ use crate::output;
 use orbweave_api::Client;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_model::WorkloadName;
+use orbweave_model::isolation::{SEPARATOR, full_name};
 use orbweave_scheduler::policy::Target;
 use std::collections::BTreeSet;
 
@@ -14,6 +15,13 @@ use std::collections::BTreeSet;
 /// explains the effect of the missing workload.
 pub async fn warn_of_missing_workloads(client: &Client, workloads: &[PreparedWorkload]) {
     let referenced = workloads.iter().flat_map(|prepared| referenced_workloads(&prepared.spec));
+    // The workloads of other namespaces are not listed.
+    let prefix = client.namespace().map(|namespace| full_name(namespace.as_str(), "")).unwrap_or_default();
+    let is_listed = |name: &str| {
+        client.namespace().is_none()
+            || name.strip_prefix(&*prefix).is_some_and(|rest| !rest.contains(SEPARATOR))
+    };
+    let referenced = referenced.filter(|(name, _)| is_listed(name.as_str()));
     let others = referenced.filter(|(name, _)| workloads.iter().all(|prepared| prepared.name() != *name));
     for (missing, effect) in naming::describe_missing_workloads(client, others.collect()).await {
         output::note(&format!("{missing}; until then, {effect}"));

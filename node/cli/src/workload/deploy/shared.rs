@@ -119,7 +119,10 @@ pub async fn prepare_shared_stores(
     workloads: &[PreparedWorkload],
     dropped: &[WorkloadName],
 ) -> Result<Vec<SharedStoreRecord>, Failure> {
-    let all = || workloads.iter().flat_map(|prepared| prepared.manifest.shared_stores());
+    // The store of another namespace is created and configured there.
+    let namespace = workloads.first().map(|prepared| prepared.spec.namespace());
+    let is_own = |used: &&SharedStoreUse| Some(used.name.namespace()) == namespace.as_ref();
+    let all = || workloads.iter().flat_map(|prepared| prepared.manifest.shared_stores()).filter(is_own);
     let own: Vec<&WorkloadName> = workloads.iter().map(PreparedWorkload::name).chain(dropped).collect();
     let mut owners = Vec::new();
     for name in all().map(|used| &used.name).collect::<BTreeSet<_>>() {

@@ -101,6 +101,7 @@ fn view<'a>(
     JobsView {
         authority: &papers.authority,
         rollback_guard: guard,
+        isolation: &crate::testing::NO_ISOLATION,
         labels,
         is_leaving: false,
         is_on_scheduled_links: false,

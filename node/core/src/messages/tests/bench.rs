@@ -72,7 +72,11 @@ impl MessagingQueries for NodePerspective<'_> {
         }
     }
 
-    fn subscribers(&self, topic: &Topic) -> Vec<WorkloadName> {
+    fn isolation(&self) -> &orbweave_model::isolation::Isolation {
+        &crate::testing::NO_ISOLATION
+    }
+
+    fn subscribers(&self, _: &WorkloadName, topic: &Topic) -> Vec<WorkloadName> {
         let subscribes = |name: &&WorkloadName| match self.workload_status(name) {
             WorkloadStatus::Deployed(topics) => topics.subscribes_to(topic),
             _ => false,

@@ -70,7 +70,8 @@ struct OptionsWithoutExternalResources {
 impl WorkloadOptions {
     /// Decodes as many options as possible. A later version may add a kind of external resource that this
     /// version cannot decode; in that case `uses` is dropped and the other options still apply.
-    pub(crate) fn decode_lenient(body: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn decode_lenient(body: &[u8]) -> Self {
         Self::decode(body).unwrap_or_else(|_| {
             let rest = wire::decode_open("the options of a workload", body, limit::RECORD_BYTES_MAX);
             let OptionsWithoutExternalResources {

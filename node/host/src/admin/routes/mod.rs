@@ -1,5 +1,6 @@
 //! Admin routes that are not part of the `Backend` trait. Each group has its own state.
 
+pub mod access;
 mod components;
 mod contacts;
 pub mod drain;

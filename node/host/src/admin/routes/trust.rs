@@ -52,13 +52,15 @@ impl<'a> RevocationAnalysis<'a> {
 
     /// Returns whether `key` loses `role` through the revocation. It does if `key` itself is revoked, or if
     /// the revoked key is the root key that signed its delegation.
-    fn removes_role(&self, key: &PublicKey, role: Roles) -> bool {
+    fn removes_role(&self, key: &PublicKey, role: Roles, name: &str) -> bool {
         let is_delegate = || {
             let authority = self.node.authority();
             authority.genesis().roots.contains(&self.revoked_key) && !authority.is_revoked(key)
         };
-        !self.authority_after_revocation.was_entrusted(key, role)
-            && (*key == self.revoked_key || is_delegate())
+        let mut grants = self.authority_after_revocation.access().grants_of(key).iter();
+        let is_invited = grants.any(|grant| grant.issuer == Some(self.revoked_key));
+        !self.authority_after_revocation.was_entrusted_with(key, role, name)
+            && (*key == self.revoked_key || is_invited || is_delegate())
     }
 
     fn build_key_report(&self, now: Wall) -> KeyReport {
@@ -74,7 +76,7 @@ impl<'a> RevocationAnalysis<'a> {
                 .collect()
         };
         let certified =
-            self.node.member_certificates().filter(|c| self.removes_role(&c.issuer, Roles::ADMIT));
+            self.node.member_certificates().filter(|c| self.removes_role(&c.issuer, Roles::ADMIT, ""));
         let (authority, id) = (self.node.authority(), self.revoked_key.to_string());
         let is_revoked = authority.is_revoked(&self.revoked_key);
         let is_known = is_revoked
@@ -98,13 +100,14 @@ impl<'a> RevocationAnalysis<'a> {
     fn describe_affected_record(&self, record: &Record) -> Option<Dependent> {
         let id = record.id();
         let role = if id.kind == RecordKind::QUOTA { Roles::ADMIT } else { Roles::OPERATE };
+        let name = orbweave_core::scope::subject(record).unwrap_or_default();
         let mut dependent = Dependent {
             kind: DependentKind::Quota,
             name: id.key.clone(),
             record_key: id.key.clone(),
             signed_ms: record.hlc().wall.0,
             body: if id.kind == RecordKind::WORKLOAD { Vec::new() } else { record.body().to_vec() },
-            as_author: self.removes_role(&id.author, role),
+            as_author: self.removes_role(&id.author, role, &name),
             as_publisher: false,
             is_stopped: false,
             has_data: false,
@@ -130,7 +133,7 @@ impl<'a> RevocationAnalysis<'a> {
             _ => None,
         };
         dependent.is_stopped = stopped_by.is_some();
-        let is_stopped_by_key = stopped_by.is_some_and(|key| self.removes_role(&key, Roles::ALL));
+        let is_stopped_by_key = stopped_by.is_some_and(|key| self.removes_role(&key, Roles::ALL, &name));
         (dependent.as_author || dependent.as_publisher || is_stopped_by_key).then_some(dependent)
     }
 
@@ -148,7 +151,7 @@ impl<'a> RevocationAnalysis<'a> {
         };
         let is_lost = |release: &[u8]| {
             Release::read(release, &Strict)
-                .is_ok_and(|stated| self.removes_role(&stated.publisher, Roles::PUBLISH))
+                .is_ok_and(|stated| self.removes_role(&stated.publisher, Roles::PUBLISH, &stated.name))
         };
         // After a rollback the previous revision runs.
         let has_failed = self.node.progress(&name).is_some_and(|progress| progress.failed.is_some());

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use orbweave_api::handshake::{
     JOIN_DOCUMENTS_MAX, JoinRequest, JoinResponse, TRY_AGAIN_SUFFIX, is_temporary_refusal,
 };
-use orbweave_model::{Hash, NodeId};
+use orbweave_model::{Hash, Labels, NodeId};
 use orbweave_trust::ledger::{Admitter, TicketCredential, TicketProof, TicketRefusal};
 use orbweave_trust::{Certificate, CertificateError, Strict};
 use std::collections::BTreeSet;
@@ -78,11 +78,13 @@ impl TicketService {
 
     /// Replaces the certificate of a member that was offline when it expired.
     fn renew_certificate(&self, me: &Admitter<'_>, node: NodeId, old: &[u8]) -> JoinDecision {
+        let labels = Certificate::labels_unchecked(old);
         let old = Certificate::verify_for_renewal(old, me.authority, me.now, &Strict);
         self.issue_certificate(
             me,
             node,
             old.and_then(|old| old.successor(me.authority, me.key.public(), me.now)),
+            labels,
         )
     }
 
@@ -94,12 +96,15 @@ impl TicketService {
         evidence: TicketEvidence,
     ) -> Result<JoinDecision, LedgerError> {
         // Validate the name and the key first, so that an invalid request takes no use.
-        let draft = move |this: &Self, me: &Admitter<'_>| {
-            let draft =
-                Certificate::draft(me.authority, node, &name, me.key.public(), me.now, None, me.now.0);
-            this.issue_certificate(me, node, draft)
+        let issue = |labels| {
+            let name = name.clone();
+            self.run_as_admitter(move |this, me| {
+                let draft =
+                    Certificate::draft(me.authority, node, &name, me.key.public(), me.now, None, me.now.0);
+                this.issue_certificate(me, node, draft, labels)
+            })
         };
-        let verdict = self.run_as_admitter(draft).await?;
+        let verdict = issue(Labels::default()).await?;
         if verdict.is_err() {
             return Ok(verdict);
         }
@@ -127,7 +132,10 @@ impl TicketService {
             self.exchange_signal.notify_one();
         }
         Ok(match reserved {
-            Ok(()) => verdict,
+            Ok(()) => match self.find_by_prefix(&id.to_string()).await?.pop() {
+                Some(ticket) => issue(ticket.labels).await?,
+                None => Err(TicketRefusal::Expired.to_string()),
+            },
             Err(refusal @ TicketRefusal::NeedsToken) => Err(format!("{refusal}{TRY_AGAIN_SUFFIX}")),
             Err(refusal) => Err(refusal.to_string()),
         })
@@ -157,6 +165,7 @@ impl TicketService {
         me: &Admitter<'_>,
         node: NodeId,
         draft: Result<Certificate, CertificateError>,
+        labels: Labels,
     ) -> JoinDecision {
         let certificate = draft.map_err(|e| e.to_string())?;
         if certificate.node != node {
@@ -167,8 +176,12 @@ impl TicketService {
         }
         let documents =
             me.authority.documents().take(JOIN_DOCUMENTS_MAX).map(|d| d.to_vec().into()).collect();
-        Ok(JoinResponse { genesis: self.genesis.clone(), certificate: certificate.issue(me.key), documents }
-            .encode())
+        Ok(JoinResponse {
+            genesis: self.genesis.clone(),
+            certificate: certificate.issue_with_labels(me.key, labels),
+            documents,
+        }
+        .encode())
     }
 
     /// Forwards a request with a proof to admitting nodes of this zone, and returns the first final verdict.

@@ -23,7 +23,7 @@ use orbweave_core::Node;
 use orbweave_dir::{KeyFile, StateDir, random_bytes};
 use orbweave_ingress::frame;
 use orbweave_model::limit::ADDRESSES_MAX;
-use orbweave_model::{Hash, NodeId};
+use orbweave_model::{Hash, Labels, NodeId};
 use orbweave_net::{Net, RecvStream, SendStream};
 use orbweave_trust::ledger::{self, Admitter, TicketLedger, TicketProof, TicketRefusal, TicketSummary};
 use orbweave_trust::{Authority, Roles, Ticket, TicketError};
@@ -132,6 +132,7 @@ impl TicketService {
         mut addresses: Vec<SocketAddr>,
         uses: u32,
         ttl: Duration,
+        labels: Labels,
     ) -> Result<Ticket, ApiError> {
         for address in self.actor.query_node(other_admitters_addresses).await.unwrap_or_default() {
             if addresses.len() < ADDRESSES_MAX && !addresses.contains(&address) {
@@ -139,7 +140,8 @@ impl TicketService {
             }
         }
         let this = Arc::clone(self);
-        let issued = tokio::task::spawn_blocking(move || this.issue_locally(addresses, uses, ttl)).await;
+        let issued =
+            tokio::task::spawn_blocking(move || this.issue_locally(addresses, uses, ttl, labels)).await;
         let ticket = issued.map_err(|e| ApiError::internal(e.to_string()))??;
         // The ticket already works here, and periodic exchanges make up for a failure.
         let _ = self.exchange_ledgers(Instant::now()).await;
@@ -152,11 +154,14 @@ impl TicketService {
         addresses: Vec<SocketAddr>,
         uses: u32,
         ttl: Duration,
+        labels: Labels,
     ) -> Result<Ticket, ApiError> {
         let token = random_bytes().map_err(|e| ApiError::internal(e.to_string()))?;
         let expires = wall_now() + ttl;
-        let issue =
-            |me: &Admitter<'_>| self.ledger_file.update(me, |ledger| ledger.issue(me, &token, uses, expires));
+        let issue = |me: &Admitter<'_>| {
+            self.ledger_file
+                .update(me, |ledger| ledger.issue_with_labels(me, &token, (uses, expires), labels))
+        };
         match self.with_admission_key(issue)?.map_err(LedgerError::Failed)? {
             Ok(()) => Ok(Ticket {
                 mesh: self.actor.mesh_id(),

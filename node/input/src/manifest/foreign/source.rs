@@ -97,7 +97,7 @@ pub(crate) fn read_documents(path: &Path) -> Result<Vec<Field>, ManifestError> {
 
 /// Parses the text of an Orbweave manifest in the same way as `deploy`.
 pub(crate) fn parse_converted(text: &str) -> Result<Vec<ManifestFile>, ManifestError> {
-    parse_workloads(&mut parse_document(text)?)
+    parse_workloads(&mut parse_document(text)?, None)
 }
 
 fn parse_yaml_documents(text: &str) -> Result<Vec<YamlNode>, ManifestError> {

@@ -4,6 +4,9 @@ use super::Body::{Bytes, Gzip, Lines, Text};
 use super::Token::{self, Admin, Read};
 use super::{Operation, Parameter, schema};
 use crate::admin::dashboard::{ASSETS, CodeRequest, TokenResponse};
+use orbweave_api::access::{
+    AccessView, Evidence, GrantView, LabelledTicketRequest, PolicyView, Review, Violation,
+};
 use orbweave_api::activity::Activity;
 use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::contacts::{ContactsView, RouteView};
@@ -44,6 +47,7 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
         stores(),
         store_data(),
         secrets(),
+        access(),
         monitoring(),
         dashboard(),
     ]
@@ -321,4 +325,33 @@ fn live_refresh(_: &mut SchemaGenerator) -> Schema {
         "properties": { "at": { "type": "integer" } },
         "required": ["at"],
     })
+}
+
+fn access() -> Vec<Operation> {
+    vec![
+        get("/v1/access", Read, "List the isolated namespaces").json::<AccessView>(),
+        get("/v1/grants", Read, "List the grants of people and pipelines").json::<Vec<GrantView>>(),
+        get("/v1/policies", Read, "List the policies").json::<Vec<PolicyView>>(),
+        post("/v1/policies/trials", Admin, "List what a policy would deny")
+            .takes_json::<PolicyTrial>()
+            .json::<Vec<Violation>>(),
+        post("/v1/reviews/{name}", Admin, "Check a specification against permissions and policies")
+            .with(&[WORKLOAD])
+            .takes(Bytes("The body of a workload record."))
+            .json::<Review>(),
+        get("/v1/audit", Admin, "Get the signed records of changes").json::<Evidence>(),
+        get("/v1/workloads/{name}/history", Admin, "Get a workload's signed generations")
+            .with(&[WORKLOAD])
+            .json::<Evidence>(),
+        post("/v1/tickets/labelled", Admin, "Create a join ticket with trusted labels")
+            .takes_json::<LabelledTicketRequest>()
+            .json::<TicketResponse>(),
+    ]
+}
+
+/// A policy to try. Its namespace may be omitted.
+#[derive(schemars::JsonSchema)]
+struct PolicyTrial {
+    #[serde(flatten)]
+    _policy: PolicyView,
 }

@@ -1,0 +1,109 @@
+//! The process that evaluates policies: this program, started again with limits and no environment. The
+//! interpreter's own time limit does not cover memory, the stack or a single slow built-in function.
+
+use orbweave_platform::ProcessLimits;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::error::Error;
+use std::io::{Read, Write};
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+
+/// The first argument of the process.
+pub const POLICY_ARGUMENT: &str = "__policy";
+const LIMITS: ProcessLimits = ProcessLimits {
+    memory_bytes: 128 << 20,
+    cpu_seconds: 1,
+    cpu_grace_seconds: 1,
+    open_files: 16,
+    niceness: 5,
+};
+/// The limit in real time, which only an overloaded machine reaches.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MESSAGES_MAX: usize = 8;
+const MESSAGE_CHARS_MAX: usize = 400;
+
+/// The violated rules of one policy, each with its message, or why the policy could not be evaluated.
+pub type Outcome = Result<Vec<(String, String)>, String>;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    sources: Vec<String>,
+    input: Value,
+}
+
+/// Evaluates policies in order. Returns at least one outcome: a process can end before the last policy.
+pub async fn evaluate(sources: Vec<String>, input: Value) -> std::io::Result<Vec<Outcome>> {
+    let mut command = tokio::process::Command::new(orbweave_platform::own_program());
+    command.arg(POLICY_ARGUMENT).env_clear().kill_on_drop(true);
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let running = async {
+        if let Some(mut stdin) = child.stdin.take() {
+            stdin.write_all(&serde_json::to_vec(&Request { sources, input })?).await?;
+        }
+        child.wait_with_output().await
+    };
+    let output = tokio::time::timeout(TIMEOUT, running).await??;
+    let outcomes: Vec<_> =
+        serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok).collect();
+    if !outcomes.is_empty() {
+        return Ok(outcomes);
+    }
+    let (seconds, mib) = (LIMITS.cpu_seconds, LIMITS.memory_bytes >> 20);
+    Ok(vec![Err(format!("it was stopped at the limit of {seconds} s of CPU time or {mib} MiB of memory"))])
+}
+
+/// The `main` function of the process.
+pub fn policy_child_main() -> ExitCode {
+    let run = || -> Result<(), Box<dyn Error>> {
+        orbweave_platform::restrict_this_process(LIMITS)?;
+        let mut request = Vec::new();
+        std::io::stdin().read_to_end(&mut request)?;
+        let Request { sources, input } = serde_json::from_slice(&request)?;
+        for source in sources {
+            let outcome: Outcome = evaluate_one(source, &input).map_err(|error| shorten(&error.to_string()));
+            writeln!(std::io::stdout(), "{}", serde_json::to_string(&outcome)?)?;
+        }
+        Ok(())
+    };
+    run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn evaluate_one(source: String, input: &Value) -> Result<Vec<(String, String)>, Box<dyn Error>> {
+    const FORM: &str =
+        "write `deny contains MESSAGE if { … }`, or the same with a name that starts with `deny_`";
+    let mut engine = regorus::Engine::new();
+    let package = engine.add_policy("policy".to_owned(), source)?;
+    engine.set_input_json(&input.to_string())?;
+    let result = serde_json::to_value(engine.eval_query(package, false)?)?;
+    let rules =
+        result.pointer("/result/0/expressions/0/value").and_then(Value::as_object).into_iter().flatten();
+    let mut rules = rules.filter(|(name, _)| *name == "deny" || name.starts_with("deny_")).peekable();
+    rules.peek().ok_or(format!("it has no rule that denies anything: {FORM}"))?;
+    let mut violated = Vec::new();
+    for (rule, messages) in rules {
+        for message in
+            messages.as_array().ok_or(format!("the rule {rule} is not a set of messages: {FORM}"))?
+        {
+            violated.push((
+                shorten(rule),
+                message.as_str().map_or_else(|| shorten(&message.to_string()), shorten),
+            ));
+        }
+    }
+    violated.truncate(MESSAGES_MAX);
+    Ok(violated)
+}
+
+/// Returns the text as one line of limited length. Of an interpreter's error, the quoted source is dropped.
+fn shorten(text: &str) -> String {
+    let is_quote =
+        |line: &&str| line.trim_start_matches(|c: char| c.is_ascii_digit() || c == ' ').starts_with('|');
+    let words = text
+        .lines()
+        .filter(|line| !is_quote(line))
+        .flat_map(str::split_whitespace)
+        .filter(|word| *word != "-->");
+    words.collect::<Vec<_>>().join(" ").chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect()
+}

@@ -1,0 +1,102 @@
+//! Builds the `input` document of policies. `docs/POLICIES.md` lists its fields.
+
+use orbweave_core::job::ticket::{JobOptions, JobSpec};
+use orbweave_core::schedules::Schedule;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_model::uses::{ContainerUse, Destination, StoreUse, Uses};
+use orbweave_model::{Resources, Selector, limit, wire};
+use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::{Authority, Release, Strict};
+use serde_json::{Map, Value, json};
+
+/// Returns the input for a record, or `None` if the record runs nothing.
+pub fn of_record(authority: &Authority, record: &Record) -> Option<Value> {
+    let (name, body) = (&record.id().key, record.body());
+    match record.id().kind {
+        RecordKind::WORKLOAD => of_service(authority, name, &WorkloadSpec::decode(body).ok()?, body),
+        RecordKind::JOB => {
+            let spec = JobSpec::of(record).ok().filter(|spec| !spec.cancelled)?;
+            Some(of_job(authority, name, &spec, body))
+        }
+        _ => {
+            let schedule = Schedule::of(record)?;
+            schedule
+                .plan
+                .as_ref()
+                .map(|plan| of_job(authority, schedule.name.as_str(), &plan.job, &plan.options))
+        }
+    }
+}
+
+/// Returns the input for a service with replicas. Its options are read from the record's `body`.
+pub fn of_service(authority: &Authority, name: &str, spec: &WorkloadSpec, body: &[u8]) -> Option<Value> {
+    if spec.deleted || spec.replicas == 0 {
+        return None;
+    }
+    let options = WorkloadOptions::decode_lenient(body);
+    let (uses, topics) = (options.uses.unwrap_or_default(), options.topics.unwrap_or_default());
+    let mut input = common_fields(authority, (name, &spec.release), (&spec.need, &spec.requires), &uses);
+    let is_internal = uses.is_route_internal == Some(true);
+    input["kind"] = json!("Service");
+    input["exclusive"] = json!(spec.exclusive.is_some());
+    input["replicas"] = json!(spec.replicas);
+    input["limits"] = json!({ "callTimeMs": spec.call_time_ms, "concurrency": spec.concurrency });
+    input["env"] = json!(spec.env.keys().collect::<Vec<_>>());
+    input["links"] = spec.links.iter().flatten().map(|link| link.workload.as_str()).collect();
+    input["messages"] = json!({ "publish": topics.publishes, "subscribe": topics.subscribes });
+    input["allow"] = json!(uses.permissions);
+    if let Some(route) = &spec.route {
+        input["route"] = json!({ "host": route.host, "path": route.path, "internal": is_internal });
+    }
+    Some(input)
+}
+
+fn of_job(authority: &Authority, name: &str, spec: &JobSpec, options: &[u8]) -> Value {
+    let options: JobOptions =
+        wire::decode_open("options", options, limit::RECORD_BYTES_MAX).unwrap_or_default();
+    let uses = options.uses.unwrap_or_default();
+    let mut input = common_fields(authority, (name, &spec.release), (&spec.need, &spec.requires), &uses);
+    input["kind"] = json!("Job");
+    input["tasks"] = json!(spec.tasks);
+    input["limits"] = json!({ "callTimeMs": spec.task_ms });
+    input["env"] = spec.env.iter().map(|(name, _)| name.as_str()).collect();
+    input
+}
+
+fn common_fields(
+    authority: &Authority,
+    (name, release): (&str, &[u8]),
+    (need, requires): (&Resources, &Selector),
+    uses: &Uses,
+) -> Value {
+    let component = Release::read(release, &Strict).ok().map(|of| {
+        json!({ "version": of.version, "blake3": of.blake3, "bytes": of.size, "publisher": of.publisher, "imports": of.imports })
+    });
+    let texts =
+        |destinations: &[Destination]| destinations.iter().map(ToString::to_string).collect::<Value>();
+    let store = |used: &StoreUse| json!(used.url.as_deref().unwrap_or("memory:"));
+    let container = |used: &ContainerUse| json!({ "mesh": used.mesh, "folder": used.folder, "s3": used.s3 });
+    let mut stores: Map<_, _> = uses.stores.iter().map(|(name, used)| (name.clone(), store(used))).collect();
+    if let Some(migration) = &uses.migration {
+        let mut name = migration.store.clone();
+        while stores.contains_key(&name) {
+            name += " (next)";
+        }
+        stores.insert(name, store(&migration.to));
+    }
+    json!({
+        "name": name,
+        "namespace": authority.access().namespaces().owner(name),
+        "component": component,
+        "resources": { "cpuMilli": need.cpu_milli, "memoryBytes": need.memory_bytes },
+        "requires": requires.conditions().collect::<Value>(),
+        "uses": {
+            "http": texts(&uses.http),
+            "tcp": texts(&uses.tcp),
+            "keyvalue": stores,
+            "blobstore": uses.containers.iter().map(|(name, used)| (name.clone(), container(used))).collect::<Map<_, _>>(),
+            "secrets": uses.secret_names().collect::<Vec<_>>(),
+            "plugins": uses.plugins,
+        },
+    })
+}
