@@ -52,16 +52,19 @@ fn main() {
     let response = clients.block_on(call.request(TEXT));
     assert_eq!(clients.block_on(caller.call(&encoded)), ours::encode_args(&response));
     let measured = async move {
-        let mut times: [Vec<Duration>; 4] = Default::default();
+        let mut times: [Vec<Duration>; 5] = Default::default();
+        let name = "team4--web".into();
         for round in 0..=ROUNDS {
             // The first round warms up.
             if round == 1 {
                 times.iter_mut().for_each(Vec::clear);
             }
-            let [encoded_times, wave_times, baseline_times, echo_times] = &mut times;
+            let [encoded_times, authorised_times, wave_times, baseline_times, echo_times] = &mut times;
             for _ in 0..CALLS_PER_ROUND {
                 timed(baseline_times, async { drop(call.request(TEXT).await) }).await;
                 timed(encoded_times, async { drop(caller.call(&encoded).await) }).await;
+                timed(baseline_times, async { drop(call.request(TEXT).await) }).await;
+                timed(authorised_times, async { drop(caller.call_as(&name, &encoded).await) }).await;
                 timed(echo_times, async { drop(echo.request(TEXT).await) }).await;
                 timed(wave_times, async { drop(caller.call(&wave).await) }).await;
             }
@@ -69,12 +72,13 @@ fn main() {
         times.map(median_micros)
     };
     // Spawn a task, because a future driven by `block_on` would wake another thread for each response.
-    let [encoded, wave, baseline_micros, echo] =
+    let [encoded, authorised, wave, baseline_micros, echo] =
         clients.block_on(clients.spawn(measured)).expect("the measurement ends");
     println!("quinn alone, an echo         {echo:7.1} µs");
     println!("quinn and raw wasmtime       {baseline_micros:7.1} µs   1.00x");
     println!("ours, encoded                {encoded:7.1} µs   {:.2}x", encoded / baseline_micros);
     println!("ours, WAVE                   {wave:7.1} µs   {:.2}x", wave / baseline_micros);
+    println!("ours, from another namespace {authorised:7.1} µs   {:.3}x of encoded", authorised / encoded);
     clients.shutdown_background();
     servers.shutdown_background();
 }

@@ -1,5 +1,7 @@
 //! The Orbweave side of the benchmark: two linked node networks, one of which runs a service.
 
+use orbweave_model::isolation::{Isolation, Namespaces};
+use orbweave_model::uses::Permission;
 use orbweave_model::{Hash, MeshId, NodeId, Wall, WorkloadName};
 use orbweave_net::{
     BoxFuture, Gate, IncomingStream, Net, NetConfig, NetEvent, PeerAddress, RecvStream, SendStream,
@@ -11,7 +13,7 @@ use orbweave_node::ingress::{Replica, RouteEntry, RouteTable, Traffic, serving};
 use orbweave_trust::{
     Authority, Component, Genesis, Grant, Release, ReleaseStatement, Roles, RollbackGuard, SecretKey, Strict,
 };
-use orbweave_wasm::{InstanceLimits, Runtime, RuntimeConfig, Service};
+use orbweave_wasm::{InstanceLimits, Runtime, RuntimeConfig, Service, Traced};
 use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -181,6 +183,22 @@ impl Caller {
         let called = invoke::call(&self.end, &self.workload, FULL_NAME, args, CALL_TIMEOUT).await;
         called.expect("a response").result
     }
+
+    /// Checks the caller's permission and passes on its name, as a link does.
+    pub async fn call_as(&self, caller: &Arc<str>, args: &Values) -> Values {
+        self.end.routes().isolation().check_call(caller, &self.workload).expect("a permission");
+        Traced::inherit(std::pin::pin!(self.call(args))).with_caller(Some(Arc::clone(caller))).await
+    }
+}
+
+/// Returns 100 namespaces, of which `team1` to `team4` may call the workload.
+fn isolation(workload: &WorkloadName) -> Isolation {
+    let allow =
+        |n| Permission { field: "calls".into(), resource: String::new(), caller: format!("team{n}--web") };
+    Isolation {
+        namespaces: Namespaces((0..100).map(|n| (format!("team{n}"), Default::default())).collect()),
+        permissions: [(workload.clone(), (1..=4).map(allow).collect())].into(),
+    }
 }
 
 /// Returns a caller that runs on `clients` and is linked to the service's node, which runs on `servers`.
@@ -189,7 +207,7 @@ pub fn connect_caller(
     servers: &tokio::runtime::Runtime,
     service: Service,
 ) -> Caller {
-    let workload: WorkloadName = "greeter".parse().expect("a name");
+    let workload: WorkloadName = "team0--greeter".parse().expect("a name");
     let gate = Arc::new(OpenGate::default());
     let (server_net, mut server_events, server_dir) = servers.block_on(start_network(2, Arc::clone(&gate)));
     let (client_net, mut client_events, client_dir) = clients.block_on(start_network(1, Arc::default()));
@@ -197,7 +215,8 @@ pub fn connect_caller(
     let (replicas, remote) = (vec![replica], Vec::new());
     let entry =
         RouteEntry { name: workload.clone(), http: None, deadline: CALL_TIMEOUT, replicas, beyond: remote };
-    let routes = Arc::new(RouteTable::new([entry]));
+    let routes =
+        Arc::new(RouteTable::new([entry]).with_isolation(isolation(&workload).into(), Default::default()));
     let end = |net, service| LinkEnd {
         net,
         service,
