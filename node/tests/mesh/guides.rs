@@ -35,7 +35,7 @@ macro_rules! pages {
 }
 
 pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
-pages!(composition, dashboard, migrating, plugins, schedules);
+pages!(composition, dashboard, migrating, plugins, policies, schedules, teams);
 
 #[tokio::test]
 async fn observability() {
