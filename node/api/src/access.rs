@@ -115,7 +115,7 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// What the rules of namespaces and the policies say about a specification.
+/// The result of checking a specification against namespace rules and policies.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Review {
     /// The reasons why it would be refused.

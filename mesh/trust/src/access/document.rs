@@ -16,7 +16,7 @@ pub const POLICY_BYTES_MAX: usize = 16 * 1024;
 const DOCUMENT_BYTES_MAX: usize = POLICY_BYTES_MAX + 4 * 1024;
 const WHAT: &str = "the access document";
 
-/// What a grant allows in its namespaces. Each role includes those before it.
+/// The permissions of a grant in its namespaces. Each role includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Role {

@@ -1,4 +1,4 @@
-//! What a remote user needs to reach a mesh, and its text forms.
+//! A remote user's credentials, and their text forms.
 
 use data_encoding::BASE32_NOPAD;
 use orbweave_failure::Failure;
