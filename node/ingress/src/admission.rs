@@ -15,8 +15,8 @@ use hyper::ext::Protocol;
 /// Validates a client's request and prepares it for routing. On failure, returns the status and message for
 /// the response.
 ///
-/// On success, the `Host` header contains the effective host, and the extensions contain the [`Scheme`] that
-/// the client used.
+/// On success, the `Host` header contains the effective host, and the extensions contain [`Scheme::HTTPS`] if
+/// the client used it.
 pub fn validate_and_prepare_request(
     parts: &mut Parts,
     sender: RemoteClient,
@@ -41,7 +41,9 @@ pub fn validate_and_prepare_request(
         parts.headers.remove(HOST);
         parts.headers.extend(host.and_then(|host| Some((HOST, HeaderValue::try_from(host).ok()?))));
     }
-    parts.extensions.insert(if https { Scheme::HTTPS } else { Scheme::HTTP });
+    if https {
+        parts.extensions.insert(Scheme::HTTPS);
+    }
     Ok(())
 }
 

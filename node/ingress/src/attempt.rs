@@ -8,6 +8,7 @@ use super::frame::{
 };
 use super::mesh::{LocalService, Mesh};
 use super::slow_client::discard_on_drop;
+use super::stages::run_as_stage;
 use super::table::RouteTable;
 use super::target::Target;
 use super::traffic::{InFlightGuard, Traffic};
@@ -97,7 +98,8 @@ pub async fn run<M: Mesh>(
     let outstanding = mesh.traffic().track_request(&call.workload, target);
     let mut response = match destination {
         Destination::Local(service) => {
-            let response = send_to_local_service(mesh, call, &service, body, deadline).await;
+            let response =
+                send_to_local_service(mesh, call, &service, body, deadline, outstanding.is_alone).await;
             if response.is_ok() {
                 mesh.traffic().record_local_response(&call.workload);
             }
@@ -144,13 +146,16 @@ async fn send_to_local_service<M: Mesh>(
     service: &M::Service,
     body: IngressBody,
     deadline: Instant,
+    is_alone: bool,
 ) -> Result<Response<IngressBody>, CallFailure> {
-    let time_left = deadline.saturating_duration_since(Instant::now());
     let request = build_guest_request(&mesh.routes(), call, body)?;
-    match timeout_at(deadline, pin!(service.http(request, time_left))).await {
-        Ok(response) => response.map(strip_response_hop_headers),
-        Err(_) => Err(CallFailure::DeadlineExceeded(time_left)),
-    }
+    let call = pin!(async {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let response = timeout_at(deadline, pin!(service.http(request, time_left))).await;
+        response.unwrap_or(Err(CallFailure::DeadlineExceeded(time_left)))
+    });
+    let response = if is_alone { call.await } else { run_as_stage(call).await };
+    response.map(strip_response_hop_headers)
 }
 
 async fn send_to_remote_node<M: Mesh>(
@@ -235,8 +240,7 @@ async fn track_and_buffer_response(
             broken.into_body()
         }
     };
-    traffic.record_latency(&call.workload, started.elapsed());
-    traffic.mark_node_healthy(node);
+    traffic.record_response(&call.workload, node, started.elapsed());
     Ok(Response::from_parts(parts, body))
 }
 

@@ -3,6 +3,7 @@
 use super::body::IngressBody;
 use super::forwarded::RemoteClient;
 use super::frame::{HEAD_BYTES_MAX, HEADERS_MAX};
+use super::header_timer::HeaderTimer;
 use super::health::HealthState;
 use super::http2::{self, StreamExecutor};
 use super::mesh::Mesh;
@@ -19,7 +20,7 @@ use http::{HeaderValue, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -115,7 +116,8 @@ async fn serve_connection(
         handler,
         client: RemoteClient { address: from.ip(), is_https: config.tls.is_some() },
         listener_config: config.clone(),
-        shutdown_token: closing,
+        // Each poll locks the token, so connections do not share one.
+        shutdown_token: closing.child_token(),
     };
     let socket = StallTimeoutStream::new(socket, config.stall_time_max);
     let result = match (&config.tls, protocol) {
@@ -198,7 +200,7 @@ impl Connection {
             }
         });
         let serving = http1::Builder::new()
-            .timer(TokioTimer::new())
+            .timer(HeaderTimer::default())
             .header_read_timeout(HEADER_READ_TIMEOUT)
             .max_headers(HEADERS_MAX)
             .max_buf_size(2 * HEAD_BYTES_MAX)
@@ -217,7 +219,6 @@ impl Connection {
     {
         let Self { handler, client: sender, listener_config: config, shutdown_token: closing } = self;
         let streams = StreamExecutor::new(config.stall_time_max);
-        let closing = closing.child_token();
         let close = closing.clone();
         let service = service_fn(move |request| {
             let (response, close) = (handler(sender, request), close.clone());

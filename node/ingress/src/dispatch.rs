@@ -81,7 +81,6 @@ pub async fn send_at_most_once<M: Mesh>(
         let Some(target) = routing.choose_target(mesh, entry, &tried) else {
             return Err(DispatchError { failure: last_failure, attempt_count: attempt - 1 });
         };
-        tried.insert(target);
         let node = target.node();
         let destination = prepare_destination(mesh, &call.workload, target, StreamKind::Http, deadline).await;
         let result = match destination {
@@ -105,6 +104,7 @@ pub async fn send_at_most_once<M: Mesh>(
         if !(failure.untouched() && (bodiless || body.is_some())) {
             return Err(DispatchError { failure, attempt_count: attempt });
         }
+        tried.insert(target);
         last_failure = failure;
     }
     Err(DispatchError { failure: last_failure, attempt_count: ATTEMPTS_MAX })

@@ -19,6 +19,7 @@ mod dispatch;
 mod failure;
 mod forwarded;
 pub mod frame;
+mod header_timer;
 #[doc(hidden)]
 pub mod health;
 mod host;
@@ -36,6 +37,7 @@ mod routing;
 mod server;
 pub mod serving;
 mod slow_client;
+mod stages;
 pub mod table;
 mod target;
 #[cfg(test)]

@@ -99,16 +99,16 @@ struct RoutingStats {
 const TRACKED_WORKLOADS_MAX: usize = 4_096;
 
 impl RoutingStats {
-    /// Counts one more in-flight request to `node`.
-    fn increment_in_flight(&mut self, workload: &WorkloadName, node: NodeId) {
+    /// Counts one more in-flight request to `node`, and returns their number.
+    fn increment_in_flight(&mut self, workload: &WorkloadName, node: NodeId) -> u32 {
         if let Some(by_node) = self.in_flight_by_workload.get_mut(workload) {
-            *by_node.entry(node).or_default() += 1;
-            return;
+            return *by_node.entry(node).and_modify(|count| *count += 1).or_insert(1);
         }
         if self.in_flight_by_workload.len() >= TRACKED_WORKLOADS_MAX {
             self.in_flight_by_workload.retain(|_, by_node| !by_node.is_empty());
         }
         self.in_flight_by_workload.insert(workload.clone(), BTreeMap::from([(node, 1)]));
+        1
     }
 
     /// Records that a request was sent to `replica`. The load balancer prefers replicas that have not
@@ -279,15 +279,13 @@ impl Traffic {
 
     /// Counts a request as in flight until the returned guard is dropped.
     pub(super) fn track_request(self: &Arc<Self>, workload: &WorkloadName, target: Target) -> InFlightGuard {
-        let outstanding =
-            InFlightGuard { traffic: self.clone(), workload: workload.clone(), node: target.node() };
         let mut stats = self.lock_stats();
-        stats.increment_in_flight(workload, outstanding.node);
+        let is_alone = stats.increment_in_flight(workload, target.node()) == 1;
         if let Target::Replica(replica) = target {
             stats.mark_replica_tried(workload, replica);
         }
         drop(stats);
-        outstanding
+        InFlightGuard { traffic: self.clone(), workload: workload.clone(), node: target.node(), is_alone }
     }
 
     /// Makes later requests avoid `node` for `duration`.
@@ -304,12 +302,14 @@ impl Traffic {
         self.lock_stats().avoided_until_by_node.remove(&node);
     }
 
-    /// Records the latency of a response.
-    pub(super) fn record_latency(&self, workload: &WorkloadName, duration: Duration) {
+    /// Records the latency of a response, and stops avoiding the node that sent it.
+    pub(super) fn record_response(&self, workload: &WorkloadName, node: NodeId, duration: Duration) {
         let mut stats = self.lock_stats();
-        if stats.typical_latency.len() >= TRACKED_WORKLOADS_MAX
-            && !stats.typical_latency.contains_key(workload)
-        {
+        stats.avoided_until_by_node.remove(&node);
+        if let Some(typical) = stats.typical_latency.get_mut(workload) {
+            return typical.observe(duration);
+        }
+        if stats.typical_latency.len() >= TRACKED_WORKLOADS_MAX {
             stats.typical_latency.clear();
         }
         stats.typical_latency.entry(workload.clone()).or_default().observe(duration);
@@ -367,6 +367,8 @@ pub(super) enum TrafficCounter {
 
 /// A guard that counts a request as in flight until it is dropped.
 pub(super) struct InFlightGuard {
+    /// Whether the request started while the workload had no other request in flight to the same node.
+    pub is_alone: bool,
     traffic: Arc<Traffic>,
     workload: WorkloadName,
     node: NodeId,

@@ -3,4 +3,5 @@
 pub(crate) mod fair;
 pub(crate) mod offload;
 pub(crate) mod slice;
+pub(crate) mod stopwatch;
 pub(crate) mod ticker;

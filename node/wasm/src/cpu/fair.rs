@@ -11,12 +11,15 @@
 //! Rejected alternatives: yielding on tokio's own threads gives a looping guest the same priority as a short
 //! call, and running all calls on a pool costs two thread switches per call.
 
+mod results;
+
+use results::{Delivery, HeldResults};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Instant;
@@ -54,6 +57,7 @@ impl CpuUsage {
 struct PoolState {
     queue: Mutex<RunQueue>,
     queue_changed: Condvar,
+    thread_count: usize,
 }
 
 #[derive(Default)]
@@ -64,12 +68,23 @@ struct RunQueue {
     is_stopping: bool,
 }
 
+impl RunQueue {
+    /// Returns the number of a service's tasks that are ready to run, or 0 if the next turn goes to another
+    /// service or to a long call.
+    fn backlog_if_next(&self, service: &Weak<CpuUsage>) -> usize {
+        let next = self.turns.values().next().filter(|next| Arc::as_ptr(next) == service.as_ptr());
+        let Some(tasks) = next.map(|service| lock(&service.ready_tasks)) else { return 0 };
+        let is_short = |task: &Arc<GuestTask>| task.used_ns.load(SeqCst) < STARTED_CALL_PRECEDENCE_NS;
+        if tasks.front().is_some_and(is_short) { tasks.len() } else { 0 }
+    }
+}
+
 const TASK_IDLE: u8 = 0;
 const TASK_QUEUED: u8 = 1;
 const TASK_RUNNING: u8 = 2;
 const TASK_WOKEN_WHILE_RUNNING: u8 = 3;
 
-type GuestFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type GuestFuture = Pin<Box<dyn Future<Output = Delivery> + Send>>;
 
 struct GuestTask {
     future: Mutex<Option<GuestFuture>>,
@@ -83,13 +98,19 @@ struct GuestTask {
 
 /// A handle to a guest that runs on the pool. Dropping it cancels the guest.
 pub(crate) struct GuestTaskHandle<T> {
+    /// Never polled, so that sending the result wakes no thread.
     result_receiver: oneshot::Receiver<T>,
+    delivered: oneshot::Receiver<()>,
     task: Arc<GuestTask>,
 }
 
 impl FairThreadPool {
     pub(crate) fn start(threads: usize) -> std::io::Result<Self> {
-        let shared = Arc::new(PoolState { queue: Mutex::default(), queue_changed: Condvar::new() });
+        let shared = Arc::new(PoolState {
+            queue: Mutex::default(),
+            queue_changed: Condvar::new(),
+            thread_count: threads,
+        });
         let pool = Self { pool_state: Arc::clone(&shared) };
         for n in 0..threads {
             let shared = Arc::clone(&shared);
@@ -108,10 +129,11 @@ impl FairThreadPool {
         usage: &Arc<CpuUsage>,
         guest: Pin<Box<dyn Future<Output = T> + Send>>,
     ) -> GuestTaskHandle<T> {
-        let (sender, result) = oneshot::channel();
+        let ((sender, result), (delivery, delivered)) = (oneshot::channel(), oneshot::channel());
         let task = Arc::new(GuestTask {
             future: Mutex::new(Some(Box::pin(async move {
                 let _ = sender.send(guest.await);
+                delivery
             }))),
             state: AtomicU8::new(TASK_IDLE),
             is_cancelled: AtomicBool::new(false),
@@ -121,7 +143,7 @@ impl FairThreadPool {
             pool: Arc::clone(&self.pool_state),
         });
         GuestTask::schedule(&task);
-        GuestTaskHandle { result_receiver: result, task }
+        GuestTaskHandle { result_receiver: result, delivered, task }
     }
 }
 
@@ -140,9 +162,10 @@ impl Drop for FairThreadPool {
 
 impl PoolState {
     fn run_worker(&self) {
+        let (mut results, mut last_service) = (HeldResults::default(), Weak::new());
         loop {
             let task = {
-                let mut queue = lock(&self.queue);
+                let mut queue = self.deliver_due_results(&mut results, &last_service);
                 loop {
                     if queue.is_stopping {
                         return;
@@ -155,11 +178,31 @@ impl PoolState {
                     queue = self.queue_changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
                 }
             };
-            GuestTask::run_time_slice(&task);
+            last_service = Arc::downgrade(&task.service_cpu_usage);
+            if let Some(delivery) = GuestTask::run_time_slice(&task) {
+                results.push(Instant::now(), delivery);
+                drop(self.deliver_due_results(&mut results, &last_service));
+            }
             // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
             // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
             thread::yield_now();
         }
+    }
+
+    /// Delivers a service's results if they are due, and returns the locked queue. If results remain, that
+    /// service has the next turn.
+    fn deliver_due_results(
+        &self,
+        results: &mut HeldResults,
+        service: &Weak<CpuUsage>,
+    ) -> MutexGuard<'_, RunQueue> {
+        let queue = lock(&self.queue);
+        if !results.are_due(Instant::now(), queue.backlog_if_next(service) / self.thread_count) {
+            return queue;
+        }
+        drop(queue);
+        results.deliver();
+        lock(&self.queue)
     }
 }
 
@@ -172,6 +215,7 @@ impl GuestTask {
         });
         if before == Ok(TASK_IDLE) {
             Self::enqueue(task);
+            task.pool.queue_changed.notify_one();
         }
     }
 
@@ -196,40 +240,38 @@ impl GuestTask {
         } else {
             lock(&service.ready_tasks).push_back(Arc::clone(task));
         }
-        drop(queue);
-        task.pool.queue_changed.notify_one();
     }
 
-    fn run_time_slice(task: &Arc<GuestTask>) {
+    /// Returns the result of the guest if it has finished.
+    fn run_time_slice(task: &Arc<GuestTask>) -> Option<Delivery> {
         task.state.store(TASK_RUNNING, SeqCst);
         let started = Instant::now();
-        let finished = {
+        let polled = {
             let mut work = lock(&task.future);
             let polled = work.as_mut().map(|work| {
                 let _tokio = task.tokio_runtime.enter();
                 let waker = Waker::from(Arc::clone(task));
                 work.as_mut().poll(&mut Context::from_waker(&waker))
             });
-            let finished = !matches!(polled, Some(Poll::Pending));
-            if finished {
+            if matches!(polled, Some(Poll::Ready(_))) {
                 *work = None;
             }
-            finished
+            polled
         };
         let used = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
         task.service_cpu_usage.used_ns.fetch_add(used, SeqCst);
         task.used_ns.fetch_add(used, SeqCst);
-        if finished {
-            return;
+        if let Poll::Ready(delivery) = polled? {
+            return Some(delivery);
         }
         if task.is_cancelled.load(SeqCst) {
             task.drop_future_unless_running();
-            return;
-        }
-        if task.state.compare_exchange(TASK_RUNNING, TASK_IDLE, SeqCst, SeqCst).is_err() {
+        } else if task.state.compare_exchange(TASK_RUNNING, TASK_IDLE, SeqCst, SeqCst).is_err() {
             task.state.store(TASK_QUEUED, SeqCst);
+            // This thread takes the next turn. Waking another would move the guest to a core with cold caches.
             Self::enqueue(task);
         }
+        None
     }
 
     /// Drops the guest's future unless it is currently running. A running future is dropped later:
@@ -253,7 +295,11 @@ impl<T> Future for GuestTaskHandle<T> {
     type Output = Option<T>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        Pin::new(&mut self.result_receiver).poll(cx).map(Result::ok)
+        let delivered = Pin::new(&mut self.delivered).poll(cx);
+        match self.result_receiver.try_recv() {
+            Ok(result) => Poll::Ready(Some(result)),
+            Err(_) => delivered.map(|_| None),
+        }
     }
 }
 

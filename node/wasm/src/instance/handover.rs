@@ -1,4 +1,7 @@
-//! Buffers a response body that a guest writes before it sets the response.
+//! Passes a guest's response to the caller, and buffers a body that the guest writes before it sets the response.
+//!
+//! The response is held until the guest next waits, yields or returns. By then a short body is complete, so
+//! the caller's thread wakes once, and sends the head and the body together.
 //!
 //! `wasi:http` lets a guest write a body before `response-outparam.set`, and some SDKs do so. The body has no
 //! reader until then, so the guest would block forever on a full buffer. The guest's own task therefore reads
@@ -7,7 +10,7 @@
 use super::lease::CallEnd;
 use crate::limit;
 use bytes::{Bytes, BytesMut};
-use http::StatusCode;
+use http::{Response, StatusCode};
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use std::future::{Future, poll_fn};
@@ -15,13 +18,16 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Instant;
+use tokio::sync::oneshot;
 use wasmtime::Result;
 use wasmtime_wasi_http::Error;
+use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wasmtime_wasi_http::p2::types::HostOutgoingResponse;
 
-/// The state of an HTTP response that a guest has not yet passed to the host with `response-outparam.set`. It
-/// is shared by the guest's instance and the host.
+pub(crate) type ResponseResult = std::result::Result<Response<HyperOutgoingBody>, ErrorCode>;
+
+/// The state of an HTTP response that has not yet reached the caller. It is shared by the guest's instance and the host.
 #[derive(Clone)]
 pub(crate) struct PendingResponse(Arc<PendingResponseState>);
 
@@ -33,6 +39,9 @@ struct PendingResponseState {
 
 struct BodyPrebufferState {
     is_awaiting_response: bool,
+    /// The response, from when it is set until it is delivered.
+    response: Option<ResponseResult>,
+    caller: Option<oneshot::Sender<ResponseResult>>,
     /// How the call ends if the guest returns normally.
     call_end: CallEnd,
     /// Body of the most recently created response.
@@ -59,9 +68,15 @@ struct PrebufferedBodyTooLarge;
 
 impl PendingResponse {
     /// Creates the state for a response that is due at `deadline`. A response to a HEAD request has no body.
-    pub(crate) fn new(deadline: Instant, method: &http::Method) -> Self {
+    pub(crate) fn new(
+        deadline: Instant,
+        method: &http::Method,
+        caller: oneshot::Sender<ResponseResult>,
+    ) -> Self {
         let reader = BodyPrebufferState {
             is_awaiting_response: true,
+            response: None,
+            caller: Some(caller),
             call_end: CallEnd::Failed,
             body: None,
             remaining_buffer_bytes: limit::EARLY_BODY_BYTES_MAX,
@@ -81,17 +96,35 @@ impl PendingResponse {
 
     /// Records that the guest has called `response-outparam.set`, and stops buffering the body. The receiver
     /// of the response reads the rest of the body.
-    pub(crate) fn mark_response_set(&self, call_end: CallEnd) {
-        let mut reader = lock(&self.0.prebuffer_state);
-        (reader.is_awaiting_response, reader.body, reader.call_end) = (false, None, call_end);
+    pub(crate) fn set(&self, response: ResponseResult) {
+        let mut state = lock(&self.0.prebuffer_state);
+        state.call_end = match &response {
+            Ok(response) if response.status() != StatusCode::INTERNAL_SERVER_ERROR => CallEnd::Returned,
+            _ => CallEnd::ReportedError,
+        };
+        (state.is_awaiting_response, state.body, state.response) = (false, None, Some(response));
+    }
+
+    /// Sends the response to the caller, if it is set and has not been sent.
+    pub(crate) fn deliver(&self) {
+        let mut state = lock(&self.0.prebuffer_state);
+        if let Some(response) = state.response.take()
+            && let Some(caller) = state.caller.take()
+            && caller.send(response).is_err()
+        {
+            state.call_end = CallEnd::Interrupted;
+        }
     }
 
     /// Returns how the call ends if the guest returns normally.
     pub(crate) fn call_end(&self) -> CallEnd {
-        lock(&self.0.prebuffer_state).call_end
+        let state = lock(&self.0.prebuffer_state);
+        let has_caller_left = state.caller.as_ref().is_some_and(oneshot::Sender::is_closed);
+        if has_caller_left && state.response.is_some() { CallEnd::Interrupted } else { state.call_end }
     }
 
-    /// Polls `guest` to completion, buffering any body that it writes before it sets the response.
+    /// Polls `guest` to completion, buffering any body that it writes before it sets the response. Call
+    /// [`Self::deliver`] afterwards.
     pub(crate) async fn run_guest_buffering_body<T>(
         &self,
         mut guest: Pin<&mut impl Future<Output = Result<T>>>,
@@ -99,7 +132,10 @@ impl PendingResponse {
         poll_fn(|cx| match guest.as_mut().poll(cx) {
             // Reading frees buffer space, which wakes the guest.
             Poll::Pending => match self.buffer_available_body(cx) {
-                Ok(()) => Poll::Pending,
+                Ok(()) => {
+                    self.deliver();
+                    Poll::Pending
+                }
                 Err(error) => Poll::Ready(Err(error.into())),
             },
             result => result,

@@ -3,7 +3,8 @@
 
 use super::shared::ServiceState;
 use crate::cpu::fair::GuestTaskHandle;
-use crate::cpu::slice::{SLICE_END, SLICE_USED_UP, thread_cpu_time};
+use crate::cpu::slice::{FIRST_SLICE, SLICE_USED_UP};
+use crate::cpu::stopwatch::CpuStopwatch;
 use crate::limit;
 use crate::trace::Traced;
 use std::future::{Future, poll_fn};
@@ -64,12 +65,12 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
     let mut slice = CALLER_THREAD_CPU_TIME_MAX;
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
-        let started = thread_cpu_time();
+        let started = CpuStopwatch::start();
         // A guest called over a link runs inside this poll, so save and restore the caller's slice.
-        let caller_slice_end = SLICE_END.replace(Some(started + slice));
+        let caller_slice = FIRST_SLICE.replace(Some((started, slice)));
         let polled = Pin::new(&mut guest).poll(cx);
-        SLICE_END.set(caller_slice_end);
-        let used = thread_cpu_time().saturating_sub(started);
+        FIRST_SLICE.set(caller_slice);
+        let used = started.elapsed();
         shared.providers.usage.add_cpu_time(used);
         if let Poll::Ready(output) = polled {
             return Poll::Ready(CallerThreadOutcome::Completed(output));
@@ -103,9 +104,9 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
 ) -> Result<T, GuestToTerminate<T>> {
     let usage = Arc::clone(&shared.providers.usage);
     let guest = Box::pin(poll_fn(move |cx| {
-        let started = thread_cpu_time();
+        let started = CpuStopwatch::start();
         let polled = Pin::new(&mut guest).poll(cx);
-        usage.add_cpu_time(thread_cpu_time().saturating_sub(started));
+        usage.add_cpu_time(started.elapsed());
         polled
     }));
     shared.cpu_usage.set_prefers_started_calls(shared.reuse_settings().is_some());

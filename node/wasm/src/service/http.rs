@@ -13,13 +13,13 @@ use super::completion::{self, HttpInstance, TerminationState};
 use super::entry::HttpHandler;
 use crate::error::CallError;
 use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
-use crate::instance::handover::{PendingResponse, is_bodiless};
-use crate::instance::lease::{CallEnd, InstanceLease};
+use crate::instance::handover::{PendingResponse, ResponseResult, is_bodiless};
+use crate::instance::lease::InstanceLease;
 use crate::instance::run::{self, GuestFuture};
 use crate::instance::shared::ServiceState;
 use crate::stdio::log::ServiceLog;
 use bytes::Bytes;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response};
 use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, Limited};
 use orbweave_model::limit::BODY_BYTES_MAX;
@@ -31,16 +31,14 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::task::coop::has_budget_remaining;
-use tokio::time::{sleep_until, timeout, timeout_at};
+use tokio::time::{sleep_until, timeout};
 use wasmtime_wasi_http::p2::bindings::ProxyIndices;
-use wasmtime_wasi_http::p2::bindings::http::types::{ErrorCode, Scheme};
+use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
 /// Maximum time for which the host reads and discards a response body that will not be sent, such as the body
 /// of a response to HEAD.
 const DISCARD_BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
-type ResponseResult = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
 impl Service {
     /// Handles a request within `deadline`, which covers the entire response body. The request must specify
@@ -92,13 +90,9 @@ impl Service {
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
         let ending = Arc::new(TerminationState::new(shared));
-        let handover = PendingResponse::new(head_deadline, &method);
-        let exchange = HttpExchange {
-            request,
-            response_sender: respond,
-            pending_response: handover,
-            termination: Arc::clone(&ending),
-        };
+        let handover = PendingResponse::new(head_deadline, &method, respond);
+        let exchange =
+            HttpExchange { request, pending_response: handover.clone(), termination: Arc::clone(&ending) };
         let guest = run::guest_future(handle_request(
             Arc::clone(shared),
             proxy.clone(),
@@ -111,19 +105,12 @@ impl Service {
         // Most guests finish, including the body, without having to wait, so no task is spawned for them.
         let (head, guest) = tokio::select! {
             biased;
-            // The guest has exited and sends no further response, although its sender may still be alive.
-            () = &mut driven => (head.try_recv().ok(), None),
-            early = &mut head => match early {
-                Ok(head) => (Some(head), Some(GuestTask(Some(tokio::spawn(driven))))),
-                // The guest dropped the sender without responding. Its exit gives the reason.
-                Err(_) => {
-                    if timeout_at(head_deadline.into(), &mut driven).await.is_err() {
-                        ending.record_failure(shared.aborted_guest_error());
-                    }
-                    (None, None)
-                }
-            },
-            () = sleep_until(head_deadline.into()), if head_deadline < body_deadline => {
+            () = &mut driven => {
+                handover.deliver();
+                (head.try_recv().ok(), None)
+            }
+            Ok(head) = &mut head => (Some(head), Some(GuestTask(Some(tokio::spawn(driven))))),
+            () = async { sleep_until(head_deadline.into()).await }, if head_deadline < body_deadline => {
                 let why = shared.aborted_guest_error();
                 shared.log_failure(&why);
                 return Err(why);
@@ -154,7 +141,6 @@ async fn run_until_deadline(
 /// A request for a guest, and the channel for its response.
 struct HttpExchange {
     request: Request<RequestBody>,
-    response_sender: oneshot::Sender<ResponseResult>,
     pending_response: PendingResponse,
     termination: Arc<TerminationState>,
 }
@@ -166,21 +152,13 @@ async fn handle_request(
     exchange: HttpExchange,
     deadline: Instant,
 ) {
-    let HttpExchange { mut request, response_sender, pending_response: handover, termination } = exchange;
+    let HttpExchange { mut request, pending_response: handover, termination } = exchange;
     let mut lease = InstanceLease::new(&shared, permit, deadline);
     if let Some(bodies) = lease.guest.store.data_mut().call_bodies() {
         request = request.map(|body| bodies.limit_to_call(body));
     }
     let handed_over = handover.clone();
-    let respond = move |head: ResponseResult| {
-        handed_over.mark_response_set(match &head {
-            _ if response_sender.is_closed() => CallEnd::Interrupted,
-            Ok(response) if response.status() != StatusCode::INTERNAL_SERVER_ERROR => CallEnd::Returned,
-            _ => CallEnd::ReportedError,
-        });
-        // The receiver is gone if the caller cancelled the request.
-        let _ = response_sender.send(head);
-    };
+    let respond = move |head| handed_over.set(head);
     let instance = HttpInstance::new(&mut lease, &termination, &handover);
     let served = {
         let lease = &mut *instance.lease;
@@ -237,6 +215,9 @@ where
         || parts.headers.get(http::header::HOST).is_some_and(|host| host.to_str().is_ok());
     if !has_host {
         return Err(CallError::BadArguments("the request has no host in its URI or host header".into()));
+    }
+    if body.is_end_stream() {
+        return Ok(Request::from_parts(parts, RequestBody::default()));
     }
     let logs = Arc::clone(logs);
     let body = Limited::new(body, BODY_BYTES_MAX).map_err(move |error| {

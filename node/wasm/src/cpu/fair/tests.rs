@@ -1,7 +1,9 @@
 //! Tests of fair sharing among services and of guest cancellation.
 
 use super::*;
+use std::future::poll_fn;
 use std::sync::atomic::AtomicU64;
+use std::sync::mpsc;
 use std::time::Duration;
 
 /// Returns a guest that spins for one millisecond per slice until `stop` is set.
@@ -81,4 +83,63 @@ async fn a_guest_that_waits_is_woken() {
         }),
     );
     assert_eq!(handle.await, Some(7));
+}
+
+/// Spawns a guest that occupies its thread until the sender is dropped.
+fn blocked_guest(
+    pool: &FairThreadPool,
+    service: &Arc<CpuUsage>,
+) -> (mpsc::SyncSender<()>, GuestTaskHandle<bool>) {
+    let (release, released) = mpsc::sync_channel(0);
+    (release, pool.spawn(service, Box::pin(async move { released.recv().is_err() })))
+}
+
+/// Lets a blocked guest finish, and checks that the pool wakes its caller.
+async fn assert_caller_is_woken((release, mut guest): (mpsc::SyncSender<()>, GuestTaskHandle<bool>)) {
+    let finish = async move {
+        drop(release);
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        () = tokio::time::sleep(Duration::from_secs(20)) => panic!("the caller was not woken"),
+        result = &mut guest => assert_eq!(result, Some(true)),
+        () = finish => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn result_is_delivered_behind_calls_that_never_finish() {
+    for computing in [false, true] {
+        let (pool, service) = (FairThreadPool::start(1).unwrap(), Arc::default());
+        let first = blocked_guest(&pool, &service);
+        let endless = move |cx: &mut Context<'_>| {
+            if computing {
+                cx.waker().wake_by_ref();
+            }
+            Poll::<()>::Pending
+        };
+        let _backlog: Vec<_> = (0..8).map(|_| pool.spawn(&service, Box::pin(poll_fn(endless)))).collect();
+        assert_caller_is_woken(first).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn result_does_not_wait_for_another_services_guest() {
+    let (pool, other_service) = (FairThreadPool::start(1).unwrap(), Arc::default());
+    let first = blocked_guest(&pool, &Arc::default());
+    let _backlog: Vec<_> = (0..8).map(|_| blocked_guest(&pool, &other_service)).collect();
+    assert_caller_is_woken(first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn caller_finds_a_held_result_at_its_deadline() {
+    let (pool, service) = (FairThreadPool::start(1).unwrap(), Arc::default());
+    let (release, first) = blocked_guest(&pool, &service);
+    let (start, second_has_started) = oneshot::channel();
+    let _second = pool.spawn(&service, Box::pin(async move { start.send(()) }));
+    let _backlog: Vec<_> = (0..8).map(|_| blocked_guest(&pool, &service)).collect();
+    drop(release);
+    second_has_started.await.unwrap();
+    assert_eq!(tokio::time::timeout(Duration::ZERO, first).await, Ok(Some(true)));
 }
