@@ -227,6 +227,47 @@ async fn develop(project: &Path, language: &str, source: &str) {
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
+/// Adds the routes of `request-probes.js` to a JavaScript HTTP project, and lets it send requests to itself.
+fn add_request_probes(project: &Path) {
+    let append = |file: &str, text: &str| {
+        fs::File::options()
+            .append(true)
+            .open(project.join(file))
+            .unwrap()
+            .write_all(text.as_bytes())
+            .unwrap();
+    };
+    fs::write(project.join("src/probes.js"), include_str!("projects/request-probes.js")).unwrap();
+    append("src/app.js", "import { addProbes } from './probes.js';\naddProbes(app);\n");
+    append("orbweave.yaml", "    http: [http.mesh]\n");
+}
+
+/// Checks that each probe gives the same result for the template's lazy request as for the engine's own.
+async fn check_request_probes(dir: &Path, url: &str) {
+    let get = async |path: &str| {
+        let mut curl = command(dir, "curl", &["-fsS", "--path-as-is", "--noproxy", "*"]);
+        let headers = ["Host: http.mesh", "X-One: é", "X-Two: a", "X-Two: b", "X-Empty;", "Origin: null"];
+        for header in headers.into_iter().chain(["Cookie: a=1", "Cookie: b=2"]) {
+            curl.args(["-H", header]);
+        }
+        run(curl.arg(format!("{url}/a/../{path}"))).await.ok()
+    };
+    for (kind, expected) in [("lazy", "keep request.clone()"), ("clone", "a, b")] {
+        // The two requests may reach different instances.
+        wait_for(expected, secs(30), async || {
+            get(&format!("keep/{kind}")).await;
+            get(&format!("kept/{kind}")).await.contains(expected).then_some(())
+        })
+        .await;
+    }
+    let count: usize = get("probes").await.parse().unwrap();
+    for index in 0..count {
+        let expected = get(&format!("native/{index}")).await.replace("/native/", "/lazy/");
+        assert_eq!(get(&format!("lazy/{index}")).await, expected, "probe {index}");
+    }
+    assert_eq!(get(&format!("lazy/{}", count - 1)).await, r#""forwarded Ã©""#);
+}
+
 /// Creates, builds, tests and runs each template of a language, as its README says. `source` is the file with
 /// the application, and `test` the command that tests it.
 async fn check_templates(language: &str, source: &str, test: &[&str]) {
@@ -243,6 +284,9 @@ async fn check_templates(language: &str, source: &str, test: &[&str]) {
         let project = create(mesh.root.path(), template, language, template).await;
         if template == "http" {
             develop(&project, language, source).await;
+            if language == "javascript" {
+                add_request_probes(&project);
+            }
         }
         run(command(&project, ORBWEAVE, &["build"]).envs(rust_toolchain())).await.ok();
         run(&mut command(&project, "env", test)).await.ok();
@@ -256,6 +300,9 @@ async fn check_templates(language: &str, source: &str, test: &[&str]) {
     assert_eq!(http_put(at, "http.mesh", "/notes/a", note.clone().into()).await.unwrap().status, 204);
     assert!(http_request(at, "http.mesh", "/notes/a", "").await.unwrap().text() == note);
     assert_eq!(http_with_method(at, "HEAD", "http.mesh", "/nothing").await.unwrap().status, 404);
+    if language == "javascript" {
+        check_request_probes(mesh.root.path(), &format!("http://{at}")).await;
+    }
     // More requests than one instance handles.
     for _ in 0..1_100 {
         assert_eq!(http_request(at, "http.mesh", "/notes/b", "").await.unwrap().text(), "No such note\n");

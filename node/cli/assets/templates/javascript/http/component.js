@@ -1,4 +1,7 @@
 // Connects the application to `wasi:http` and `wasi:keyvalue`.
+
+// First, because it replaces `fetch` and `Request`, to which other modules may keep references.
+import './request.js';
 import { open } from 'wasi:keyvalue/store@0.2.0-draft2';
 import { app } from './app.js';
 import { serve } from './serve.js';

@@ -1,7 +1,8 @@
 // Serves a function from `Request` to `Response` over `wasi:http`. Unlike the engine's `fetch` event, this
 // works for any number of requests in one instance.
 import { Fields, OutgoingBody, OutgoingResponse, ResponseOutparam } from 'wasi:http/types@0.2.12';
-import { readAll, withResource, writeAll } from './streams.js';
+import { LazyRequest } from './request.js';
+import { writeAll } from './streams.js';
 
 /** @typedef {import('wasi:http/types@0.2.12').IncomingRequest} IncomingRequest */
 
@@ -21,21 +22,11 @@ export function serve(respond) {
      * @param {ResponseOutparam} out
      */
     async handle(incoming, out) {
-      await writeResponse(await respond(withResource(incoming, readRequest)), out);
+      const request = new LazyRequest(incoming);
+      await writeResponse(await respond(LazyRequest.expose(request)), out);
+      request[Symbol.dispose]();
     },
   };
-}
-
-/** @param {IncomingRequest} incoming */
-function readRequest(incoming) {
-  const verb = incoming.method();
-  const method = verb.tag === 'other' ? verb.val : verb.tag.toUpperCase();
-  const scheme = incoming.scheme()?.tag === 'HTTPS' ? 'https' : 'http';
-  const url = `${scheme}://${incoming.authority() ?? 'localhost'}${incoming.pathWithQuery() ?? '/'}`;
-  const headers = withResource(incoming.headers(), (fields) => fields.entries()).map(decodeHeader);
-  if (method === 'GET' || method === 'HEAD') return new Request(url, { method, headers });
-  const body = withResource(incoming.consume(), (body) => withResource(body.stream(), readAll));
-  return new Request(url, { method, headers, body });
 }
 
 /**
@@ -48,7 +39,7 @@ async function writeResponse(response, out) {
     if (!CONNECTION_HEADERS.has(name)) fields.append(name, encodeHeaderValue(value));
   });
   const outgoing = new OutgoingResponse(fields);
-  outgoing.setStatusCode(response.status);
+  if (response.status !== 200) outgoing.setStatusCode(response.status);
   const body = outgoing.body();
   ResponseOutparam.set(out, { tag: 'ok', val: outgoing });
   // The response to HEAD has no body, and the stream closes when the client has all that it wants.
@@ -67,15 +58,6 @@ async function writeResponse(response, out) {
   } catch (error) {
     if (isWanted) throw error;
   }
-}
-
-/**
- * Decodes a header, whose value has one character for each byte. Spreading the bytes is 40 times slower.
- * @param {[string, Uint8Array]} header
- * @returns {[string, string]}
- */
-function decodeHeader(header) {
-  return [header[0], Reflect.apply(String.fromCharCode, null, header[1])];
 }
 
 /**

@@ -5,6 +5,7 @@ import encodings.idna  # noqa: F401
 import io
 import sys
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -46,14 +47,7 @@ def read_request(request: types.IncomingRequest) -> dict[str, Any]:
     scheme = "https" if isinstance(request.scheme(), types.Scheme_Https) else "http"
     host = request.authority() or "localhost"
     server = urlsplit(f"//{host}")
-    environ: dict[str, Any] = {}
-    with request.headers() as headers:
-        for name, value in headers.entries():
-            # In WSGI, a name with `_` could pass for the same name with `-`.
-            if "_" not in name:
-                key, text = "HTTP_" + name.upper().replace("-", "_"), value.decode("latin-1")
-                separator = "; " if key == "HTTP_COOKIE" else ","
-                environ[key] = environ[key] + separator + text if key in environ else text
+    environ = read_headers(request)
     body = read_body(request)
     environ.pop("HTTP_CONTENT_LENGTH", None)
     content_type = environ.pop("HTTP_CONTENT_TYPE", "")
@@ -77,6 +71,25 @@ def read_request(request: types.IncomingRequest) -> dict[str, Any]:
         "wsgi.multiprocess": True,
         "wsgi.run_once": False,
     }
+
+
+def read_headers(request: types.IncomingRequest) -> dict[str, Any]:
+    """Converts the headers of a request to WSGI variables."""
+    environ: dict[str, str] = {}
+    with request.headers() as headers:
+        for name, value in headers.entries():
+            key = variable_name(name)
+            if key in environ:
+                environ[key] += ("; " if key == "HTTP_COOKIE" else ",") + value.decode("latin-1")
+            elif key:
+                environ[key] = value.decode("latin-1")
+    return environ
+
+
+@lru_cache(maxsize=64)
+def variable_name(header: str) -> str:
+    """Returns a header's WSGI variable. A name with `_` has none: it could pass for the name with `-`."""
+    return "" if "_" in header else "HTTP_" + header.upper().replace("-", "_")
 
 
 def read_body(request: types.IncomingRequest) -> bytes:

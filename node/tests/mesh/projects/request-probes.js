@@ -1,0 +1,36 @@
+// Uses the HTTP template's lazy request in each way that must work as with the engine's own `Request`.
+const probes = [
+  (request) => [request instanceof Request, request.headers instanceof Headers, request.method, request.url],
+  ({ headers }) => ['X-One', 'x-two', 'cookie', 'x-empty', 'host', 'no'].map((name) => headers.get(name)),
+  ({ headers }) => ['x-empty', 'host', 'origin', 'via', 'no'].map((name) => headers.has(name)),
+  ({ headers }) => [[...headers], [...headers.keys()]],
+  ({ headers }) => [...new Headers(headers)],
+  ({ headers }) => [headers.get('x-one'), headers.set('x-one', 'changed'), headers.get('x-one')],
+  (request) => [...new Request(request).headers],
+  (request) => [...new Request('http://other/', request).headers],
+  (request) => new (class extends Request { own = 1; })(request).own,
+  (request) => new request.constructor(request).url,
+  async (request) => [request.body, request.signal.aborted, await request.text()],
+  async (request) => (await fetch(request, { method: 'DELETE' })).text(),
+  async ({ url, headers }) => (await fetch(url, { method: 'DELETE', headers })).text(),
+];
+
+/** Adds the routes that run a probe on the lazy request and on the engine's, which `clone` returns. */
+export function addProbes(app) {
+  app.get('/probes', (c) => c.json(probes.length));
+  app.get('/lazy/:index', async (c) => c.json(await probes[c.req.param('index')](c.req.raw)));
+  app.get('/native/:index', async (c) => c.json(await probes[c.req.param('index')](c.req.raw.clone())));
+  const kept = {};
+  app.get('/keep/:kind', (c) => {
+    kept[c.req.param('kind')] = c.req.param('kind') === 'clone' ? c.req.raw.clone() : c.req.raw;
+    return c.text('kept');
+  });
+  app.get('/kept/:kind', (c) => {
+    try {
+      return c.text(kept[c.req.param('kind')].headers.get('x-two'));
+    } catch (error) {
+      return c.text(error.message);
+    }
+  });
+  app.delete('*', (c) => c.text(`forwarded ${c.req.header('x-one')}`));
+}
