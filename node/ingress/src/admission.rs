@@ -34,7 +34,6 @@ pub fn validate_and_prepare_request(
     // This must come first: `Connection` can name any header, including those added below.
     strip_hop_headers(&mut parts.headers);
     join_cookies(&mut parts.headers);
-    parts.headers.reserve(ADDED_HEADERS);
     let https = forwarded::write_forwarding_headers(&mut parts.headers, sender, host.as_deref(), proxies);
     parts.headers.append(VIA, via_header_value(parts.version));
     if parts.headers.get(HOST).map(HeaderValue::as_bytes) != host.as_deref().map(str::as_bytes) {
@@ -46,9 +45,6 @@ pub fn validate_and_prepare_request(
     }
     Ok(())
 }
-
-/// The forwarding headers, `Via` and `traceparent`.
-const ADDED_HEADERS: usize = 6;
 
 /// Returns the `Via` entry for a message of this HTTP version (RFC 9110, section 7.6.3). All nodes use the
 /// same name, because together they act as one gateway.

@@ -14,6 +14,7 @@ use super::target::Target;
 use super::traffic::{InFlightGuard, Traffic};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST};
+use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyExt, LengthLimitError};
 use orbweave_model::{NodeId, WorkloadName};
@@ -53,6 +54,25 @@ pub struct HttpCall {
     pub headers: HeaderMap,
 }
 
+/// An attempt's access to the request.
+pub enum AttemptCall<'a> {
+    /// Other attempts may need the request.
+    Shared(&'a HttpCall),
+    /// No attempt can follow, so a local guest gets the headers instead of a copy.
+    Last(&'a mut HttpCall),
+}
+
+impl std::ops::Deref for AttemptCall<'_> {
+    type Target = HttpCall;
+
+    fn deref(&self) -> &HttpCall {
+        match self {
+            Self::Shared(call) => call,
+            Self::Last(call) => call,
+        }
+    }
+}
+
 /// A local service or an open stream to another node, ready to receive a request.
 pub enum Destination<M: Mesh> {
     /// A service that runs on this node.
@@ -87,7 +107,7 @@ pub async fn prepare_destination<M: Mesh>(
 /// buffers the response body within the size and time limits.
 pub async fn run<M: Mesh>(
     mesh: &M,
-    call: &HttpCall,
+    mut call: AttemptCall<'_>,
     destination: Destination<M>,
     target: Target,
     body: IngressBody,
@@ -99,15 +119,15 @@ pub async fn run<M: Mesh>(
     let mut response = match destination {
         Destination::Local(service) => {
             let response =
-                send_to_local_service(mesh, call, &service, body, deadline, outstanding.is_alone).await;
-            if response.is_ok() {
+                send_to_local_service(mesh, &mut call, &service, body, deadline, outstanding.is_alone).await;
+            if response.is_ok() && outstanding.may_be_first_local_response {
                 mesh.traffic().record_local_response(&call.workload);
             }
             response?
         }
         // Boxed, because every request would otherwise copy this large future.
         Destination::Remote(send, recv) => {
-            Box::pin(send_to_remote_node::<M>(call, target, send, recv, body, deadline)).await?
+            Box::pin(send_to_remote_node::<M>(&call, target, send, recv, body, deadline)).await?
         }
     };
     if ends_with_head(&call.method, response.status()) {
@@ -115,7 +135,7 @@ pub async fn run<M: Mesh>(
         drop(discard_on_drop(std::mem::replace(response.body_mut(), body::full(Bytes::new())), false));
     }
     let buffer = buffer.then(|| response_buffering_time_limits(response.headers(), deadline)).flatten();
-    track_and_buffer_response(mesh.traffic(), call, target.node(), response, outstanding, started, buffer)
+    track_and_buffer_response(mesh.traffic(), &call, target.node(), response, outstanding, started, buffer)
         .await
 }
 
@@ -142,14 +162,14 @@ fn response_buffering_time_limits(headers: &HeaderMap, deadline: Instant) -> Opt
 
 async fn send_to_local_service<M: Mesh>(
     mesh: &M,
-    call: &HttpCall,
+    call: &mut AttemptCall<'_>,
     service: &M::Service,
     body: IngressBody,
     deadline: Instant,
     is_alone: bool,
 ) -> Result<Response<IngressBody>, CallFailure> {
-    let request = build_guest_request(&mesh.routes(), call, body)?;
     let call = pin!(async {
+        let request = build_guest_request(&mesh.routes(), call, body)?;
         let time_left = deadline.saturating_duration_since(Instant::now());
         let response = timeout_at(deadline, pin!(service.http(request, time_left))).await;
         response.unwrap_or(Err(CallFailure::DeadlineExceeded(time_left)))
@@ -359,17 +379,21 @@ fn response_from_head(head: ResponseHead, body: IngressBody) -> Result<Response<
 /// Builds the request for the guest, with an absolute URI and a `Host` header, and without a stripped prefix.
 pub fn build_guest_request(
     routes: &RouteTable,
-    call: &HttpCall,
+    call: &mut AttemptCall<'_>,
     body: IngressBody,
 ) -> Result<Request<IngressBody>, CallFailure> {
     let bad = |e: &dyn std::fmt::Display| CallFailure::BadRequest(format!("malformed request: {e}"));
+    let headers = match call {
+        AttemptCall::Shared(call) => call.headers.clone(),
+        AttemptCall::Last(call) => std::mem::take(&mut call.headers),
+    };
     let (prefix, rest) = routes.split_prefix(&call.workload, &call.target).unzip();
     let target = match rest {
         Some(rest) if !rest.starts_with('/') => &format!("/{rest}"),
         rest => rest.unwrap_or(&call.target),
     };
     let uri = http::Uri::builder()
-        .scheme(if call.https { "https" } else { "http" })
+        .scheme(if call.https { Scheme::HTTPS } else { Scheme::HTTP })
         .authority(call.authority.as_str())
         .path_and_query(target)
         .build()
@@ -379,7 +403,7 @@ pub fn build_guest_request(
     let mut request = Request::new(body);
     *request.method_mut() = call.method.clone();
     *request.uri_mut() = uri;
-    *request.headers_mut() = call.headers.clone();
+    *request.headers_mut() = headers;
     request.headers_mut().insert(HOST, host);
     if let Some(prefix) = prefix {
         request.headers_mut().insert(PREFIX_HEADER, HeaderValue::from_str(prefix).map_err(|e| bad(&e))?);

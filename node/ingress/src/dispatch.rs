@@ -3,7 +3,7 @@
 //! `orbweave_scheduler::balance` chooses among replicas and sets the hedge delay, and [`RoutingState`] selects
 //! fallback targets. This module drives the attempts.
 
-use super::attempt::{self, HttpCall, prepare_destination};
+use super::attempt::{self, AttemptCall, HttpCall, prepare_destination};
 use super::body::{self, IngressBody};
 use super::failure::CallFailure;
 use super::mesh::Mesh;
@@ -21,6 +21,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use http::Response;
 use orbweave_model::NodeId;
 use orbweave_net::StreamKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
@@ -64,16 +65,17 @@ impl DispatchError {
 
 /// Sends a request so that a guest runs it at most once. Tries another replica or relay only if the guest
 /// certainly did not run and no part of the body was consumed. Fails if the node handling the request is
-/// declared down, because the guest may have run.
+/// declared down, because the guest may have run. May take the headers out of `call`.
 pub async fn send_at_most_once<M: Mesh>(
     mesh: &M,
     entry: &RouteEntry,
-    call: &HttpCall,
+    call: &mut HttpCall,
     body: IngressBody,
     routing: RoutingState,
     deadline: Instant,
 ) -> Result<Answer, DispatchError> {
     let bodiless = hyper::body::Body::is_end_stream(&body);
+    let is_only_target = entry.replicas.len() + entry.beyond.len() == 1;
     let mut body = Some(body);
     let mut tried = TriedTargets::default();
     let mut last_failure = CallFailure::NoReplica(call.workload.clone());
@@ -87,7 +89,8 @@ pub async fn send_at_most_once<M: Mesh>(
             Err(failure) => Err(failure),
             Ok(destination) => {
                 let body = body.take().unwrap_or_else(|| body::full(Bytes::new()));
-                let request = attempt::run(mesh, call, destination, target, body, deadline, false);
+                let call = if is_only_target { AttemptCall::Last(call) } else { AttemptCall::Shared(call) };
+                let request = pin!(attempt::run(mesh, call, destination, target, body, deadline, false));
                 tokio::select! {
                     biased;
                     result = request => result,
@@ -101,7 +104,7 @@ pub async fn send_at_most_once<M: Mesh>(
             Ok(response) => return Ok(Answer { response, target, attempt }),
             Err(failure) => record_failure(mesh, target, failure),
         };
-        if !(failure.untouched() && (bodiless || body.is_some())) {
+        if is_only_target || !(failure.untouched() && (bodiless || body.is_some())) {
             return Err(DispatchError { failure, attempt_count: attempt });
         }
         tried.insert(target);
@@ -266,7 +269,8 @@ impl<'m, M: Mesh> RetryState<'m, M> {
                 prepare_destination(&mesh, &call.workload, target, StreamKind::Http, deadline).await;
             let result = match destination {
                 Ok(destination) => {
-                    attempt::run(&mesh, &call, destination, target, body::full(body), deadline, true).await
+                    let call = AttemptCall::Shared(&call);
+                    attempt::run(&mesh, call, destination, target, body::full(body), deadline, true).await
                 }
                 Err(failure) => Err(failure),
             };

@@ -13,7 +13,7 @@ use super::record::{ClientAddress, RequestRecord};
 use super::redirect::HttpsRedirect;
 use super::routing::RoutingState;
 use super::slow_client::discard_on_drop;
-use super::table::{MESH_SUFFIX, RouteEntry};
+use super::table::{MESH_SUFFIX, RouteEntry, RouteTable};
 use super::target::Target;
 use super::traffic::TrafficCounter;
 use super::upload;
@@ -26,6 +26,8 @@ use hyper::body::Incoming;
 use orbweave_model::limit;
 use orbweave_telemetry::Signal;
 use std::net::Ipv4Addr;
+use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
@@ -45,6 +47,29 @@ pub async fn handle_request<M: Mesh>(
     redirect: Option<HttpsRedirect>,
     request: Request<Incoming>,
 ) -> Response<IngressBody> {
+    let version = request.version();
+    let (admitted, upload_end) = admit_request(mesh, sender, proxies, redirect, request);
+    let response = match admitted {
+        ControlFlow::Continue(request) => handle_validated_request(mesh, request).await,
+        ControlFlow::Break(response) => response,
+    };
+    match upload_end {
+        Some(end) => end.delay_response_end(response).await,
+        None if version < Version::HTTP_2 => body::with_its_length(response),
+        None => response,
+    }
+}
+
+/// A request to route, or the ingress's own response to it.
+type Admission = ControlFlow<Response<IngressBody>, Request<IngressBody>>;
+
+fn admit_request<M: Mesh>(
+    mesh: &M,
+    sender: RemoteClient,
+    proxies: &TrustedProxies,
+    redirect: Option<HttpsRedirect>,
+    request: Request<Incoming>,
+) -> (Admission, Option<upload::UploadTracker>) {
     let (expects_continue, version) = (request.headers().contains_key(EXPECT), request.version());
     let (mut parts, body) = request.into_parts();
     let body = body.map_err(BodyError::from).boxed_unsync();
@@ -69,18 +94,10 @@ pub async fn handle_request<M: Mesh>(
         mesh.traffic().increment_counter(TrafficCounter::Request);
         Some(RequestRecord::start(telemetry, &mut parts).finish(response))
     });
-    let response = match own_response {
-        Some(response) => {
-            // The end of the response may wait for the upload, which is discarded once it is dropped.
-            drop(body);
-            response
-        }
-        None => handle_validated_request(mesh, Request::from_parts(parts, body)).await,
-    };
-    match upload_end {
-        Some(end) => end.delay_response_end(response).await,
-        None if version < Version::HTTP_2 => body::with_its_length(response),
-        None => response,
+    match own_response {
+        // The end of the response may wait for the upload, which is discarded because it is dropped here.
+        Some(response) => (ControlFlow::Break(response), upload_end),
+        None => (ControlFlow::Continue(Request::from_parts(parts, body)), upload_end),
     }
 }
 
@@ -119,9 +136,25 @@ pub async fn handle_validated_request<M: Mesh>(
 ) -> Response<IngressBody> {
     let traffic = mesh.traffic();
     traffic.increment_counter(TrafficCounter::Request);
-    let (mut parts, body) = request.into_parts();
-    let mut record = RequestRecord::start(traffic.telemetry(), &mut parts);
-    let response = match route_request(mesh, parts, body, &mut record).await {
+    let routes = mesh.routes();
+    // The block keeps the request's head out of this future.
+    let (routed, mut record, body) = {
+        let (mut parts, body) = request.into_parts();
+        let mut record = RequestRecord::start(traffic.telemetry(), &mut parts);
+        (route_request(mesh, &routes, parts, &mut record), record, body)
+    };
+    let deadline = |entry: &RouteEntry| Instant::now() + entry.deadline;
+    let result = match routed {
+        // Boxed, because these futures are large and would be copied with each enclosing future.
+        Ok((entry, call)) if entry.idempotent() => {
+            Box::pin(handle_idempotent_request(mesh, entry, call, body, deadline(entry))).await
+        }
+        Ok((entry, mut call)) => {
+            Box::pin(handle_request_at_most_once(mesh, entry, &mut call, body, deadline(entry))).await
+        }
+        Err(error) => Err(error),
+    };
+    let response = match result {
         Ok(dispatched) => build_client_response(mesh, dispatched, &mut record),
         Err(RequestError::Dispatch(error)) => {
             traffic.increment_counter(TrafficCounter::Error);
@@ -147,15 +180,13 @@ impl From<DispatchError> for RequestError {
     }
 }
 
-async fn route_request<M: Mesh>(
+fn route_request<'r, M: Mesh>(
     mesh: &M,
+    routes: &'r RouteTable,
     parts: Parts,
-    body: IngressBody,
     record: &mut RequestRecord,
-) -> Result<Answer, RequestError> {
-    let arrived = Instant::now();
+) -> Result<(&'r RouteEntry, HttpCall), RequestError> {
     let host = parts.headers.get(HOST).and_then(|h| h.to_str().ok()).map(str::to_owned);
-    let routes = mesh.routes();
     let caller = parts.extensions.get().map(|FromWorkload(caller)| caller.as_str());
     let entry = match caller {
         Some(caller) => routes.find_internal(caller, host.as_deref().unwrap_or_default(), parts.uri.path()),
@@ -193,27 +224,25 @@ async fn route_request<M: Mesh>(
         authority: host.filter(|h| !h.is_empty()).unwrap_or_else(|| format!("{}{MESH_SUFFIX}", entry.name)),
         headers,
     };
-    let deadline = arrived + entry.deadline;
-    if entry.idempotent() {
-        handle_idempotent_request(mesh, entry, call, body, deadline).await
-    } else {
-        let body =
-            if call.headers.contains_key(EXPECT) { upload::send_100_continue(body).await } else { body };
-        let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
-        // Boxed, because this future is large and would be copied with each enclosing future.
-        let sending = Box::pin(dispatch::send_at_most_once(
-            mesh,
-            entry,
-            &call,
-            body,
-            RoutingState::LOCAL_ORIGIN,
-            deadline,
-        ));
-        tokio::select! {
-            biased;
-            () = too_long => Err(body_too_large_error()),
-            answer = sending => Ok(answer.map_err(DispatchError::with_not_retried_note)?),
-        }
+    Ok((entry, call))
+}
+
+/// Dispatches a request that must not run twice, and streams its body.
+async fn handle_request_at_most_once<M: Mesh>(
+    mesh: &M,
+    entry: &RouteEntry,
+    call: &mut HttpCall,
+    body: IngressBody,
+    deadline: Instant,
+) -> Result<Answer, RequestError> {
+    let body = if call.headers.contains_key(EXPECT) { upload::send_100_continue(body).await } else { body };
+    let (body, too_long) = body::limited(body, limit::BODY_BYTES_MAX);
+    let sending =
+        pin!(dispatch::send_at_most_once(mesh, entry, call, body, RoutingState::LOCAL_ORIGIN, deadline));
+    tokio::select! {
+        biased;
+        () = too_long => Err(body_too_large_error()),
+        answer = sending => Ok(answer.map_err(DispatchError::with_not_retried_note)?),
     }
 }
 

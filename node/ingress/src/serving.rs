@@ -1,6 +1,8 @@
 //! Serves requests and calls from peers, using a local replica or, if allowed, relaying them to another zone.
 
-use super::attempt::{HttpCall, build_guest_request, from_wire_headers, strip_hop_headers, to_wire_headers};
+use super::attempt::{
+    AttemptCall, HttpCall, build_guest_request, from_wire_headers, strip_hop_headers, to_wire_headers,
+};
 use super::body::{self, BODY_TIME_MAX, IngressBody};
 use super::call_context::{WithContext, set_caller};
 use super::dispatch::{self, Answer};
@@ -77,10 +79,10 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
         }
         match (service, routing) {
             (Some(service), _) => {
-                let request = build_guest_request(&mesh.routes(), &call, body)?;
+                let request = build_guest_request(&mesh.routes(), &mut AttemptCall::Last(&mut call), body)?;
                 service.http(request, time_limit).await
             }
-            (None, Some(routing)) => Box::pin(relay_request(mesh, &call, body, routing, deadline)).await,
+            (None, Some(routing)) => Box::pin(relay_request(mesh, &mut call, body, routing, deadline)).await,
             (None, None) => Err(CallFailure::NotHere),
         }
     };
@@ -105,7 +107,7 @@ async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv
 /// Relays a peer's request to a replica in this zone, or towards another zone.
 async fn relay_request<M: Mesh>(
     mesh: &M,
-    call: &HttpCall,
+    call: &mut HttpCall,
     body: IngressBody,
     routing: RoutingState,
     deadline: Instant,

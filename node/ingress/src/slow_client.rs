@@ -25,6 +25,8 @@ pub const BODY_DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a client that sent `Expect: 100-continue` is assumed to send its body anyway. curl waits
 /// one second.
 const EXPECT_CONTINUE_TIMEOUT: Duration = Duration::from_millis(900);
+/// Up to this size, copying the parts of a write and calling `send` is faster than `writev`.
+const JOINED_WRITE_BYTES_MAX: usize = 1_024;
 
 /// The remaining time for which a client may stall a connection. Waiting consumes the budget and reading
 /// refills it, so a client that reads a few bytes at a time is disconnected like one that reads nothing.
@@ -110,6 +112,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeoutStream<S> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if slices.iter().map(|slice| slice.len()).sum::<usize>() <= JOINED_WRITE_BYTES_MAX {
+            let mut joined = [0; JOINED_WRITE_BYTES_MAX];
+            let length = io::Write::write_vectored(&mut &mut joined[..], slices)?;
+            return self.poll_write(cx, &joined[..length]);
+        }
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
         self.enforce_stall_budget(cx, written, |bytes| *bytes)
     }

@@ -284,8 +284,15 @@ impl Traffic {
         if let Target::Replica(replica) = target {
             stats.mark_replica_tried(workload, replica);
         }
+        let may_be_first_local_response = !stats.workloads_with_first_response_sent.contains(workload);
         drop(stats);
-        InFlightGuard { traffic: self.clone(), workload: workload.clone(), node: target.node(), is_alone }
+        InFlightGuard {
+            traffic: self.clone(),
+            workload: workload.clone(),
+            node: target.node(),
+            is_alone,
+            may_be_first_local_response,
+        }
     }
 
     /// Makes later requests avoid `node` for `duration`.
@@ -369,6 +376,8 @@ pub(super) enum TrafficCounter {
 pub(super) struct InFlightGuard {
     /// Whether the request started while the workload had no other request in flight to the same node.
     pub is_alone: bool,
+    /// Whether the workload's local service had not yet responded when the request started.
+    pub may_be_first_local_response: bool,
     traffic: Arc<Traffic>,
     workload: WorkloadName,
     node: NodeId,
