@@ -1,6 +1,6 @@
 //! Low-priority thread pool for long-running guests, with fair sharing among services.
 //!
-//! A guest moves here after using up its first time slice, and subsequent calls to its service start here.
+//! A guest moves here after using up its first time slice, and some calls [start here](super::offload).
 //! Among the services with a runnable guest, the one that has used the least time runs next, one slice at a
 //! time. A service with a hundred busy calls therefore gets one share, not a hundred. A service that was idle
 //! restarts at the lowest usage among the others, so it cannot accumulate credit.
@@ -13,6 +13,7 @@
 
 mod results;
 
+use crate::limit;
 use results::{Delivery, HeldResults};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -65,6 +66,8 @@ struct RunQueue {
     turns: BTreeMap<(u64, u64), Arc<CpuUsage>>,
     last_enqueue_sequence: u64,
     cpu_usage_floor_ns: u64,
+    /// Number of idle threads. Notifying is a system call even if no thread waits.
+    waiting_thread_count: usize,
     is_stopping: bool,
 }
 
@@ -122,6 +125,10 @@ impl FairThreadPool {
         Ok(pool)
     }
 
+    pub(crate) fn thread_count(&self) -> usize {
+        self.pool_state.thread_count
+    }
+
     /// Continues running a guest on the pool. Must be called within a tokio runtime, which keeps driving the
     /// guest's timers and streams.
     pub(crate) fn spawn<T: Send + 'static>(
@@ -163,6 +170,7 @@ impl Drop for FairThreadPool {
 impl PoolState {
     fn run_worker(&self) {
         let (mut results, mut last_service) = (HeldResults::default(), Weak::new());
+        let mut yielded_at = Instant::now();
         loop {
             let task = {
                 let mut queue = self.deliver_due_results(&mut results, &last_service);
@@ -175,7 +183,9 @@ impl PoolState {
                         queue.cpu_usage_floor_ns = queue.cpu_usage_floor_ns.max(used);
                         break task;
                     }
+                    queue.waiting_thread_count += 1;
                     queue = self.queue_changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                    queue.waiting_thread_count -= 1;
                 }
             };
             last_service = Arc::downgrade(&task.service_cpu_usage);
@@ -185,7 +195,11 @@ impl PoolState {
             }
             // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
             // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
-            thread::yield_now();
+            // Within a batch, several short calls count as one slice.
+            if results.is_empty() || yielded_at.elapsed() >= 2 * limit::EPOCH_STEP {
+                thread::yield_now();
+                yielded_at = Instant::now();
+            }
         }
     }
 
@@ -213,16 +227,16 @@ impl GuestTask {
             TASK_RUNNING => Some(TASK_WOKEN_WHILE_RUNNING),
             _ => None,
         });
-        if before == Ok(TASK_IDLE) {
-            Self::enqueue(task);
+        if before == Ok(TASK_IDLE) && Self::enqueue(task) {
             task.pool.queue_changed.notify_one();
         }
     }
 
-    fn enqueue(task: &Arc<GuestTask>) {
+    /// Returns whether a thread is waiting for a task.
+    fn enqueue(task: &Arc<GuestTask>) -> bool {
         let mut queue = lock(&task.pool.queue);
         if queue.is_stopping {
-            return;
+            return false;
         }
         let used = task
             .service_cpu_usage
@@ -240,6 +254,7 @@ impl GuestTask {
         } else {
             lock(&service.ready_tasks).push_back(Arc::clone(task));
         }
+        queue.waiting_thread_count > 0
     }
 
     /// Returns the result of the guest if it has finished.

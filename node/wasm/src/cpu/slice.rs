@@ -13,6 +13,7 @@ thread_local! {
 /// Returns whether the current guest has used up its CPU time slice and must yield. Called from wasmtime's
 /// epoch deadline callback. The check uses thread CPU time, because epochs also advance while a guest waits,
 /// and waiting must not count against its first time slice.
+#[inline(never)]
 pub(crate) fn should_yield() -> bool {
     let is_used_up = FIRST_SLICE.get().is_none_or(|(started, left)| started.elapsed() >= left);
     SLICE_USED_UP.set(is_used_up);

@@ -31,9 +31,10 @@ impl CpuStopwatch {
 
     /// Returns the CPU time that the thread has used since the start.
     pub(crate) fn elapsed(self) -> Duration {
-        match self.started_at.elapsed() {
+        let now = Instant::now();
+        match now - self.started_at {
             elapsed if elapsed < ESTIMATED_TIME_MAX => elapsed,
-            _ => thread_cpu_time().saturating_sub(self.cpu_time_at_start),
+            _ => read_cpu_clock(now).saturating_sub(self.cpu_time_at_start),
         }
     }
 }

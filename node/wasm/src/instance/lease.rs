@@ -82,7 +82,8 @@ impl<'a> InstanceLease<'a> {
         if let Some(instance) = self.guest.instance {
             return Ok(instance);
         }
-        let instance = self.service.instance_pre.instantiate_async(&mut self.guest.store).await?;
+        // Boxed, so that calls in a reused instance do not pay for copying this large future.
+        let instance = Box::pin(self.service.instance_pre.instantiate_async(&mut self.guest.store)).await?;
         Ok(*self.guest.instance.insert(instance))
     }
 

@@ -27,7 +27,7 @@ pub(crate) enum GuestToTerminate<T> {
     /// The guest was waiting on the caller's thread.
     OnCallerThread(#[expect(dead_code, reason = "held to be dropped")] GuestFuture<T>),
     /// The guest was running on the pool.
-    OnThreadPool(#[expect(dead_code, reason = "held to be dropped")] GuestTaskHandle<T>),
+    OnThreadPool(#[expect(dead_code, reason = "held to be dropped")] GuestTaskHandle<(T, Duration)>),
 }
 
 /// Total CPU time that a guest may use on the caller's thread before it moves to the fair thread pool.
@@ -46,7 +46,7 @@ pub(crate) async fn run_to_completion<T: Send + 'static>(
     deadline: Instant,
     guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
-    if shared.call_thread_policy.should_start_on_caller_thread() {
+    if shared.should_start_on_caller_thread() {
         run_starting_on_caller_thread(shared, deadline, guest).await
     } else {
         run_on_pool(shared, deadline, guest).await
@@ -62,7 +62,7 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
 ) -> Result<T, GuestToTerminate<T>> {
     // Most guests finish on the first poll and need no timer.
     let mut timer: Option<(Pin<Box<Sleep>>, Pin<Box<_>>)> = None;
-    let mut slice = CALLER_THREAD_CPU_TIME_MAX;
+    let (mut slice, mut longest_run) = (CALLER_THREAD_CPU_TIME_MAX, Duration::ZERO);
     let progress = poll_fn(|cx| {
         SLICE_USED_UP.set(false);
         let started = CpuStopwatch::start();
@@ -72,7 +72,9 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
         FIRST_SLICE.set(caller_slice);
         let used = started.elapsed();
         shared.providers.usage.add_cpu_time(used);
+        longest_run = longest_run.max(used);
         if let Poll::Ready(output) = polled {
+            shared.call_thread_policy.record_call(longest_run);
             return Poll::Ready(CallerThreadOutcome::Completed(output));
         }
         if SLICE_USED_UP.take() {
@@ -103,11 +105,14 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
     mut guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
     let usage = Arc::clone(&shared.providers.usage);
+    let mut longest_run = Duration::ZERO;
     let guest = Box::pin(poll_fn(move |cx| {
         let started = CpuStopwatch::start();
         let polled = Pin::new(&mut guest).poll(cx);
-        usage.add_cpu_time(started.elapsed());
-        polled
+        let used = started.elapsed();
+        usage.add_cpu_time(used);
+        longest_run = longest_run.max(used);
+        polled.map(|output| (output, longest_run))
     }));
     shared.cpu_usage.set_prefers_started_calls(shared.reuse_settings().is_some());
     let mut placed = shared.runtime_resources.guest_thread_pool.spawn(&shared.cpu_usage, guest);
@@ -117,5 +122,7 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
         () = shared.wait_for_stop() => None,
     };
     // The pool stops only together with the runtime, which also ends all calls.
-    output.ok_or(GuestToTerminate::OnThreadPool(placed))
+    let (output, longest_run) = output.ok_or(GuestToTerminate::OnThreadPool(placed))?;
+    shared.call_thread_policy.record_call(longest_run);
+    Ok(output)
 }

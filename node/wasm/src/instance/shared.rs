@@ -16,6 +16,7 @@ use crate::providers::reuse::ReuseSettings;
 use crate::stdio::log::ServiceLog;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, RwLock, Semaphore};
 use wasmtime::Engine;
@@ -74,6 +75,17 @@ impl ServiceState {
     /// Returns the current settings for instance reuse, or `None` if the next call gets a fresh instance.
     pub(crate) fn reuse_settings(&self) -> Option<ReuseSettings> {
         self.providers.reuse.as_ref()?.current().filter(|_| !self.instance_pool.survival.has_fallen_back())
+    }
+
+    /// Returns whether the next call starts on the caller's thread, rather than on the fair pool.
+    pub(crate) fn should_start_on_caller_thread(&self) -> bool {
+        let policy = &self.call_thread_policy;
+        let has_more_calls_than_threads = || {
+            let threads = self.runtime_resources.guest_thread_pool.thread_count();
+            self.outstanding_call_count.load(Relaxed) as usize > threads
+        };
+        policy.should_start_on_caller_thread()
+            && !(policy.are_calls_heavy() && has_more_calls_than_threads() && self.reuse_settings().is_some())
     }
 
     pub(crate) fn engine(&self) -> &Engine {

@@ -68,7 +68,7 @@ impl Service {
         let shared = &self.state;
         let deadline = shared.call_deadline(timeout);
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
-        let starts_inline = shared.call_thread_policy.should_start_on_caller_thread();
+        let starts_inline = shared.should_start_on_caller_thread();
         let use_fast_path = starts_inline && shared.has_no_imports && shared.reuse_settings().is_none();
         if use_fast_path
             && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)

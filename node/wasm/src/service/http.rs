@@ -49,7 +49,7 @@ impl Service {
         B::Error: Into<Box<dyn StdError + Send + Sync>>,
     {
         let deadline = self.state.call_deadline(deadline);
-        self.serve_request(request, deadline, deadline).await
+        self.serve_request(prepare_request(request, &self.state.logs), deadline, deadline).await
     }
 
     /// Handles a request like [`Service::http`], but only the response head must arrive within
@@ -65,19 +65,15 @@ impl Service {
     {
         let (head_deadline, body_deadline) =
             (self.state.call_deadline(begins_within), self.state.call_deadline(Duration::MAX));
-        self.serve_request(request, head_deadline, body_deadline).await
+        self.serve_request(prepare_request(request, &self.state.logs), head_deadline, body_deadline).await
     }
 
-    async fn serve_request<B>(
+    async fn serve_request(
         &self,
-        request: Request<B>,
+        request: Result<GuestRequest, CallError>,
         head_deadline: Instant,
         body_deadline: Instant,
-    ) -> Result<Response<Body>, CallError>
-    where
-        B: http_body::Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Box<dyn StdError + Send + Sync>>,
-    {
+    ) -> Result<Response<Body>, CallError> {
         let shared = &self.state;
         let Some(proxy) = &self.entry_points.http_handler else {
             let name = &shared.release_name;
@@ -85,7 +81,7 @@ impl Service {
                 "{name} does not export wasi:http/incoming-handler"
             )));
         };
-        let request = prepare_request(request, &shared.logs)?;
+        let request = request?;
         let method = request.method().clone();
         let permit = OutstandingCallGuard::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
@@ -140,7 +136,7 @@ async fn run_until_deadline(
 
 /// A request for a guest, and the channel for its response.
 struct HttpExchange {
-    request: Request<RequestBody>,
+    request: GuestRequest,
     pending_response: PendingResponse,
     termination: Arc<TerminationState>,
 }
@@ -155,7 +151,7 @@ async fn handle_request(
     let HttpExchange { mut request, pending_response: handover, termination } = exchange;
     let mut lease = InstanceLease::new(&shared, permit, deadline);
     if let Some(bodies) = lease.guest.store.data_mut().call_bodies() {
-        request = request.map(|body| bodies.limit_to_call(body));
+        *request.body_mut() = bodies.limit_to_call(std::mem::take(request.body_mut()));
     }
     let handed_over = handover.clone();
     let respond = move |head| handed_over.set(head);
@@ -167,7 +163,7 @@ async fn handle_request(
                 HttpHandler::P2(indices) => serve_p2_request(lease, indices, request, respond).await,
                 // Boxed, so that WASI 0.2 guests do not pay for copying this large future.
                 HttpHandler::P3(indices) => {
-                    Box::pin(p3::serve_request(lease, indices, request, respond)).await
+                    Box::pin(p3::serve_request(lease, indices, *request, respond)).await
                 }
             }
         });
@@ -181,13 +177,13 @@ async fn handle_request(
 async fn serve_p2_request(
     lease: &mut InstanceLease<'_>,
     indices: &ProxyIndices,
-    request: Request<RequestBody>,
+    request: GuestRequest,
     respond: impl FnOnce(ResponseResult) + Send + Sync + 'static,
 ) -> wasmtime::Result<()> {
     let https = request.uri().scheme() == Some(&http::uri::Scheme::HTTPS);
     let scheme = if https { Scheme::Https } else { Scheme::Http };
     let mut http = lease.guest.store.data_mut().http_types();
-    let request = http.new_incoming_request(scheme, request)?;
+    let request = http.new_incoming_request(scheme, *request)?;
     let out = http.new_response_outparam_from_callback(respond)?;
     let instance = lease.instance().await?;
     let store = &mut lease.guest.store;
@@ -200,12 +196,14 @@ async fn serve_p2_request(
     Ok(())
 }
 
+/// A request for a guest. It is boxed, because each nested future would hold a copy.
+type GuestRequest = Box<Request<RequestBody>>;
 type RequestBody = http_body_util::combinators::UnsyncBoxBody<Bytes, wasmtime_wasi_http::Error>;
 
 /// Prepares an HTTP request for the guest: limits the size of its body, and rejects the request if the host
 /// cannot represent it. Errors while reading the body are logged, because the guest would otherwise seem to
 /// fail for no reason.
-fn prepare_request<B>(request: Request<B>, logs: &Arc<ServiceLog>) -> Result<Request<RequestBody>, CallError>
+fn prepare_request<B>(request: Request<B>, logs: &Arc<ServiceLog>) -> Result<GuestRequest, CallError>
 where
     B: http_body::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn StdError + Send + Sync>>,
@@ -217,7 +215,7 @@ where
         return Err(CallError::BadArguments("the request has no host in its URI or host header".into()));
     }
     if body.is_end_stream() {
-        return Ok(Request::from_parts(parts, RequestBody::default()));
+        return Ok(Box::new(Request::from_parts(parts, RequestBody::default())));
     }
     let logs = Arc::clone(logs);
     let body = Limited::new(body, BODY_BYTES_MAX).map_err(move |error| {
@@ -231,7 +229,7 @@ where
             wasmtime_wasi_http::Error::InternalError(Some(error.to_string()))
         }
     });
-    Ok(Request::from_parts(parts, body.boxed_unsync()))
+    Ok(Box::new(Request::from_parts(parts, body.boxed_unsync())))
 }
 
 fn content_length(headers: &http::HeaderMap) -> Option<u64> {

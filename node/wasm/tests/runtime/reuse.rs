@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const REUSE: InstanceReuse = InstanceReuse { instances_max: 4, requests_max: 1_000, idle_ms: 3_600_000 };
+pub const REUSE: InstanceReuse = InstanceReuse { instances_max: 4, requests_max: 1_000, idle_ms: 3_600_000 };
 
 /// A component whose functions count the calls of their instance.
 const COUNTER: &str = r#"
@@ -47,7 +47,13 @@ const COUNTER: &str = r#"
   (func (export "fail") (canon lift (core func $i "fail")))
 )"#;
 
-struct Policy(Mutex<Option<ReuseSettings>>);
+pub struct Policy(Mutex<Option<ReuseSettings>>);
+
+impl Policy {
+    pub fn new(limits: InstanceReuse) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Some(ReuseSettings { limits, configuration_id: 0 }))))
+    }
+}
 
 impl ReusePolicy for Policy {
     fn current(&self) -> Option<ReuseSettings> {
@@ -64,7 +70,7 @@ struct Replica {
 
 impl Replica {
     async fn start(bench: &Bench, component: &Component, limits: InstanceReuse) -> Self {
-        let policy = Arc::new(Policy(Mutex::new(Some(ReuseSettings { limits, configuration_id: 0 }))));
+        let policy = Policy::new(limits);
         let mut bindings = HostBindings::default();
         bindings.providers.reuse = Some(Arc::clone(&policy) as Arc<dyn ReusePolicy>);
         let (loaded, (sink, log)) = (bench.runtime.load(component).await.unwrap(), capture_log());
@@ -103,7 +109,7 @@ impl Replica {
     }
 }
 
-async fn until(condition: impl Fn() -> bool) {
+pub async fn until(condition: impl Fn() -> bool) {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < MINUTE, "the condition did not become true");

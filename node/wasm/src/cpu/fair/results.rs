@@ -31,6 +31,10 @@ impl HeldResults {
             .is_some_and(|(since, _)| self.results.len() >= backlog || now - *since >= HOLD_TIME_MAX)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.results.is_empty()
+    }
+
     pub(super) fn deliver(&mut self) {
         self.results.clear();
     }
