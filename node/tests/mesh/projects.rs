@@ -252,6 +252,10 @@ async fn check_request_probes(dir: &Path, url: &str) {
         }
         run(curl.arg(format!("{url}/a/../{path}"))).await.ok()
     };
+    assert_eq!(get("cloned").await, "original");
+    for body in ["", "short", "longer-than-the-original"] {
+        assert_eq!(get(&format!("replaced?with={body}")).await, body);
+    }
     for (kind, expected) in [("lazy", "keep request.clone()"), ("clone", "a, b")] {
         // The two requests may reach different instances.
         wait_for(expected, secs(30), async || {

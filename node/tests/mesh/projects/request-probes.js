@@ -1,4 +1,7 @@
-// Uses the HTTP template's lazy request in each way that must work as with the engine's own `Request`.
+// Uses the HTTP template's lazy request in each way that must work as with the engine's own `Request`,
+// and sends responses that middleware has cloned or replaced.
+import { etag } from 'hono/etag';
+
 const probes = [
   (request) => [request instanceof Request, request.headers instanceof Headers, request.method, request.url],
   ({ headers }) => ['X-One', 'x-two', 'cookie', 'x-empty', 'host', 'no'].map((name) => headers.get(name)),
@@ -20,6 +23,12 @@ export function addProbes(app) {
   app.get('/probes', (c) => c.json(probes.length));
   app.get('/lazy/:index', async (c) => c.json(await probes[c.req.param('index')](c.req.raw)));
   app.get('/native/:index', async (c) => c.json(await probes[c.req.param('index')](c.req.raw.clone())));
+  const replaceBody = async (c, next) => {
+    await next();
+    c.res = new Response(c.req.query('with') || null);
+  };
+  app.get('/replaced', replaceBody, (c) => c.text('original'));
+  app.get('/cloned', etag(), (c) => c.text('original'));
   const kept = {};
   app.get('/keep/:kind', (c) => {
     kept[c.req.param('kind')] = c.req.param('kind') === 'clone' ? c.req.raw.clone() : c.req.raw;

@@ -9,6 +9,18 @@ import { writeAll } from './streams.js';
 /** The node manages the connection, and rejects these headers. */
 const CONNECTION_HEADERS = new Set(['connection', 'keep-alive', 'transfer-encoding', 'upgrade']);
 const UTF8 = new TextEncoder();
+const BODY_READERS = /** @type {const} */ (['arrayBuffer', 'blob', 'formData', 'json', 'text']);
+
+// The engine lacks this method. Splitting the body locks it, so the original then reads from a second copy.
+Response.prototype.clone ??= /** @this {Response} */ function () {
+  const [own, copy] = (this.body?.tee() ?? [null, null]).map((body) => new Response(body, this));
+  for (const name of BODY_READERS) {
+    Object.defineProperty(this, name, { configurable: true, value: () => own[name]() });
+  }
+  Object.defineProperty(this, 'body', { configurable: true, get: () => own.body });
+  Object.defineProperty(this, 'bodyUsed', { configurable: true, get: () => own.bodyUsed });
+  return copy;
+};
 
 /**
  * Creates the export `wasi:http/incoming-handler`. The request body is read first, and the response body is
@@ -23,7 +35,7 @@ export function serve(respond) {
      */
     async handle(incoming, out) {
       const request = new LazyRequest(incoming);
-      await writeResponse(await respond(LazyRequest.expose(request)), out);
+      await writeResponse(await respond(LazyRequest.expose(request)), request.method, out);
       request[Symbol.dispose]();
     },
   };
@@ -31,23 +43,33 @@ export function serve(respond) {
 
 /**
  * @param {Response} response
+ * @param {string} method
  * @param {ResponseOutparam} out
  */
-async function writeResponse(response, out) {
+async function writeResponse(response, method, out) {
+  const reader = response.body?.getReader();
+  // The engine adds `content-length`, and middleware that replaces a body copies it. So a body that is not
+  // streamed is measured.
+  let length = response.headers.get('content-length');
+  const readAhead = reader && length !== null ? [await reader.read(), await reader.read()] : [];
+  const isMeasured = reader ? readAhead[1]?.done : length !== null;
+  if (isMeasured && method !== 'HEAD' && response.status !== 304) length = `${readAhead[0]?.value?.length ?? 0}`;
   const fields = new Fields();
   response.headers.forEach((value, name) => {
-    if (!CONNECTION_HEADERS.has(name)) fields.append(name, encodeHeaderValue(value));
+    if (CONNECTION_HEADERS.has(name)) return;
+    fields.append(name, encodeHeaderValue(name === 'content-length' ? `${length}` : value));
   });
   const outgoing = new OutgoingResponse(fields);
   if (response.status !== 200) outgoing.setStatusCode(response.status);
   const body = outgoing.body();
   ResponseOutparam.set(out, { tag: 'ok', val: outgoing });
   // The response to HEAD has no body, and the stream closes when the client has all that it wants.
-  let isWanted = response.body !== null;
-  if (response.body) {
+  let isWanted = reader !== undefined;
+  if (reader) {
     const stream = body.write();
-    const reader = response.body.getReader();
-    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    while (isWanted) {
+      const chunk = readAhead.shift() ?? (await reader.read());
+      if (chunk.done) break;
       isWanted = writeAll(stream, chunk.value);
       if (!isWanted) await reader.cancel();
     }
