@@ -1,5 +1,7 @@
 """Connects the application to `wasi:http` and `wasi:keyvalue`."""
 
+import gc
+
 from componentize_py_types import Err
 from wit_world import exports
 from wit_world.imports import store
@@ -29,6 +31,9 @@ class DefaultStore:
 
 # This runs during the build, so instances start with the application ready.
 application = create_app(DefaultStore())
+# Instances share the memory from the build until they write to it, as the garbage collector would.
+gc.collect()
+gc.freeze()
 
 
 class IncomingHandler(exports.IncomingHandler):
