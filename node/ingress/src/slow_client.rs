@@ -25,7 +25,7 @@ pub const BODY_DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a client that sent `Expect: 100-continue` is assumed to send its body anyway. curl waits
 /// one second.
 const EXPECT_CONTINUE_TIMEOUT: Duration = Duration::from_millis(900);
-/// Up to this size, copying the parts of a write and calling `send` is faster than `writev`.
+/// Up to this size, the parts of a write are joined, because `send` skips the kernel's file layer.
 const JOINED_WRITE_BYTES_MAX: usize = 1_024;
 
 /// The remaining time for which a client may stall a connection. Waiting consumes the budget and reading

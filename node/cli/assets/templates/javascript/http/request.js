@@ -1,5 +1,5 @@
-// Converts a `wasi:http` request to a `Request`. Copying every header into the engine's own `Request` takes
-// longer than many handlers do. For GET and HEAD, the copy is deferred until the application needs more than
+// Converts a `wasi:http` request to a `Request`. Copying every header into the engine's own `Request` is
+// slow. For GET and HEAD, the copy is deferred until the application needs more than
 // the method, the URL and single headers.
 import { readAll, withResource } from './streams.js';
 
