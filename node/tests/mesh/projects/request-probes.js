@@ -4,7 +4,8 @@ import { etag } from 'hono/etag';
 
 const probes = [
   (request) => [request instanceof Request, request.headers instanceof Headers, request.method, request.url],
-  ({ headers }) => ['X-One', 'x-two', 'cookie', 'x-empty', 'host', 'no'].map((name) => headers.get(name)),
+  // Repeated headers come last, because reading one creates the engine's request.
+  ({ headers }) => ['X-One', 'x-empty', 'host', 'no', 'cookie', 'x-two'].map((name) => headers.get(name)),
   ({ headers }) => ['x-empty', 'host', 'origin', 'via', 'no'].map((name) => headers.has(name)),
   ({ headers }) => [[...headers], [...headers.keys()]],
   ({ headers }) => [...new Headers(headers)],
