@@ -143,6 +143,6 @@ pub mod limit {
     /// Maximum nesting depth of encoded values.
     pub const VALUE_DEPTH_MAX: usize = 64;
     /// Interval at which wasmtime's epoch is advanced to interrupt guests. A guest runs uninterrupted for one
-    /// to two intervals.
+    /// to two intervals. The intervals are longer while only queued calls of reused instances run.
     pub const EPOCH_STEP: Duration = Duration::from_millis(1);
 }

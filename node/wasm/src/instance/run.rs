@@ -5,6 +5,7 @@ use super::shared::ServiceState;
 use crate::cpu::fair::GuestTaskHandle;
 use crate::cpu::slice::{FIRST_SLICE, SLICE_USED_UP};
 use crate::cpu::stopwatch::CpuStopwatch;
+use crate::cpu::ticker::SLOW_TICK_INTERVAL;
 use crate::limit;
 use crate::trace::Traced;
 use std::future::{Future, poll_fn};
@@ -64,6 +65,7 @@ pub(crate) async fn run_starting_on_caller_thread<T: Send + 'static>(
     let mut timer: Option<(Pin<Box<Sleep>>, Pin<Box<_>>)> = None;
     let (mut slice, mut longest_run) = (CALLER_THREAD_CPU_TIME_MAX, Duration::ZERO);
     let progress = poll_fn(|cx| {
+        shared.runtime_resources.epoch_ticker.request_fast_ticks();
         SLICE_USED_UP.set(false);
         let started = CpuStopwatch::start();
         // A guest called over a link runs inside this poll, so save and restore the caller's slice.
@@ -105,12 +107,24 @@ pub(crate) async fn run_on_pool<T: Send + 'static>(
     mut guest: GuestFuture<T>,
 ) -> Result<T, GuestToTerminate<T>> {
     let usage = Arc::clone(&shared.providers.usage);
+    let runtime = Arc::clone(&shared.runtime_resources);
+    // Queued calls of an interpreter end soon by themselves, unless one of them turns out to be long.
+    let mut time_without_fast_ticks =
+        if shared.has_backlog_of_heavy_calls() { SLOW_TICK_INTERVAL } else { Duration::ZERO };
+    if time_without_fast_ticks.is_zero() {
+        // The guest may have to wait for the end of another's time slice.
+        runtime.epoch_ticker.request_fast_ticks();
+    }
     let mut longest_run = Duration::ZERO;
     let guest = Box::pin(poll_fn(move |cx| {
+        if time_without_fast_ticks.is_zero() {
+            runtime.epoch_ticker.request_fast_ticks();
+        }
         let started = CpuStopwatch::start();
         let polled = Pin::new(&mut guest).poll(cx);
         let used = started.elapsed();
         usage.add_cpu_time(used);
+        time_without_fast_ticks = time_without_fast_ticks.saturating_sub(used);
         longest_run = longest_run.max(used);
         polled.map(|output| (output, longest_run))
     }));

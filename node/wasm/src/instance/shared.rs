@@ -79,13 +79,15 @@ impl ServiceState {
 
     /// Returns whether the next call starts on the caller's thread, rather than on the fair pool.
     pub(crate) fn should_start_on_caller_thread(&self) -> bool {
-        let policy = &self.call_thread_policy;
-        let has_more_calls_than_threads = || {
-            let threads = self.runtime_resources.guest_thread_pool.thread_count();
-            self.outstanding_call_count.load(Relaxed) as usize > threads
-        };
-        policy.should_start_on_caller_thread()
-            && !(policy.are_calls_heavy() && has_more_calls_than_threads() && self.reuse_settings().is_some())
+        self.call_thread_policy.should_start_on_caller_thread() && !self.has_backlog_of_heavy_calls()
+    }
+
+    /// Returns whether the service reuses instances, and has more heavy calls than the node has cores.
+    pub(crate) fn has_backlog_of_heavy_calls(&self) -> bool {
+        self.call_thread_policy.are_calls_heavy()
+            && self.outstanding_call_count.load(Relaxed) as usize
+                > self.runtime_resources.guest_thread_pool.thread_count()
+            && self.reuse_settings().is_some()
     }
 
     pub(crate) fn engine(&self) -> &Engine {

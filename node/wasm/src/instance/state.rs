@@ -27,7 +27,7 @@ use wasmtime::{PoolConcurrencyLimitError, ResourceLimiter, Store, UpdateDeadline
 use wasmtime_wasi::{I32Exit, WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
-/// Length of a guest's time slice in epoch ticks, which amounts to one to two milliseconds.
+/// Length of a guest's time slice in epoch ticks, which is one to two milliseconds with fast ticks.
 const TIME_SLICE_EPOCH_TICKS: u64 = 2;
 /// The time that takes the place of a deadline when a program that runs as a service streams an object.
 const PROGRAM_STREAM_TIMEOUT: Duration = Duration::from_secs(3_600);

@@ -27,6 +27,7 @@ pub(crate) fn try_call_in_one_slice(
         Ok((_, function)) => function,
         Err(error) => return Some(Err(error)),
     };
+    shared.runtime_resources.epoch_ticker.request_fast_ticks();
     let mut store = state::new_single_slice_store(shared, deadline);
     // The call never waits, so the elapsed time stands in for CPU time, which takes system calls to read.
     let started = Instant::now();
