@@ -109,3 +109,9 @@ export function formatLatency(ms: number | null | undefined): string {
   if (typeof ms !== "number") return NO_VALUE;
   return Math.round(ms) < 1_000 ? `${formatNumber(ms)} ms` : `${formatNumber(ms / 1_000)} s`;
 }
+
+/** Removes the escape sequences that set colours and styles in a terminal. */
+export function withoutColours(text: string): string {
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: these sequences start with one
+  return text.replace(/\u001b\[[0-9:;]*m/g, "");
+}

@@ -10,6 +10,7 @@ import {
   formatList,
   formatRoundTrip,
   formatTimestamp,
+  withoutColours,
 } from "../src/format";
 
 test("quantities are formatted in a suitable unit", () => {
@@ -39,4 +40,8 @@ test("counts are pluralised and long lists abbreviated", () => {
     [["a"], ["a", "b"], ["a", "b", "c", "d"], ["a", "b", "c", "d", "e"]].map((all) => formatList(all)),
     ["a", "a and b", "a, b, c and d", "a, b, c and 2 more"],
   );
+});
+
+test("colours are removed from a log line, and other text is unchanged", () => {
+  assert.equal(withoutColours("\u001b[1;32m200\u001b[m [5m \u001b[2J"), "200 [5m \u001b[2J");
 });

@@ -1,6 +1,6 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError, request } from "../api";
-import { formatTimeOfDay, formatTimestamp } from "../format";
+import { formatTimeOfDay, formatTimestamp, withoutColours } from "../format";
 import { lines } from "../live";
 import type { MeshState } from "../mesh-state";
 import type { LogEntry } from "../types";
@@ -44,7 +44,7 @@ export function Logs({ workload, mesh }: { workload: string; mesh: MeshState }) 
               <time title={`${formatTimestamp(line.atMs)} on ${mesh.nodeName(line.node)}`}>
                 {formatTimeOfDay(line.atMs)}
               </time>
-              <span>{line.text}</span>
+              <span>{withoutColours(line.text)}</span>
             </li>
           ))}
         </ol>

@@ -242,9 +242,23 @@ fn format_log_line(line: &LogLine, colour: bool) -> String {
     };
     let text = match line.stream {
         LogStream::Host => format_runtime_log_message(&line.text),
-        LogStream::Stdout | LogStream::Stderr => sanitise_for_terminal(&line.text),
+        LogStream::Stdout | LogStream::Stderr => sanitise_for_terminal(&without_colours(&line.text)),
     };
     format!("{time} {}/{}{stream} {text}", line.workload, line.instance)
+}
+
+/// Removes the escape sequences that set colours and styles, which many logging libraries write.
+fn without_colours(text: &str) -> String {
+    const SEQUENCE_START: &str = "\x1b[";
+    let mut parts = text.split(SEQUENCE_START);
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.trim_start_matches(|c| matches!(c, '0'..=';')).strip_prefix('m') {
+            Some(rest) => plain.push_str(rest),
+            None => plain.extend([SEQUENCE_START, part]),
+        }
+    }
+    plain
 }
 
 /// Formats an event for display.
@@ -302,7 +316,7 @@ mod tests {
             workload: "hello".parse().unwrap(),
             instance: InstanceId(7),
             stream: LogStream::Stderr,
-            text: "a\x1b[2Jb\tc".into(),
+            text: "\x1b[1;38:5:2ma\x1b[m\x1b[2Jb\t\x1b[32mc\x1b[0m".into(),
         };
         assert_eq!(format_log_line(&line, false), "00:00:01.500 hello/i7 stderr a\u{fffd}[2Jb\tc");
         assert_eq!(
