@@ -12,7 +12,7 @@ use std::time::Duration;
 /// suspected to have failed. The threshold is three because the first packet may be ACK-only, and after a
 /// loss QUIC sends two more within about one round trip.
 const UNANSWERED_PACKETS_THRESHOLD: usize = 3;
-const PATH_SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
+pub(crate) const PATH_SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 
 /// A path to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +73,8 @@ pub(crate) struct Peer {
     /// Number of probe rounds since the path last changed or failed.
     pub probe_round_count: u32,
     pub last_round_started_at: Option<Mono>,
+    /// The earliest time at which the peer can again interrupt a probe round by trying another relay.
+    pub next_recheck_at: Mono,
     pub next_round_at: Option<Mono>,
     pub pending_probes: Vec<Probe>,
     /// The time of the peer's entry in the timer queue.
@@ -172,6 +174,7 @@ impl Peer {
             current_probe_round: None,
             probe_round_count: 0,
             last_round_started_at: None,
+            next_recheck_at: Mono(0),
             next_round_at: None,
             pending_probes: Vec::new(),
             timer_due_at: None,

@@ -8,7 +8,7 @@ use super::{Hop, Output, Paths};
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
-use crate::peer::{Link, Path, PathHealth, Peer, Probe, ProbeRound, RetryState};
+use crate::peer::{Link, PATH_SILENCE_TIMEOUT_MIN, Path, PathHealth, Peer, Probe, ProbeRound, RetryState};
 use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Backoff, Mono};
 use rand::RngExt;
@@ -111,6 +111,22 @@ impl Paths {
         let Some(peer) = self.peers.get(&id).filter(|peer| peer.link.is_some()) else { return };
         if peer.last_round_started_at.is_none_or(|last| now.since(last) >= PEER_TRIGGERED_ROUND_INTERVAL_MIN)
         {
+            self.start_probe_round(now, id, true);
+        }
+    }
+
+    /// Probes a relayed path again when the peer tries `new_relay`, because the relay of both may have failed since
+    /// the last probe. The peer's packets on its new path would keep the silence timer from firing.
+    pub(crate) fn recheck_relayed_path(&mut self, now: Mono, id: ShortId, new_relay: ShortId) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let uses_other_relay = peer.link.as_ref().is_some_and(|link| {
+            link.health == PathHealth::Working && matches!(link.path, Path::Relay(own) if own != new_relay)
+        });
+        let is_checking = peer.current_probe_round.as_ref().is_some_and(|round| !round.is_path_confirmed);
+        let is_recent = peer.last_round_started_at.is_some_and(|at| now.since(at) < PATH_SILENCE_TIMEOUT_MIN);
+        if uses_other_relay && !is_checking && !is_recent && now >= peer.next_recheck_at {
+            peer.next_recheck_at = now + PEER_TRIGGERED_ROUND_INTERVAL_MIN;
+            peer.current_probe_round = None;
             self.start_probe_round(now, id, true);
         }
     }

@@ -92,8 +92,12 @@ impl Paths {
             self.send_frame(&hop, &Message { signed_pong, ..Message::default() }.encode());
         }
         if let Some(peer) = self.peers.get_mut(&header.source).filter(|_| ping.requests_return_probes) {
+            let is_new_relay = !header.is_probe_only && peer.preferred_relay != Some(relay);
             if !header.is_probe_only || peer.preferred_relay.is_none() {
                 peer.preferred_relay = Some(relay);
+            }
+            if is_new_relay {
+                self.recheck_relayed_path(now, header.source, relay);
             }
             self.start_peer_triggered_probe_round(now, header.source);
         }

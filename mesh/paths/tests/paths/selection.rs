@@ -51,6 +51,19 @@ fn symmetric_nats_stay_relayed_and_move_when_the_relay_dies() {
 }
 
 #[test]
+fn both_ends_leave_a_dead_relay_together_even_just_after_a_periodic_probe() {
+    for delay_ms in (0..4_500).step_by(100) {
+        let mut net = linked_network(&[Public, Public, Symmetric, Symmetric]);
+        net.run(Duration::from_millis(15_000 + delay_ms));
+        let dead = relay_between(&net, 2, 3);
+        net.nodes[dead].is_up = false;
+        assert!(net.run_until(2, |net| relay_between(net, 2, 3) != dead || relay_between(net, 3, 2) != dead));
+        net.run(Duration::from_millis(350));
+        assert_eq!([relay_between(&net, 2, 3), relay_between(&net, 3, 2)], [1 - dead; 2], "at {delay_ms} ms");
+    }
+}
+
+#[test]
 fn a_broken_route_is_bypassed_and_used_again_once_it_works() {
     for is_one_way in [false, true] {
         let mut net = linked_network(&[Public, Public, Public]);
