@@ -388,13 +388,20 @@ impl Net {
 
     /// Fetches a blob from the first peer in `providers` that delivers it, resuming any earlier partial
     /// fetch. The size is verified before the content is downloaded, and every chunk is verified on arrival.
-    /// The blob is durable when this returns.
+    /// Peers that have stopped responding are tried last. The blob is durable when this returns.
     pub async fn fetch_blob(
         &self,
         hash: Hash,
         size_max: u64,
         providers: &[NodeId],
     ) -> Result<(), FetchError> {
+        // The link to a dead peer stays open for minutes, and every fetch would first stall on it.
+        let mut providers = providers.to_vec();
+        self.shared.socket.with_paths(|paths, now| {
+            providers.sort_by_key(|node| {
+                paths.path_of(now, *node).is_some_and(|to| to.path == PathKind::NoDataPath)
+            });
+        });
         let links = providers.iter().map(|node| (*node, self.shared.links.get(node)));
         self.shared.blobs.fetch(hash, size_max, links.collect()).await
     }

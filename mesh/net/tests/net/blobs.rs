@@ -65,6 +65,30 @@ async fn every_request_is_checked_by_the_gate_and_a_denied_fetch_tries_the_next_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_provider_that_stopped_responding_is_tried_last() {
+    // `b` has a runtime of its own, and freezes when that is no longer driven.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let started = runtime.spawn(start(2));
+    let (freeze, frozen) = tokio::sync::oneshot::channel::<()>();
+    let (_running, ended) = std::sync::mpsc::sync_channel::<()>(0);
+    std::thread::spawn(move || (runtime.block_on(frozen), ended.recv()));
+    let (mut a, mut b, mut c) = (start(1).await, started.await.expect("started"), start(3).await);
+    let hash = c.net.add_blob(Bytes::from_static(b"output")).await.expect("added");
+    link(&mut a, &mut b).await;
+    link(&mut a, &mut c).await;
+    drop(freeze);
+    common::wait_until("the path to b is lost", || {
+        let _ = a.net.send_datagram(b.id, Bytes::from_static(b"heartbeat"));
+        a.net.path_report().peer_paths.iter().any(|path| path.peer == b.id && path.rtt.is_none())
+    })
+    .await;
+    let providers = [b.id, c.id];
+    let fetch = a.net.fetch_blob(hash, SIZE as u64, &providers);
+    let fetched = tokio::time::timeout(orbweave_net::limit::BLOB_STALL_MAX / 2, fetch).await;
+    fetched.expect("no stall").expect("fetched");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_fetch_resumes_from_a_second_provider() {
     let (mut a, mut b, mut c) = (start(1).await, start(2).await, start(3).await);
     let bytes = Bytes::from([content(4), content(5), content(6), content(7)].concat());
