@@ -98,6 +98,7 @@ pub fn turns(
             };
             batch = Some((batch_index, first, own_rank));
             let count = slots.len().min(zones[first].room - assigned[first]);
+            debug_assert!(count > 0, "slots were assigned to a full zone");
             assigned[first] += count;
             let next = slots.start + count;
             ranked.push((SlotRange { end: next, ..slots }, own_rank));

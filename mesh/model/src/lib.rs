@@ -12,6 +12,7 @@
 //! ```
 
 mod backoff;
+mod branch;
 mod bucket_url;
 mod id;
 mod ip_range;
@@ -34,6 +35,8 @@ mod word;
 
 #[doc(hidden)]
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use branch::Branch;
 pub use bucket_url::BucketUrl;
 pub use id::{
     Hash, IdError, InstanceId, MeshId, Namespace, NodeId, PublicKey, Signature, UploadId, WorkloadName,

@@ -11,7 +11,7 @@ use crate::record::{Record, RecordId, RecordKind, Scope};
 use index::{Entry, Index, Key};
 use minicbor::{Decode, Encode};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Hash, Hlc, PublicKey, Wall, limit, wire};
+use orbweave_model::{Branch, Hash, Hlc, PublicKey, Wall, limit, wire};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -235,7 +235,11 @@ impl Store {
                 && (records >= self.capacity_limits.records_per_author
                     || self.sequence_by_record.len() >= self.capacity_limits.records));
         if full {
+            Branch::RecordStoreFull.mark();
             return Merge::Full;
+        }
+        if existing.is_some_and(|existing| existing.hlc() > record.hlc()) {
+            Branch::RecordTimestampCorrected.mark();
         }
         let id = record.id().clone();
         if plant::on(Plant::AnotherAuthorSupersedes) {
@@ -409,6 +413,7 @@ impl Store {
         let author_state = self.state_by_author.entry(record.id().author).or_default();
         author_state.record_count += 1;
         author_state.total_bytes += record.bytes().len();
+        debug_assert!(author_state.total_bytes <= self.capacity_limits.bytes_per_author);
         match expiry_rule(record.id().kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
@@ -422,6 +427,15 @@ impl Store {
             }
         }
         self.sequence_by_record.insert(RecordById(record), arrival);
+        self.assert_indexes_agree();
+    }
+
+    fn assert_indexes_agree(&self) {
+        debug_assert!(self.len() <= self.capacity_limits.records, "the store exceeds its limit");
+        debug_assert_eq!(self.records_by_sequence.len(), self.len(), "a record has two versions");
+        debug_assert_eq!(self.all_records_index.total().count, self.len() as u64, "the index is stale");
+        debug_assert!(self.mesh_wide_record_index.total().count <= self.len() as u64);
+        debug_assert!(self.expiry_queue.len() <= self.len(), "an expiry time outlived its record");
     }
 
     /// Removes a record whose author is no longer authorised.
@@ -437,10 +451,13 @@ impl Store {
         let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
         author_state.record_count -= 1;
         author_state.total_bytes -= record.bytes().len();
+        debug_assert_eq!(author_state.record_count == 0, author_state.total_bytes == 0);
         match expiry_rule(id.kind) {
             ExpiryRule::Never => {}
             ExpiryRule::OwnTtl(anchor) => {
-                self.expiry_queue.remove(&(key.wall + node_record_or_summary_ttl(&record), arrival));
+                let was_queued =
+                    self.expiry_queue.remove(&(key.wall + node_record_or_summary_ttl(&record), arrival));
+                debug_assert!(was_queued, "the expiry queue lacks a record");
                 self.update_dependent_expiry(id, anchor, None);
             }
             ExpiryRule::ExpiresWith(anchor) => {
@@ -448,12 +465,15 @@ impl Store {
                 if let Ok(at) = dependents.binary_search(&(arrival, key.wall)) {
                     dependents.remove(at);
                 }
-                self.expiry_queue.remove(&(author_state.record_expiry_time(key.wall, anchor), arrival));
+                let was_queued =
+                    self.expiry_queue.remove(&(author_state.record_expiry_time(key.wall, anchor), arrival));
+                debug_assert!(was_queued, "the expiry queue lacks a record");
             }
         }
         if self.state_by_author.get(&id.author).is_some_and(|author_state| author_state.record_count == 0) {
             self.state_by_author.remove(&id.author);
         }
+        self.assert_indexes_agree();
     }
 
     /// Recomputes the expiry times of an author's dependent records after their anchor record was inserted or
@@ -471,7 +491,9 @@ impl Store {
         let Some(author_state) = self.state_by_author.get_mut(&id.author) else { return };
         let dependents = std::mem::take(&mut author_state.expiry_group(anchor).dependent_records);
         for (arrival, wall) in &dependents {
-            self.expiry_queue.remove(&(author_state.record_expiry_time(*wall, anchor), *arrival));
+            let was_queued =
+                self.expiry_queue.remove(&(author_state.record_expiry_time(*wall, anchor), *arrival));
+            debug_assert!(was_queued, "the expiry queue lacks a record");
         }
         author_state.expiry_group(anchor).anchor_time_and_ttl = refreshed;
         for (arrival, wall) in &dependents {

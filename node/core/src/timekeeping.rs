@@ -7,7 +7,7 @@ use crate::links::Links;
 use crate::node::Node;
 use crate::placer::PLACEMENT_PAUSE_AFTER_FIRST_PEERS;
 use crate::trouble::span_in_words;
-use orbweave_model::{HlcClock, NodeId, Wall, WorkloadName, limit};
+use orbweave_model::{Branch, HlcClock, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::time::Duration;
 
@@ -92,6 +92,7 @@ impl Node {
     /// Recovers after this node's clock was ahead. Republishes this node's future-dated records, because
     /// peers do not apply them yet, and restores records that expired prematurely.
     fn recover_from_fast_clock(&mut self) {
+        Branch::ClockMovedBack.mark();
         let horizon = self.ctx.latest_plausible_timestamp();
         self.ctx.hlc = HlcClock::after(self.records.latest_timestamp_before(horizon).unwrap_or_default());
         for record in self.records.restore_prematurely_expired(&self.ctx) {

@@ -6,7 +6,7 @@
 //!   joined earlier are not counted.
 //! - A node's tables stay within the limits that it reports.
 //! - In a stable mesh without adversaries, a node sends at most [`GROUND_NODE_BYTES_PER_S_MAX`], excluding
-//!   workload messages.
+//!   workload messages. A dead voter is replaced minutes after the fault; that repair is not stable operation.
 
 use super::knowledge::RecordScope;
 use super::{Checker, Observed};
@@ -16,7 +16,7 @@ use orbweave_core::io::Write;
 use orbweave_core::{EventKind, Output};
 use orbweave_model::Mono;
 use orbweave_state::record::RecordKind;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Minimum time before a slot that moved may move back.
@@ -38,6 +38,8 @@ const SLOT_MOVE_WINDOW_AFTER_DEPARTURE: Duration = Duration::from_secs(30);
 const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
 /// Minimum length of the window over which traffic is measured.
 const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
+/// How long traffic is not measured after the replacement of a dead voter has started.
+const VOTER_REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Interval between checks that a node's in-memory tables are within their size limits. Each check covers one
 /// node.
 const TABLE_SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,6 +58,10 @@ pub struct Churn {
     next_check_at: Mono,
     last_checked_host: usize,
     traffic_window: Option<TrafficWindow>,
+    /// Dead voters whose replacement has started, by workload and host. Each restarts the measurement only
+    /// once, so the next window includes a replacement that never ends.
+    replaced_voters: BTreeSet<(String, usize)>,
+    measure_traffic_from: Mono,
 }
 
 /// The departure of a node from a stable cluster.
@@ -135,6 +141,9 @@ impl Churn {
         for write in writes {
             let Write::PutRecord { value, .. } = write else { continue };
             let Some(record) = cluster.read(value) else { continue };
+            if record.id().kind == RecordKind::ROSTER && cluster.is_author(host, &record) {
+                self.track_voter_replacement(cluster, host, &record.id().key);
+            }
             if record.id().kind != RecordKind::CLAIM || !cluster.is_author(host, &record) {
                 continue;
             }
@@ -147,6 +156,20 @@ impl Churn {
             }
         }
         Ok(())
+    }
+
+    fn track_voter_replacement(&mut self, cluster: &Cluster, host: usize, workload: &str) {
+        let node = cluster.hosts[host].up().filter(|_| cluster.calm_for() >= STABLE_TIME_MIN);
+        let report = node.and_then(|node| node.voter_group_report(&workload.parse().ok()?));
+        let Some(change) = report.and_then(|report| report.voter_change) else { return };
+        let leaving =
+            change.previous_voters.iter().filter(|old| change.new_voters.iter().all(|new| new.node != **old));
+        for dead in leaving.filter_map(|voter| cluster.host_of(voter)).filter(|i| !cluster.hosts[*i].is_up())
+        {
+            if self.replaced_voters.insert((workload.to_owned(), dead)) {
+                self.measure_traffic_from = cluster.time + VOTER_REPLACEMENT_TIME;
+            }
+        }
     }
 
     fn check_new_claim(&mut self, cluster: &Cluster, host: usize, slot: (String, u32)) -> Result<(), String> {
@@ -199,7 +222,10 @@ impl Churn {
     fn check_traffic_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = cluster.time;
         // The budget is for direct links: a relay also carries the traffic of others.
-        if cluster.calm_for() < STABLE_TIME_MIN * 2 || !cluster.is_honest() || cluster.path_network.is_some()
+        if cluster.calm_for() < STABLE_TIME_MIN * 2
+            || !cluster.is_honest()
+            || cluster.path_network.is_some()
+            || now < self.measure_traffic_from
         {
             self.traffic_window = None;
             return Ok(());

@@ -41,7 +41,7 @@ use crate::schedule::{
 };
 use apply::OperatorLog;
 use measure::{MetricsObserver, RunMetrics};
-use orbweave_model::Mono;
+use orbweave_model::{Branch, Mono};
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -179,6 +179,8 @@ impl Run {
     pub fn execute(self) -> Report {
         let (seed, name) = (self.seed, self.schedule.name.clone());
         let nodes = self.schedule.host_names().len();
+        // Discard the counts of earlier work on this thread.
+        Branch::take_counts();
         catch_unwind(AssertUnwindSafe(|| self.run())).unwrap_or_else(|panic| {
             let message = panic.downcast_ref::<String>().cloned();
             let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));

@@ -6,6 +6,7 @@ use super::reconvergence::Reunion;
 use super::{ActiveRun, Measurement};
 use crate::check::Violation;
 use crate::schedule::Schedule;
+use orbweave_model::Branch;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -166,6 +167,8 @@ impl ActiveRun {
         violations.extend(broken);
         let failed = !violations.is_empty() || unconverged.is_some();
         let mut coverage = measured.coverage();
+        let branches = Branch::take_counts().into_iter();
+        coverage.0.extend(branches.map(|(branch, count)| (format!("branch:{branch:?}"), count)));
         let path_coverage = cluster.path_network.iter().flat_map(|network| &network.path_and_fault_counts);
         coverage.0.extend(path_coverage.map(|(name, count)| (format!("paths:{name}"), *count)));
         let data_coverage = cluster.storage_clients.iter().flat_map(|data| &data.report_counters);

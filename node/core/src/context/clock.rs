@@ -9,7 +9,7 @@
 //! A node reports its system time to peers, not its corrected time. Otherwise nodes would keep confirming one
 //! another's corrections after all their clocks were fixed.
 
-use orbweave_model::{Mono, NodeId, Now, Wall, limit};
+use orbweave_model::{Branch, Mono, NodeId, Now, Wall, limit};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub(crate) const PERSISTED_TIME_AHEAD_MAX: Duration =
 /// Maximum age of a peer's clock reading that can still mark the local time as disputed. The age allows for
 /// two connection attempts plus a margin.
 const DISAGREEING_PEER_READING_TTL: Duration = Duration::from_secs(150);
+/// Time for further peers to connect and confirm a persisted time that the first peers have outvoted.
+const OUTVOTED_FLOOR_TTL: Duration = Duration::from_secs(60);
 /// Maximum offset of a peer's clock from the local one, in milliseconds.
 const PEER_OFFSET_MS_MAX: i64 = 200 * 366 * 24 * 3_600_000;
 
@@ -60,6 +62,10 @@ struct PeerClockReading {
 #[derive(Debug, Default)]
 pub struct Clock {
     persisted_time_floor: Wall,
+    /// The floor when the node started, before the current peers could influence it.
+    floor_at_start: Wall,
+    /// Since when the peers have outvoted `floor_at_start`.
+    floor_outvoted_since: Option<Mono>,
     /// When this node became a member. A clock that shows an earlier time is wrong.
     joined_at: Wall,
     readings_by_peer: BTreeMap<NodeId, PeerClockReading>,
@@ -75,7 +81,7 @@ impl Clock {
     /// Creates a clock that never returns a time before `floor`, unless other clocks agree on an earlier
     /// time.
     pub fn new(floor: Wall) -> Self {
-        Self { persisted_time_floor: floor, ..Self::default() }
+        Self { persisted_time_floor: floor, floor_at_start: floor, ..Self::default() }
     }
 
     /// Sets the time at which this node became a member.
@@ -98,9 +104,10 @@ impl Clock {
         self.corrected_time_ignoring_floor(wall).max(self.persisted_time_floor)
     }
 
-    /// Returns the time to report to peers: the system time, unless it is certainly wrong.
+    /// Returns the time to report to peers: the system time, unless it is certainly wrong. Peers count the report
+    /// as another clock, so it never repeats a time that this node's disk contradicts.
     pub fn time_for_peers(&self, wall: Wall) -> Wall {
-        if wall < self.joined_at { self.corrected_time(wall) } else { wall }
+        if wall < self.joined_at { self.corrected_time(wall).max(self.floor_at_start) } else { wall }
     }
 
     /// Returns the corrected time, even if it is earlier than the latest time that this node persisted.
@@ -168,6 +175,15 @@ impl Clock {
             PeerClockReading { peer_ahead_ms: ahead_ms, sequence: self.reading_count, measured_at: now.mono },
         );
         self.update_offset(now.wall);
+        self.expire_outvoted_floor(now);
+    }
+
+    fn expire_outvoted_floor(&mut self, now: Now) {
+        if self.floor_at_start <= self.corrected_time(now.wall) {
+            self.floor_outvoted_since = None;
+        } else if now.mono >= *self.floor_outvoted_since.get_or_insert(now.mono) + OUTVOTED_FLOOR_TTL {
+            self.floor_at_start = Wall(0);
+        }
     }
 
     /// Computes the clock correction from the largest set of clocks that agree, as NTP does. Wrong clocks are
@@ -184,7 +200,14 @@ impl Clock {
         // Use the lower median: a jump too far forward cannot be undone.
         let median = views[(views.len() - 1) / 2];
         let support = |view: i64| views.iter().filter(|other| offsets_agree(**other, view)).count();
-        let order = |view: &i64| (support(*view), Reverse(view.abs_diff(median)));
+        // In place of a system clock that is certainly wrong, the persisted time votes for every time that is
+        // not before it, and wins a tie. Such a node reports its corrected time, so its error would spread.
+        let order = |view: &i64| {
+            let time = Wall(wall.0.saturating_add_signed(*view));
+            let has_own_vote =
+                wall < self.joined_at && self.floor_at_start <= time + PERSISTED_TIME_AHEAD_MAX;
+            (support(*view) + usize::from(has_own_vote), has_own_vote, Reverse(view.abs_diff(median)))
+        };
         let Some(best) = peers.into_iter().max_by_key(order) else { return };
         if wall >= self.joined_at && support(0) >= support(best).max(2) {
             (self.correction_offset_ms, self.is_system_time_before_floor) = (0, false);
@@ -206,6 +229,7 @@ impl Clock {
         if self.persisted_time_floor > time + PERSISTED_TIME_AHEAD_MAX
             && peers + usize::from(self.agrees_with_corrected_time(0)) >= 2
         {
+            Branch::ClockFloorLowered.mark();
             self.persisted_time_floor = time;
         }
     }
@@ -316,6 +340,10 @@ mod tests {
         assert_eq!(lost(&[2_000_000]), 2_000_000);
         assert_eq!(lost(&[2_000_000, 9_000_000]), 2_000_000);
         assert_eq!(lost(&[9_000_000, 2_000_000, 2_000_001]), 2_000_001);
+        assert_eq!(lost(&[2_000_000, 950_000]), 2_000_000, "the node has persisted a later time");
+        assert_eq!(lost(&[2_000_000, 950_000, 950_000]), 2_000_000, "two against two");
+        assert_eq!(lost(&[950_000, 950_000, 2_000_000]), 2_000_000, "in any order");
+        assert_eq!(lost(&[2_000_000, 950_000, 950_000, 950_000]), 950_000);
     }
 
     #[test]
@@ -498,6 +526,18 @@ mod tests {
         assert_eq!(clock.corrected_time(wall), WALL + HOUR, "one peer alone does not lower the floor");
         clock.on_peer_time(NodeId([2; 32]), at(0, wall.0), WALL);
         assert_eq!(clock.corrected_time(wall), WALL);
+    }
+
+    #[test]
+    fn outvoted_floor_stops_counting_after_a_boot_in_1970() {
+        let mut clock = Clock::new(WALL + HOUR);
+        clock.set_joined_at(WALL);
+        clock.resume_from_floor_if_behind(Wall(0));
+        for (peer, ms) in [(1, 0), (2, 0), (1, 60_000)] {
+            clock.on_peer_time(NodeId([peer; 32]), at(ms, ms), Wall(WALL.0 + ms));
+        }
+        clock.on_peer_time(NodeId([3; 32]), at(60_000, 60_000), WALL + 2 * HOUR);
+        assert_eq!(clock.time_for_peers(Wall(60_000)), Wall(WALL.0 + 60_000));
     }
 
     #[test]

@@ -360,7 +360,8 @@ impl Jobs {
         }
         let LotReport { lot: number, ballot, ref conclusion } = report;
         let register = BatchRegister { ballot, conclusion: conclusion.clone(), is_durable: false };
-        coordinator.registers_by_batch.insert(number, register);
+        let old = coordinator.registers_by_batch.insert(number, register);
+        debug_assert!(old.is_none_or(|old| old.ballot < ballot || (old.ballot, &old.conclusion) == (ballot, conclusion)), "a batch's result changed without a higher ballot");
         coordinator.promised_ballot = coordinator.promised_ballot.max(ballot);
         let entry = Kept::Lot(name.clone(), report);
         self.persist_entry(ctx, Kept::key(name, &number.to_string()), entry);

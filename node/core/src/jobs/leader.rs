@@ -19,7 +19,7 @@ use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::upstream::SourceJobOutputs;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Hash, Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -165,6 +165,7 @@ impl Leadership {
     fn unassign_batch(&mut self, batch: u32) -> Option<NodeId> {
         let run = self.dispatched_batches.remove(&batch)?;
         let window = self.worker_window_mut(run.worker);
+        debug_assert!(window.batches_in_flight > 0, "a dispatched batch is missing from its window");
         window.batches_in_flight = window.batches_in_flight.saturating_sub(1);
         Some(run.worker)
     }
@@ -294,6 +295,7 @@ impl Jobs {
             leadership.batches_ready_to_dispatch = open;
         }
         for (batch, (_, conclusion)) in found {
+            Branch::JobLeaderAdoptedResult.mark();
             self.propose_conclusion(ctx, name, batch, conclusion.into_proposal_for_new_leader());
         }
         // Notify the coordinators that hold another job with this name that this job is accepted, and notify

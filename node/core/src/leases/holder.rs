@@ -22,7 +22,7 @@ use crate::exclusive::{Exclusive, Voter, voter_lease_duration};
 use crate::io::Output;
 use crate::message::{LeaseAnswer, LeaseRequest, Message};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -215,6 +215,7 @@ impl Leases {
             return;
         }
         if std::mem::take(&mut lease.is_vote_split) {
+            Branch::LeaseVoteSplit.mark();
             // Wait until the grants of both nodes have expired. The jitter lets one of them request first.
             lease.next_request_at = now + voter_lease_duration(exclusive.lease()) + jitter;
             return;
@@ -225,6 +226,7 @@ impl Leases {
         // A voter that granted a lower ballot adopts this one, and its replica accepts writes again.
         lease.ballot = lease.ballot.max(lease.majority_ballot(&exclusive, now).unwrap_or(0));
         if lease.is_granted_under_mixed_ballots(&exclusive, now) {
+            Branch::LeaseBallotsMixed.mark();
             // Choose a ballot above all granted ones: the slot store needs a majority under a single ballot.
             let ballots = lease.unexpired_grant_ballots(&exclusive, now);
             lease.ballot =
@@ -284,6 +286,7 @@ impl Leases {
         lease.grants.insert(voter, ReceivedGrant { requested_at: sent.max(before), ballot });
         lease.grants.retain(|voter, _| exclusive.has(*voter));
         let Some(since) = lease.majority_granted_at(&exclusive) else { return };
+        debug_assert!(since <= now, "a lease starts in the future");
         lease.expires_at = since + exclusive.lease();
         if lease.expires_at > now {
             lease.is_vote_split = false;

@@ -10,7 +10,7 @@ use crate::vault::message::{Changes, Copy, VaultMessage, Version, Words};
 use crate::vault::{KEY_BYTES_MAX, KEYS_MAX, VAULT_BYTES_MAX, VaultEntry};
 use minicbor::bytes::ByteVec;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{NodeId, wire};
+use orbweave_model::{Branch, NodeId, wire};
 use std::collections::BTreeMap;
 
 /// A voter's copy of one slot's data.
@@ -68,6 +68,7 @@ impl Leases {
         };
         let may_write = (holder, ballot) == (from, session.0) || plant::on(Plant::FenceUnchecked);
         if !may_write {
+            Branch::SlotWriteFenced.mark();
             return ctx.send(from, self.build_replica_message(key, session, Words::Fenced));
         }
         if matches!(body, Words::Open) && !self.is_replica_complete(ctx, key) {
@@ -120,6 +121,8 @@ impl Leases {
     fn replace_all_entries(&mut self, ctx: &mut Context, key: &SlotKey, new: Replica) {
         let replica = self.slot_store_replicas.entry(key.clone()).or_default();
         let before = std::mem::replace(replica, new);
+        debug_assert!(replica.version > before.version, "older data replaced a slot's replica");
+        debug_assert!(replica.is_within_limits());
         let gone = before.entries.keys().filter(|name| !replica.entries.contains_key(*name));
         let gone: Vec<Write> =
             gone.map(|name| Write::DropEntry { key: value_storage_key(key, name) }).collect();
@@ -164,6 +167,7 @@ impl Leases {
         }
         let next = replica.version.2.saturating_add(1);
         if (replica.version.0, replica.version.1) != session || number > next {
+            Branch::SlotReplicaBehind.mark();
             return ctx.send(from, self.build_replica_message(key, session, Words::Behind));
         }
         if number == next {

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::context::STATE_LOSS_DETECTION_TIME;
 use crate::exclusive::{Exclusive, LEASE, voter_lease_duration};
 use minicbor::{Decode, Encode};
-use orbweave_model::{Mono, Wall, WorkloadName};
+use orbweave_model::{Branch, Mono, Wall, WorkloadName};
 use std::collections::BTreeSet;
 
 /// A persisted record that this node lost its voter state. It also lists the slots and workloads whose data
@@ -116,6 +116,7 @@ impl Leases {
     /// Handles the detection that this node lost state: a peer reported an incarnation that is missing from
     /// this node's database.
     pub fn on_state_lost(&mut self, ctx: &mut Context) {
+        Branch::VoterStateLost.mark();
         self.state_loss_tracker.record_loss(ctx.now.mono, ctx.wall_time());
         ctx.is_node_state_entry_dirty = true;
         let now = ctx.now.mono;
@@ -168,6 +169,7 @@ impl Leases {
     /// holder has replaced it with data read from a majority of the voters.
     pub(super) fn on_replica_copied_after_loss(&mut self, ctx: &mut Context, slot: &SlotKey) {
         if self.state_loss_tracker.mark_slot_copied_since_loss(slot) {
+            Branch::SlotReplicaRestored.mark();
             ctx.is_node_state_entry_dirty = true;
         }
     }

@@ -27,7 +27,7 @@ use crate::context::Context;
 use crate::exclusive::{Change, EXCLUSIVE_REPLICAS_MAX, Exclusive, Successors, voter_lease_duration};
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -323,6 +323,7 @@ impl Leases {
             }
             BTreeMap::new()
         } else if !inherits && have_successors_taken_over(&view.queries.votes_of(name), next) {
+            Branch::VoterJoinedLate.mark();
             // This node was offline, and the previous voters may be gone. A majority of the other successors
             // has all the state, so every quorum includes one of them.
             BTreeMap::new()
@@ -351,6 +352,7 @@ impl Leases {
                 LeaseGrant { vote: *vote, granted_at: ctx.now.mono, expires_at: until, is_durable: false };
             self.granted_leases.insert((name.clone(), vote.slot), granted);
         }
+        debug_assert!(next.change.number() > self.joined_voter_set(name).number(), "joined an older set");
         self.voter_set_memberships.entry(name.clone()).or_default().joined_voter_set = next.change;
         self.publish_votes(
             ctx,

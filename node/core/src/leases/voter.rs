@@ -17,7 +17,7 @@ use crate::io::Output;
 use crate::message::{LeaseAnswer, LeaseRequest, Message, Refusal};
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl Leases {
                 until = until.max(grant.expires_at);
                 if request.ballot <= highest {
                     if grant.is_durable {
-                        self.granted_leases.insert(key, LeaseGrant { expires_at: until, ..grant });
+                        self.record_grant(now, key, LeaseGrant { expires_at: until, ..grant });
                         self.send_lease_response(ctx, from, &request, None);
                     }
                     return;
@@ -114,6 +114,7 @@ impl Leases {
         // ballot plus one, and a single voter may have been tricked into granting that highest ballot.
         let trusted = self.highest_honest_ballot_for_slot(view, &key).saturating_add(BALLOT_JUMP_MAX / 2);
         if request.ballot > trusted.max(self.highest_recorded_ballot(view, &key).saturating_add(1)) {
+            Branch::LeaseForgedBallotRefused.mark();
             return self.send_lease_response(ctx, from, &request, Some(Refusal { highest, wait_ms: 0 }));
         }
         if !ctx.disk.is_writable() {
@@ -121,10 +122,20 @@ impl Leases {
             return;
         }
         let vote = Vote { slot: request.slot, ballot: request.ballot, holder: from };
-        self.granted_leases
-            .insert(key, LeaseGrant { vote, granted_at: now, expires_at: until, is_durable: false });
+        self.record_grant(
+            now,
+            key,
+            LeaseGrant { vote, granted_at: now, expires_at: until, is_durable: false },
+        );
         let name = request.workload.clone();
         self.publish_votes(ctx, &name, vec![AfterCommitAction::SendLeaseGrant { requester: from, request }]);
+    }
+
+    fn record_grant(&mut self, now: Mono, key: (WorkloadName, u32), new: LeaseGrant) {
+        let Some(old) = self.granted_leases.insert(key, new) else { return };
+        debug_assert!(new.vote == old.vote || new.vote.ballot > old.vote.ballot, "a ballot was reused");
+        debug_assert!(new.vote.holder == old.vote.holder || old.expires_at <= now, "two leases overlap");
+        debug_assert!(new.expires_at >= old.expires_at, "a lease was shortened");
     }
 
     /// Returns the holder and ballot of a slot's latest grant.
@@ -167,6 +178,14 @@ impl Leases {
     ) {
         let LeaseRequest { workload, slot, round, .. } = request.clone();
         let ballot = self.granted_leases.get(&(workload.clone(), slot)).map(|grant| grant.vote.ballot);
+        debug_assert!(
+            refused.is_some()
+                || self
+                    .granted_leases
+                    .get(&(workload.clone(), slot))
+                    .is_some_and(|grant| grant.is_durable && grant.vote.holder == to),
+            "a lease was granted before its vote was durable"
+        );
         let ballot = ballot.filter(|_| refused.is_none());
         let change = Some(self.joined_voter_set(&workload)).filter(|change| *change > Change::default());
         let response = LeaseAnswer { workload, slot, round, refused, ballot, change };

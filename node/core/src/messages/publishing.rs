@@ -10,6 +10,7 @@ use crate::io::CommandId;
 use crate::messaging::{
     BODY_BYTES_MAX, LIFETIME_MAX, Message, MessageAddress, Publication, PublishError, Quota,
 };
+use orbweave_model::Branch;
 use orbweave_model::WorkloadName;
 use rand::RngExt;
 
@@ -99,6 +100,7 @@ impl Messages {
                 });
             };
             if let Some(queued) = self.queue.remove(ctx, number) {
+                Branch::MessageEvicted.mark();
                 self.dropped_message_count += 1;
                 let text = format!(
                     "dropped a message to {} to free queue space: it has no subscribers",

@@ -11,7 +11,7 @@ use crate::context::{AfterCommitAction, Context};
 use crate::io::{BatchId, Write};
 use crate::protocol::body::NodeRecordBody;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Hash, Hlc, NodeId, PublicKey, Wall, limit, wire};
+use orbweave_model::{Branch, Hash, Hlc, NodeId, PublicKey, Wall, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_state::store::{Merge, Store, is_corrected};
 use std::collections::BTreeMap;
@@ -51,9 +51,9 @@ pub(crate) struct StagedRecord {
     /// Whether peers may hold a different version, so that the record must be propagated as an update even if
     /// its body is unchanged.
     overrides_stale_peer_version: bool,
-    /// Two values captured when the record was staged: the digest of the stored version, and the cutoff time
-    /// after which a timestamp counted as future-dated.
-    digest_and_future_cutoff_when_staged: (Option<Hash>, Wall),
+    /// The time after which a timestamp counted as future-dated when the record was staged. `None` if a peer's
+    /// version has since been written over the record.
+    future_cutoff_when_staged: Option<Wall>,
 }
 
 /// Describes how a record that was merged into the store relates to its previous version.
@@ -157,6 +157,7 @@ impl Records {
             || self.future_dated_records.contains_key(record.id());
         let is_newer = self.future_dated_records.get(record.id()).is_none_or(|held| record.supersedes(held));
         if has_capacity && is_newer && ahead <= FUTURE_DATED_RECORD_HOLD_TIME_MAX {
+            Branch::RecordHeldBack.mark();
             self.future_dated_records.insert(record.id().clone(), record.clone());
         }
         true
@@ -180,6 +181,13 @@ impl Records {
         self.retained_expired_node_records.remove(record.id());
         ctx.hlc.observe(record.hlc());
         persist_record(ctx, record);
+        if self.versions_being_written.contains_key(record.id()) {
+            let pending =
+                self.unpersisted_by_batch.values_mut().flatten().chain(&mut self.staged_for_next_write);
+            for staged in pending.filter(|staged| staged.record.id() == record.id()) {
+                staged.future_cutoff_when_staged = None;
+            }
+        }
         Some(merged)
     }
 
@@ -208,12 +216,11 @@ impl Records {
     ) {
         persist_record(ctx, &record);
         self.versions_being_written.insert(record.id().clone(), version_key(&record));
-        let over = (self.store.get(record.id()).map(Record::digest), ctx.latest_plausible_timestamp());
         self.staged_for_next_write.push(StagedRecord {
             record,
             post_commit_actions: after,
             overrides_stale_peer_version: is_correction,
-            digest_and_future_cutoff_when_staged: over,
+            future_cutoff_when_staged: Some(ctx.latest_plausible_timestamp()),
         });
     }
 
@@ -234,6 +241,7 @@ impl Records {
     /// Assigns all staged records to `batch`.
     pub fn assign_staged_to_batch(&mut self, batch: BatchId) {
         if self.has_staged_records() {
+            debug_assert!(self.unpersisted_by_batch.range(batch..).next().is_none(), "a batch ID was reused");
             self.unpersisted_by_batch.insert(batch, std::mem::take(&mut self.staged_for_next_write));
         }
     }
@@ -247,22 +255,14 @@ impl Records {
     /// version is stored.
     pub fn on_record_durable(&mut self, ctx: &Context, staged: &StagedRecord) -> Option<MergeOutcome> {
         let StagedRecord {
-            record,
-            overrides_stale_peer_version: contradicts,
-            digest_and_future_cutoff_when_staged: (over, horizon),
-            ..
+            record, overrides_stale_peer_version: contradicts, future_cutoff_when_staged, ..
         } = staged;
         if self.versions_being_written.get(record.id()) == Some(&version_key(record)) {
             self.versions_being_written.remove(record.id());
         }
-        // On disk, the record replaced the version that was stored when it was staged, according to the clock
-        // at that time.
-        let is_unchanged = self.store.get(record.id()).map(Record::digest) == *over;
-        let horizon = if is_unchanged {
-            ctx.latest_plausible_timestamp().min(*horizon)
-        } else {
-            ctx.latest_plausible_timestamp()
-        };
+        // On disk, the record replaced all earlier writes, according to the clock at the time of staging.
+        let now = ctx.latest_plausible_timestamp();
+        let horizon = future_cutoff_when_staged.map_or(now, |cutoff| cutoff.min(now));
         let merged = self.merge(horizon, record)?;
         Some(MergeOutcome { changes_content: merged.changes_content || *contradicts, ..merged })
     }

@@ -215,3 +215,20 @@ fn the_records_of_a_revoked_key_are_dropped_and_not_accepted_again() {
     assert_eq!(fixture.records.ban_author(&mut fixture.ctx, operator), [old.id().clone()]);
     assert_eq!(fixture.accept(&new), None);
 }
+
+#[test]
+fn the_last_write_takes_effect_if_the_clock_moves_back_and_forth_while_it_is_pending() {
+    let mut fixture = Fixture::new();
+    let (earlier_time, first, last) = (fixture.ctx.now, fixture.spec(2_400), fixture.spec(1));
+    fixture.advance_secs(2_400);
+    fixture.records.stage(&mut fixture.ctx, first, Vec::new(), false);
+    fixture.ctx.now = earlier_time;
+    fixture.records.stage(&mut fixture.ctx, last.clone(), Vec::new(), false);
+    fixture.advance_secs(2_400);
+    let batch = fixture.ctx.next_batch_id();
+    fixture.records.assign_staged_to_batch(batch);
+    for staged in fixture.records.take_persisted_batch(batch).unwrap() {
+        fixture.records.on_record_durable(&fixture.ctx, &staged);
+    }
+    assert!(fixture.is_stored(&last), "the disk has this version");
+}

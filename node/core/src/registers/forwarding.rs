@@ -17,7 +17,7 @@ use crate::durability::StoreError::Indeterminate;
 use crate::object::ObjectChange;
 use crate::register::{Ballot, ForwardedTask, Place, RegisterBody};
 use crate::replica::ballot_time_at;
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -196,6 +196,7 @@ impl Registers {
         register: &RegisterId,
         coordinator: NodeId,
     ) {
+        Branch::RegisterForwardFailed.mark();
         self.write_coordinator_selector
             .avoided_until_by_voter
             .insert(coordinator, ctx.now.mono + COORDINATOR_COOLDOWN);

@@ -10,14 +10,19 @@ mod copies;
 pub(crate) mod objects;
 pub(crate) mod outbox;
 pub(crate) mod plan;
+mod sizes;
 pub(crate) mod source;
+
+pub(crate) use sizes::register_size;
 
 use crate::io::BatchId;
 use crate::object;
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX};
+use orbweave_model::Branch;
 use orbweave_model::Wall;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
+use sizes::{bytes_counted_toward_limit, estimate_memory_bytes, estimate_wire_bytes};
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
 
@@ -37,13 +42,6 @@ const PERSISTED_PROMISE_MARGIN_US: u64 = 1_000_000;
 const NEXT_BALLOT_AHEAD_MAX_US: u64 = 1_000;
 /// Fixed number of bytes that each entry counts towards a store's size, in addition to its key and value.
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// Estimated additional bytes of memory that each store entry uses, for ballots, write marks, allocations and
-/// its tree node.
-const ENTRY_MEMORY_OVERHEAD_BYTES: u64 = 256;
-/// Encoded size in bytes of a write mark. The separate `WORKLOAD_AND_STORE_NAME_BYTES` is the allowance for a
-/// register's workload and store names.
-const ENCODED_WRITE_ID_BYTES: usize = 20;
-const WORKLOAD_AND_STORE_NAME_BYTES: u64 = 160;
 /// Maximum number of keys in one page of a key listing. The separate `PAGE_BYTES_MAX` limits a page's size in
 /// bytes, which its last item may exceed.
 const PAGE_KEYS_MAX: usize = 1_000;
@@ -165,6 +163,7 @@ impl Replica {
         content: Content,
         written_in: BatchId,
     ) {
+        debug_assert!(promised >= ballot, "a register accepted more than it promised");
         let new = bytes_counted_toward_limit(&key, &content);
         let size = self.store_stats.entry(key.0.clone()).or_default();
         (size.register_count, size.bytes_counted_toward_limit) =
@@ -185,6 +184,8 @@ impl Replica {
                     ballot_confirmed_by_sources_mask: 0,
                 };
                 let old = std::mem::replace(register, new);
+                debug_assert!(promised >= old.promised_ballot, "a promise was withdrawn");
+
                 self.subtract_from_stats(&key, &old);
             }
             None => {
@@ -216,6 +217,7 @@ impl Replica {
             size.memory_bytes -= estimate_memory_bytes(key, content);
             size.register_count -= 1;
             if size.register_count == 0 {
+                debug_assert_eq!((size.value_count, size.memory_bytes, size.checksum), (0, 0, 0));
                 self.store_stats.remove(&key.0);
             }
         }
@@ -272,6 +274,7 @@ impl Replica {
         {
             return None;
         }
+        Branch::RegisterPromisePersisted.mark();
         self.persisted_promise_limit = (ballot.0.saturating_add(PERSISTED_PROMISE_MARGIN_US), batch);
         Some(self.persisted_promise_limit.0)
     }
@@ -301,6 +304,10 @@ impl Replica {
         let next =
             next.filter(|next| !is_duplicate && next.0 <= ballot.0.saturating_add(NEXT_BALLOT_AHEAD_MAX_US));
         let promised = promised.max(ballot).max(next.unwrap_or_default());
+        debug_assert!(
+            ballot >= self.accepted_ballot(key) || plant::on(Plant::PromiseBroken),
+            "an older write replaced a register"
+        );
         self.put_register(key.clone(), ballot, promised, content.clone(), batch);
         Ok(())
     }
@@ -465,30 +472,6 @@ fn is_ballot_too_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool
 /// at different times.
 fn digest_contribution(ballot: Ballot, content: &Content) -> u64 {
     if content.value.is_some() { ballot.0 ^ ballot.1 } else { 0 }
-}
-
-/// Returns the number of bytes that a register counts towards its store's size limit.
-fn bytes_counted_toward_limit(key: &RegisterKey, content: &Content) -> u64 {
-    match &content.value {
-        Some(value) if object::container_of(&key.0).is_some() => object::counted(&key.1, value),
-        _ => register_size(key, content),
-    }
-}
-
-/// Estimates the memory that a register uses on a voter.
-fn estimate_memory_bytes(key: &RegisterKey, content: &Content) -> u64 {
-    register_size(key, content) + ENTRY_MEMORY_OVERHEAD_BYTES
-}
-
-fn estimate_wire_bytes(key: &RegisterKey, content: &Content) -> u64 {
-    register_size(key, content)
-        + (ENCODED_WRITE_ID_BYTES * content.marks.len()) as u64
-        + WORKLOAD_AND_STORE_NAME_BYTES
-}
-
-/// Returns the size of a register in a key-value store, in bytes.
-pub(crate) fn register_size((_, key): &RegisterKey, content: &Content) -> u64 {
-    (key.len() + content.value.as_ref().map_or(0, |value| value.len()) + ENTRY_OVERHEAD_BYTES) as u64
 }
 
 /// Returns whether the value and the number of write marks are within their limits.

@@ -51,6 +51,7 @@ impl ElectionProposer {
         };
         let mut own =
             own.unwrap_or(VoterElectionState { replaced_voter_set: after, ..VoterElectionState::default() });
+        let before = ballots_of(&own);
         let limit = own.promised_ballot.0.saturating_add(ELECTION_ROUNDS_AHEAD_MAX);
         let elections = voters.iter().filter_map(|voter| group.rosters.get(voter)?.election.as_ref());
         let seen: Vec<&VoterElectionState> =
@@ -89,8 +90,16 @@ impl ElectionProposer {
                 }
             }
         }
+        let (promised, accepted) = ballots_of(&own);
+        debug_assert!(promised >= before.0 && accepted >= before.1, "a voter withdrew a promise or a vote");
+        debug_assert!(accepted == before.1 || accepted >= Some(before.0), "a voter broke its promise");
         (own.promised_ballot != ElectionBallot::default()).then_some(own)
     }
+}
+
+/// Returns the promised ballot and the accepted one.
+fn ballots_of(election: &VoterElectionState) -> (ElectionBallot, Option<ElectionBallot>) {
+    (election.promised_ballot, election.accepted_proposal.as_ref().map(|vote| vote.ballot))
 }
 
 fn accept_proposal(

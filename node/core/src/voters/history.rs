@@ -74,6 +74,10 @@ impl VoterHistory {
                 return voters;
             };
             if let Some(decision) = decision.filter(|_| decided.as_ref() == Some(&next)) {
+                debug_assert!(
+                    decision.signatures.len() >= Quorum(voters.lenders()).majority_size(),
+                    "the voters changed without a quorum"
+                );
                 self.decisions.push((voters.lenders().to_vec(), decision));
             }
             voters = next;

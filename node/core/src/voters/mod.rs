@@ -21,6 +21,7 @@ mod planning;
 mod remote;
 mod report;
 mod roles;
+mod usage;
 pub(crate) mod view;
 
 pub(crate) use planning::{choose_initial_voters, voters_after_immediate_repair};
@@ -39,7 +40,7 @@ use crate::replica::ReplicaDigest;
 use crate::replica::plan::CopyPlan;
 use drift::DataDriftDetector;
 use history::VoterHistory;
-use orbweave_model::{Mono, NodeId, WorkloadName, wire};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName, wire};
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -59,13 +60,7 @@ const FAILED_INVITEE_PENALTY_DURATION: Duration = Duration::from_secs(600);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: (Duration, Duration) = (Duration::from_secs(3_000), Duration::from_secs(4_200));
 /// Minimum interval between publishing two rosters that differ only in copy progress.
-/// `USAGE_PUBLISH_INTERVAL` is the equivalent for rosters that differ only in store sizes.
 const PROGRESS_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
-const USAGE_PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
-/// Divisor that defines a small change in a store's size. A change is small if it is at most the previous
-/// size divided by this value. A small change is published only after `SMALL_USAGE_CHANGE_PUBLISH_INTERVAL`.
-const SMALL_USAGE_CHANGE_DIVISOR: u64 = 8;
-const SMALL_USAGE_CHANGE_PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// This node's state in the voter replacement protocol.
 #[derive(Debug)]
@@ -87,7 +82,7 @@ struct VoterGroupState {
     /// The roster that this node published last.
     own_roster: Option<Roster>,
     roster_published_at: Mono,
-    usage_published_at: Mono,
+    usage_rate_limit: usage::UsageRateLimit,
     /// The time at which this node first saw that the voters need to change.
     voter_change_needed_since: Option<Mono>,
     /// The last reported copy progress of each invited node, and the time at which that progress last
@@ -219,6 +214,7 @@ impl VoterManager {
     pub fn merge_own_roster(&mut self, name: &WorkloadName, mut roster: Roster) {
         let state = self.groups.entry(name.clone()).or_default();
         if let Some(own) = state.own_roster.take() {
+            Branch::VoterRosterMerged.mark();
             let rank = |roster: &Roster| {
                 let election = roster.election.as_ref();
                 election.map(|e| {
@@ -369,6 +365,7 @@ impl VoterManager {
             let is_stalled = now.since(*at) >= within && !copy.is_some_and(|copy| copy.is_nearly_complete);
             state.nodes_with_stalled_copy.extend(is_stalled.then_some(*node));
             if (is_stalled || !group.is_alive(*node)) && !group.voters.lenders().contains(node) {
+                Branch::VoterInviteeFailed.mark();
                 self.failed_invitee_penalty_until.insert(*node, now + FAILED_INVITEE_PENALTY_DURATION);
             }
         }
@@ -422,21 +419,14 @@ impl VoterGroupState {
         let now = ctx.now.mono;
         let stage =
             |copy: Option<CopyProgress>| copy.map(|copy| (copy.source_voter_set, copy.is_nearly_complete));
-        let usage_every = if usage_changed_significantly(&roster.store_usage, &usage) {
-            USAGE_PUBLISH_INTERVAL
-        } else {
-            SMALL_USAGE_CHANGE_PUBLISH_INTERVAL
-        };
         let is_due = self.own_roster.as_ref() != Some(&roster)
             || stage(roster.copy_progress) != stage(copy)
             || (roster.copy_progress != copy && now >= self.roster_published_at + PROGRESS_PUBLISH_INTERVAL)
-            || (roster.store_usage != usage && now >= self.usage_published_at + usage_every);
+            || self.usage_rate_limit.is_due(now, &roster.store_usage, &usage);
         if !is_due || !ctx.disk.is_writable() {
             return;
         }
-        if roster.store_usage != usage {
-            self.usage_published_at = now;
-        }
+        self.usage_rate_limit.on_published(now, &roster.store_usage, &usage);
         (roster.copy_progress, roster.store_usage) = (copy, usage);
         roster.voter_change_history.drain(
             ..roster
@@ -447,14 +437,6 @@ impl VoterGroupState {
         ctx.publish_record(RecordKind::ROSTER, name.as_str(), wire::encode(&roster), Vec::new());
         (self.own_roster, self.roster_published_at) = (Some(roster), now);
     }
-}
-
-fn usage_changed_significantly(old: &[RosterStoreUsage], new: &[RosterStoreUsage]) -> bool {
-    let differs = |(old, new): (&RosterStoreUsage, &RosterStoreUsage)| {
-        old.store != new.store
-            || old.size_bytes.abs_diff(new.size_bytes) > old.size_bytes / SMALL_USAGE_CHANGE_DIVISOR
-    };
-    old.len() != new.len() || old.iter().zip(new).any(differs)
 }
 
 #[cfg(test)]

@@ -51,7 +51,13 @@ enum Command {
     /// Print the scenario that a seed generates
     Draw(SeedArguments),
     /// Reduce a failing seed to a short scenario
-    Shrink(SeedArguments),
+    Shrink {
+        /// A scenario file that fails with the seed; defaults to the seed's random scenario
+        #[arg(conflicts_with_all = ["nodes", "faults_s", "options", "paths", "stores"])]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        seeded: SeedArguments,
+    },
     /// Run a scenario file and plot its timeline
     Plot(PlotArguments),
     /// Inject known defects into the nodes and count the seeds needed to detect each
@@ -197,7 +203,11 @@ fn main() -> ExitCode {
             println!("{}", source.generate(a.seed).to_toml().trim_end());
             true
         }),
-        Command::Shrink(a) => a.drawn.generator().and_then(|source| shrinking::run(a.seed, &source)),
+        Command::Shrink { file, seeded: a } => match file {
+            Some(file) => read::read_scenario(&file),
+            None => a.drawn.generator().map(|source| source.generate(a.seed)),
+        }
+        .and_then(|scenario| shrinking::run(a.seed, scenario)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Plants(a) => plants::run(&a),
         Command::Jobs(a) => fleet::compare_schedulers(&a),

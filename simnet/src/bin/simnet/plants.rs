@@ -28,7 +28,7 @@ pub struct DefectSearchArguments {
 /// Returns an error, because this build cannot inject defects.
 #[cfg(not(feature = "plants"))]
 pub fn run(_: &DefectSearchArguments) -> Result<bool, String> {
-    Err("this build cannot inject defects. Make a dedicated build for that purpose: cargo build --release \
+    Err("this build cannot inject defects. Make a dedicated build for that purpose: cargo build --profile sim \
          -p orbweave-simnet --features plants"
         .to_owned())
 }

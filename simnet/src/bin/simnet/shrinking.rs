@@ -1,19 +1,23 @@
 //! `simnet shrink`: reduces a failing seed to a short scenario.
 
-use crate::generator::ScenarioGenerator;
 use indicatif::ProgressBar;
 use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Run, Schedule, shrink};
 
 /// Shrinks a failing seed and prints the resulting scenario. Returns `true` if the seed does not fail.
-pub fn run(seed: u64, source: &ScenarioGenerator) -> Result<bool, String> {
-    let mut tables = source.generate(seed);
+pub fn run(seed: u64, mut tables: Scenario) -> Result<bool, String> {
+    tables.schedule = tables.schedule.with_random_faults(seed);
+    tables.schedule.seed = Some(seed);
     let mut schedule = tables.schedule.clone();
     let first = Run::from_scenario(tables.clone(), seed).execute();
     let (Some(failure), Some(symptom)) = (first.failure(), first.symptom()) else {
         eprintln!("seed {seed} does not fail: there is nothing to shrink");
         return Ok(true);
     };
+    if failure != "expectation" {
+        // They would fail once the events that satisfy them are removed.
+        schedule.expectations.clear();
+    }
     let fails = |schedule: &Schedule, tables: &Scenario| {
         let report = Run::from_scenario(build_scenario(schedule, tables), seed).until_broken().execute();
         report.symptom().as_ref() == Some(&symptom)

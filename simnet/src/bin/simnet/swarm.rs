@@ -3,6 +3,7 @@
 use crate::generator::{ScenarioGenerator, ScenarioKind};
 use crate::{shrinking, threads, wall_clock};
 use indicatif::{ProgressBar, ProgressStyle};
+use orbweave_model::Branch;
 use orbweave_simnet::run::{Coverage, Recovery};
 use orbweave_simnet::{FaultOptions, Report, Run};
 use serde::Serialize;
@@ -114,7 +115,7 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
         failing.sort_unstable();
         failing.dedup();
         for seed in failing.into_iter().take(SHRUNK_SEEDS_MAX) {
-            shrinking::run(seed, &swarm.generator)?;
+            shrinking::run(seed, swarm.generator.generate(seed))?;
         }
     }
     let wall_s = wall_clock::seconds_since(started_at);
@@ -157,7 +158,10 @@ impl SwarmResults {
             *self.seed_count_by_coverage_item.entry(item.clone()).or_default() += 1;
         }
         // Also list items that never occurred.
-        for item in Coverage::wanted().0.into_keys() {
+        let branches = Branch::ALL.iter().filter(|_| Branch::ARE_COUNTED);
+        for item in
+            Coverage::wanted().0.into_keys().chain(branches.map(|branch| format!("branch:{branch:?}")))
+        {
             self.seed_count_by_coverage_item.entry(item).or_default();
         }
         self.convergence_times_ms.extend(report.converged_after.map(|took| took.as_millis() as u64));
@@ -176,19 +180,28 @@ impl SwarmResults {
         self.bytes_per_node_per_second.push(report.bytes_per_node_s.land);
     }
 
-    /// Returns the coverage items that occurred in too few of the `count` seeds.
+    /// Returns the required coverage items that occurred in too few of the `count` seeds.
     fn items_below_min_coverage(&self, count: u64) -> Vec<String> {
-        let rare = self
-            .seed_count_by_coverage_item
-            .iter()
-            .filter(|(_, seeds)| **seeds * REQUIRED_COVERAGE_ONE_IN_N_SEEDS < count);
-        rare.map(|(item, _)| item.clone()).collect()
+        let seeds = |item: &String| self.seed_count_by_coverage_item.get(item).copied().unwrap_or(0);
+        let required = Coverage::wanted().0.into_keys();
+        required.filter(|item| seeds(item) * REQUIRED_COVERAGE_ONE_IN_N_SEEDS < count).collect()
+    }
+
+    fn print_untested_branches(&self) {
+        let never = self.seed_count_by_coverage_item.iter().filter(|(_, seeds)| **seeds == 0);
+        let never: Vec<&str> = never.filter_map(|(item, _)| item.strip_prefix("branch:")).collect();
+        if !Branch::ARE_COUNTED {
+            println!("this build checks no assertions and counts no branches: build with --profile sim");
+        } else if !never.is_empty() {
+            println!("recovery branches that never ran: {}", never.join(", "));
+        }
     }
 
     fn print_summary(&mut self, count: u64, wall_s: f64) {
         for (item, seeds) in &self.seed_count_by_coverage_item {
-            println!("{item:28} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
+            println!("{item:34} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
         }
+        self.print_untested_branches();
         let print_quantiles = |item: &str, all: &mut Vec<u64>, unit: &str| {
             all.sort_unstable();
             let at = |percent: usize| all.get(all.len() * percent / 100).or(all.last()).copied().unwrap_or(0);

@@ -11,6 +11,8 @@ use orbweave_core::messages::Urgency;
 
 /// Probability that a generated schedule has workloads that exchange messages, in parts per million.
 const MESSAGES_PROBABILITY_PPM: u32 = 700_000;
+/// Probability that such a schedule deletes a subscriber for which messages are queued.
+const DELETED_SUBSCRIBER_PROBABILITY_PPM: u32 = 400_000;
 /// Maximum number of publish events.
 const PUBLISH_EVENTS_MAX: u64 = 40;
 /// Maximum number of subscribing workloads.
@@ -77,6 +79,13 @@ impl ScheduleGenerator<'_> {
                 urgency: dice.pick(&urgency).map_or(1, |urgency| *urgency as u8),
             };
             self.events.push(Timed { at_ms, action: Action::Publish(line), part_of: None });
+        }
+        if dice.chance(DELETED_SUBSCRIBER_PROBABILITY_PPM) {
+            // It has no replicas, so its messages wait until the deletion drops them.
+            let workload = "retired-reader".to_owned();
+            self.events.extend(deploy(workload.clone(), 0, ("", "news.>")));
+            let at_ms = dice.between((o.quiet_s + o.faults_s) * 500, o.faults_s * 1_000);
+            self.events.push(Timed { at_ms, action: Action::Delete { workload, node }, part_of: None });
         }
     }
 }

@@ -53,6 +53,10 @@ impl Jobs {
         }
         coordinator.promised_ballot = ballot;
         coordinator.leader_last_seen = ctx.now.mono;
+        debug_assert!(
+            coordinator.registers_by_batch.values().all(|register| register.ballot < ballot),
+            "a result was recorded above the promised ballot"
+        );
         // Conclusions under lower ballots must be recorded again.
         let was_finished = std::mem::take(&mut coordinator.is_finished);
         if from != ctx.me {

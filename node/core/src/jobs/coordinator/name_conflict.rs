@@ -11,7 +11,7 @@ use crate::job::outcome::JobReport;
 use crate::job::ticket::JobSpec;
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use orbweave_model::{Hash, NodeId, WorkloadName};
+use orbweave_model::{Branch, Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -131,6 +131,7 @@ impl Jobs {
             // accepted, and its leader will announce it.
             return;
         }
+        Branch::JobNameConflict.mark();
         let least = holders
             .first_key_value()
             .and_then(|(_, holder)| coordinator.conflicting_jobs_by_coordinator.get_key_value(holder));

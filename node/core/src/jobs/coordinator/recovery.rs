@@ -17,7 +17,7 @@ use crate::job::outcome::LotReport;
 use crate::job_view::{JOB_RETENTION, JobsView};
 use crate::jobs::Jobs;
 use minicbor::bytes::ByteVec;
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -197,17 +197,20 @@ impl Jobs {
     ) {
         let now = ctx.now.mono;
         let Some(coordinator) = self.coordinated_jobs.get_mut(name) else { return };
+        let promised = batches.iter().map(|batch| batch.ballot).fold(promised, u64::max);
         if !coordinator.spec.stewards.contains(&from) || coordinator.is_implausible_ballot(promised) {
             return;
         }
+        // A late response to an earlier incarnation must not end the detection of a state loss.
         let Some(CoordinatorRecovery::QueryingCoordinators {
             last_request_at: last_request,
             has_complete_state_by_coordinator: mut responses,
-        }) = coordinator.recovery.take()
+        }) = coordinator
+            .recovery
+            .take_if(|state| !matches!(state, CoordinatorRecovery::DetectingStateLoss(_)))
         else {
             return;
         };
-        let promised = batches.iter().map(|batch| batch.ballot).fold(promised, u64::max);
         coordinator.promised_ballot = coordinator.promised_ballot.max(promised);
         for LotReport { lot: batch, ballot, conclusion } in batches {
             let is_newer =
@@ -221,6 +224,7 @@ impl Jobs {
         }
         responses.insert(from, is_complete);
         if coordinator.has_enough_recovery_responses(&responses) {
+            Branch::JobCoordinatorRecovered.mark();
             coordinator.leader_last_seen = now;
         } else {
             coordinator.recovery = Some(CoordinatorRecovery::QueryingCoordinators {

@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::job::message::JobMessage;
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Branch, Mono, NodeId};
 use orbweave_state::membership::MemberState;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,6 +66,7 @@ impl Jobs {
         let Some(coordinator) = due.min_by_key(|coordinator| coordinator.replication.next_offer_at) else {
             return;
         };
+        Branch::JobOfferedAfterFinish.mark();
         for to in coordinator.coordinators_lacking_job(me, view) {
             ctx.send(to, JobMessage::Held(coordinator.ticket.bytes().to_vec().into()));
         }

@@ -13,7 +13,7 @@ use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::PendingConclusion;
 use minicbor::bytes::ByteVec;
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use std::collections::BTreeSet;
 
 impl Jobs {
@@ -31,6 +31,7 @@ impl Jobs {
         if leadership.proposals_by_batch.contains_key(&batch) {
             return;
         }
+        debug_assert!(!leadership.concluded_batches.contains(&batch), "a batch was concluded twice");
         leadership.batches_ready_to_dispatch.remove(&batch);
         leadership.batches_awaiting_input.remove(&batch);
         let proposal = ConclusionProposal {
@@ -48,6 +49,7 @@ impl Jobs {
 
     pub(super) fn abandon_batch(&mut self, ctx: &mut Context, name: &WorkloadName, batch: u32, why: &str) {
         let Some((leadership, _)) = self.leadership_mut(name) else { return };
+        Branch::JobBatchAbandoned.mark();
         // Under the first ballot, no earlier leader can have dispatched the batch.
         let never_ran = leadership.ballot == 0 && !leadership.ever_dispatched_batches.contains(&batch);
         let why = truncate_reason(why);
@@ -79,6 +81,8 @@ impl Jobs {
         {
             return;
         }
+        debug_assert!(leadership.is_elected, "a candidate concluded a batch");
+        debug_assert!(batch < spec.lots(), "the job has no such batch");
         let worker = leadership.unassign_batch(batch);
         let is_finished = leadership.concluded_batches.len() as u64 == u64::from(spec.lots());
         if let Some(ended) = leadership.scheduled.by_index.remove(&batch) {
@@ -209,6 +213,7 @@ impl Jobs {
             !leadership.concluded_batches.contains(batch) && now >= proposal.proposed_at + PROPOSAL_TIMEOUT
         };
         if leadership.proposals_by_batch.iter().any(is_stuck) {
+            Branch::JobLeaderStuck.mark();
             (coordinator.leadership, coordinator.leader_last_seen) = (None, now);
             return;
         }

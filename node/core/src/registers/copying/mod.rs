@@ -28,7 +28,7 @@ use crate::replica::source::CopySource;
 use crate::replica::{RegisterKey, Replica, register_size};
 use orbweave_model::plant::HandoverDefect;
 use orbweave_model::uses::STORES_MAX;
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Branch, Mono, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of copied bytes that may be waiting for the disk before fetching pauses.
@@ -139,6 +139,7 @@ impl IncomingStoreCopy {
         self.unmerged_register_bytes -= bytes;
         let is_newer = ballot > replica.accepted_ballot(key);
         if is_newer {
+            Branch::CopyCaughtUp.mark();
             self.unpersisted_bytes_by_batch.push_back((ctx.next_batch_id(), bytes));
             replica.store_copied_register(key.clone(), ballot, content, ctx.next_batch_id());
         }

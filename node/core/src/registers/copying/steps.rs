@@ -19,7 +19,7 @@ use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
 use crate::replica::{RegisterKey, Replica};
 use orbweave_model::plant::HandoverDefect;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{Branch, NodeId, WorkloadName};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -359,6 +359,7 @@ impl Registers {
             unconfirmed = replica.registers_without_source_quorum(bits, Quorum(voters).majority_size());
         }
         for (key, (ballot, content)) in unconfirmed {
+            Branch::CopyRewroteUnconfirmedValue.mark();
             let ballot = Ballot(
                 ballot.0,
                 ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_UNIQUENESS_OFFSET_MAX)),

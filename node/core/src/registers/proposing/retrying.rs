@@ -15,11 +15,8 @@ use std::time::Duration;
 impl Registers {
     /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
     pub(super) fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) =
-            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
-        else {
-            return;
-        };
+        let proposer = self.proposer_state.proposer_by_register.get_mut(register);
+        let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
         if round.is_tombstone_removal() {
             return self.end_round(register);
         }
@@ -92,6 +89,7 @@ impl Registers {
                 continue;
             }
             if let Some(voters) = voters {
+                orbweave_model::Branch::RegisterRoundChangedVoters.mark();
                 round.voters = voters;
                 self.start_prepare_phase(ctx, &register);
             } else if matches!(round.stage, RoundStage::Reading(_)) && !round.has_queried_all_voters {
@@ -107,11 +105,8 @@ impl Registers {
     }
 
     fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) =
-            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
-        else {
-            return;
-        };
+        let proposer = self.proposer_state.proposer_by_register.get_mut(register);
+        let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
         let place = register_address(register, round.voters.id);
         let body = match &round.stage {
             RoundStage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
