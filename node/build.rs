@@ -1,9 +1,12 @@
-//! Sets `ORBWEAVE_VERSION` to the package's version, followed by the commit of a release build.
+//! Sets `ORBWEAVE_VERSION` to the package's version, followed by the commit of a release build. Also sets the
+//! number of test threads.
 
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    // Cargo passes this on to the package's tests, which limit themselves (`tests/mesh/support/permits.rs`).
+    println!("cargo::rustc-env=RUST_TEST_THREADS=48");
     // Development builds do not track the commit, which would rebuild the tests after every commit.
     let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let build = if is_release { short_commit_hash() } else { Some("dev".to_owned()) };

@@ -1,4 +1,4 @@
-//! Test support: golden files that pin the bytes of every wire type, and reports of [skipped](skip()) tests.
+//! Test support: golden files that pin the bytes of every wire type.
 //!
 //! Changing a golden file changes the protocol: nodes of earlier releases must still be able to read the new
 //! bytes. `UPDATE_GOLDEN=1` rewrites the files.
@@ -7,10 +7,6 @@
 //! let bytes = orbweave_golden::pinned_in(env!("CARGO_MANIFEST_DIR"), "example", b"\x01\x02");
 //! assert_eq!(bytes, [1, 2]);
 //! ```
-
-mod skip;
-
-pub use skip::{require_program, skip};
 
 use data_encoding::HEXLOWER;
 use std::path::Path;

@@ -1,8 +1,10 @@
 //! `orbweave`: the node and the command line, in one binary.
 
-mod allocator;
-
+use orbweave_host::MimallocOrSystemAllocator;
 use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
 
 const _: () = assert!(
     !orbweave_model::plant::SOWABLE,

@@ -152,7 +152,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave",
         &[
-            "orbweave-platform",
             "orbweave-model",
             "orbweave-net",
             "orbweave-wasm",

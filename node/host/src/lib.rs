@@ -29,6 +29,7 @@
 
 mod actor;
 mod admin;
+mod allocator;
 pub mod api;
 mod audit;
 mod clock;
@@ -53,5 +54,7 @@ mod view;
 
 #[doc(hidden)]
 pub use admin::remote_dashboard::serve_remote_dashboard;
+#[doc(hidden)]
+pub use allocator::MimallocOrSystemAllocator;
 #[doc(hidden)]
 pub use policy::{POLICY_ARGUMENT, policy_child_main};

@@ -1,13 +1,12 @@
 //! Tests that a node fits the memory and address space that it is given.
 
 use crate::support::{Mesh, acquire_permit, async_guest, component_path, http_request, manifest};
+use orbweave_requires::requires;
 use serde_json::Value;
 
+#[requires("prlimit")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_engines_serve_more_requests_than_fit_a_short_address_space() {
-    if !orbweave_golden::require_program("prlimit") {
-        return;
-    }
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mut mesh.nodes[0];

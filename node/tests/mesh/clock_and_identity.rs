@@ -4,6 +4,7 @@
 use crate::support::{Mesh, Node, acquire_permit, faketime, manifest, secs, up_with_fake_clock, wait_for};
 use orbweave_node::api::event::EventKind;
 use orbweave_node::api::types::{InstanceView, Phase, Status};
+use orbweave_requires::requires;
 use std::path::Path;
 
 /// Returns the total number of running replicas, as each node reports its own.
@@ -36,7 +37,7 @@ async fn wait_for_event(node: &Node, kind: EventKind, expected: &str) {
 /// Checks that a node whose clock is off by `offset` adopts the time of its two peers, and works normally
 /// after its clock is corrected.
 async fn check_clock_offset(offset: &str, expected: &str) {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let mut mesh = Mesh::start(&[("a", &[]), ("b", &[]), ("c", &[])]).await;
     deploy_three_replicas(&mesh).await;
     mesh.nodes[2].kill();
@@ -53,21 +54,24 @@ async fn check_clock_offset(offset: &str, expected: &str) {
     assert_eq!(count_replicas(&mesh.nodes).await, 3, "once it is right");
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_whose_clock_is_an_hour_ahead_uses_the_time_of_its_peers() {
     let _permit = acquire_permit().await;
     check_clock_offset("+3600", "an hour ahead of").await;
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_whose_clock_is_18_months_ahead_uses_the_time_of_its_peers_despite_apparent_expiry() {
     let _permit = acquire_permit().await;
     check_clock_offset("+47336400", "18 months ahead of").await;
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_that_disagree_about_the_time_do_not_duplicate_replicas() {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("a", &[]), ("b", &[])]).await;
     mesh.nodes[0]

@@ -8,6 +8,7 @@ use orbweave_core::cordon::{Cordon, Service};
 use orbweave_model::{Hlc, Wall};
 use orbweave_node::api::client::Item;
 use orbweave_node::api::types::{NodeState, NodeView, WorkloadView};
+use orbweave_requires::requires;
 use orbweave_state::record::{Record, RecordKind};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -31,10 +32,11 @@ fn texts_by_attribute_js(attribute: &str) -> String {
     )
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn page_matches_the_api_and_updates_when_a_node_is_killed() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_all_permits().await;
+    let mut page = Browser::start().await;
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[]), ("n4", &[]), ("n5", &[])]).await;
     mesh.nodes[0].deploy(&manifest("hello", "hello-http", "replicas: 3\n")).await;
     let url = dashboard_url(&mesh.nodes[0]).await;
@@ -89,10 +91,11 @@ async fn page_matches_the_api_and_updates_when_a_node_is_killed() {
     assert_eq!(page.errors, Vec::<String>::new());
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn service_that_starts_to_fail_turns_red_with_the_reason_one_click_away() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_all_permits().await;
+    let mut page = Browser::start().await;
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[])]).await;
     // The requests enter at one node, and the other node serves the page.
     let (viewer, entry) = (&mesh.nodes[0], &mesh.nodes[1]);
@@ -144,10 +147,11 @@ async fn send_steady_load(node: &Node, status: &Cell<u16>) {
     }
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timeline_shows_passes_and_planned_work_once_a_node_is_scheduled() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_all_permits().await;
+    let mut page = Browser::start().await;
     let mut mesh = Mesh::start(&[("svalbard", &[]), ("sat", &["--label=tier=orbit"])]).await;
     page.open(&dashboard_url(&mesh.nodes[0]).await).await;
     page.wait_for("document.querySelectorAll('[data-node]').length === 2").await;
@@ -185,10 +189,11 @@ async fn timeline_shows_passes_and_planned_work_once_a_node_is_scheduled() {
     assert_eq!(page.errors, Vec::<String>::new());
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guest_output_and_user_input_are_not_interpreted_as_html() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_all_permits().await;
+    let mut page = Browser::start().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     node.deploy(&manifest("lines", "print-lines", "replicas: 1\n")).await;
@@ -211,10 +216,11 @@ async fn guest_output_and_user_input_are_not_interpreted_as_html() {
     assert_eq!(page.errors, Vec::<String>::new());
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn page_heap_does_not_grow_with_the_number_of_events() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_all_permits().await;
+    let mut page = Browser::start().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let node = &mesh.nodes[0];
     let (keys, id) = (Keys::load(node).await, mesh.ids().await[0]);

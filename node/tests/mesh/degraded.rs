@@ -6,6 +6,7 @@ use crate::support::{
 use orbweave_node::api::event::EventKind;
 use orbweave_node::api::finding::{Finding, Level};
 use orbweave_node::state_dir::KeyFile;
+use orbweave_requires::requires;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -70,16 +71,15 @@ async fn assert_shown(node: &Node, command: &[&str], text: &str) {
     assert!(out.contains(text), "{command:?} lacks {text:?}:\n{out}");
 }
 
-async fn wait_for_headline(page: &mut Option<Browser>, test: &str) {
-    if let Some(page) = page {
-        page.wait_for(&format!("(h => h && {test})(document.querySelector('h1')?.innerText.trim())")).await;
-    }
+async fn wait_for_headline(page: &mut Browser, test: &str) {
+    page.wait_for(&format!("(h => h && {test})(document.querySelector('h1')?.innerText.trim())")).await;
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_return() {
-    let mut page = Browser::start().await;
     let _permit = acquire_permit().await;
+    let mut page = Browser::start().await;
     let mut mesh = Mesh::start(&[("a", &[]), ("b", &[]), ("c", &[]), ("d", &[]), ("e", &[])]).await;
     mesh.nodes[0].deploy(&ledger_manifest("1Mi")).await;
     put(&mesh.nodes[0], "/k", 10).await;
@@ -89,11 +89,9 @@ async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_r
     // The observer is not a voter, because every node must report the problem.
     let (voters, others): (Vec<usize>, Vec<usize>) = (0..5).partition(is_voter);
     let (observer, lost) = (others[0], [voters[2], voters[1]]);
-    if let Some(page) = &mut page {
-        let address: Value = mesh.nodes[observer].run(&["ui", "-o", "json"]).await.json();
-        page.open(address["url"].as_str().unwrap()).await;
-        page.wait_for("document.querySelector('[data-store=ledger][data-health=healthy]')").await;
-    }
+    let address: Value = mesh.nodes[observer].run(&["ui", "-o", "json"]).await.json();
+    page.open(address["url"].as_str().unwrap()).await;
+    page.wait_for("document.querySelector('[data-store=ledger][data-health=healthy]')").await;
 
     // Stop the node cleanly, so that the missing copy is the only problem.
     mesh.nodes[lost[0]].run(&["down"]).await.ok();
@@ -122,15 +120,12 @@ async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_r
     assert_shown(node, &["store", "ls"], "unavailable").await;
     assert_eq!(metric(node, "orbweave_store_quorum").await, 0.0);
     wait_for_event(node, EventKind::Trouble, "has no quorum").await;
-    if let Some(page) = &mut page {
-        page.wait_for("document.querySelector('.concerns')?.innerText.includes('store recover ledger')")
-            .await;
-        page.evaluate("document.querySelector('[data-store=ledger]').click()").await;
-        page.wait_for(
-            "document.querySelector('[data-shown-store]')?.innerText.split('unreachable').length === 3",
-        )
-        .await;
-    }
+    page.wait_for("document.querySelector('.concerns')?.innerText.includes('store recover ledger')").await;
+    page.evaluate("document.querySelector('[data-store=ledger]').click()").await;
+    page.wait_for(
+        "document.querySelector('[data-shown-store]')?.innerText.split('unreachable').length === 3",
+    )
+    .await;
 
     for n in lost {
         mesh.nodes[n].up().await;
@@ -141,7 +136,7 @@ async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_r
     // A node that has just started does not report voters that it has not seen yet as missing.
     let events = mesh.nodes[lost[1]].events().await;
     assert!(!events.iter().any(|e| e.kind == EventKind::Trouble && e.workload.is_some()), "{events:#?}");
-    assert_eq!(page.map(|page| page.errors).unwrap_or_default(), Vec::<String>::new());
+    assert_eq!(page.errors, Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -194,9 +189,10 @@ async fn wait_for_no_finding(node: &Node, code: &str) {
     .await;
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_admission_key_and_an_overdue_certificate_are_reported_and_the_advice_works() {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("a", &[]), ("b", &[])]).await;
     let key = mesh.nodes[0].dir.key(KeyFile::Admission);
@@ -218,9 +214,10 @@ async fn a_lost_admission_key_and_an_overdue_certificate_are_reported_and_the_ad
     wait_for_no_finding(node, "admission-key").await;
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expiring_delegation_and_a_workload_stopped_by_a_revocation_are_reported() {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::start(&[("a", &[])]).await;
     let node = &mut mesh.nodes[0];

@@ -1,6 +1,7 @@
 //! Tests the file access that manifests grant to services and jobs.
 
 use crate::support::{Mesh, Node, acquire_permit, http_request, manifest, secs, wait_for};
+use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -94,9 +95,10 @@ async fn service_has_its_assets_on_every_node_and_a_scratch_dir_per_replica() {
     .await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_and_javascript_programs_can_access_their_files() {
-    let Some(built) = crate::toolchains::built_dir() else { return };
+    let built = crate::toolchains::built_dir();
     let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("n1", &[])]).await;
     let (root, path) = (mesh.root.path(), mesh.root.path().join("jobs.yaml"));

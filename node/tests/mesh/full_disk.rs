@@ -6,6 +6,7 @@ use orbweave_node::api::Client;
 use orbweave_node::api::event::{Event, EventKind};
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::StateDir;
+use orbweave_requires::requires;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -15,15 +16,6 @@ use std::process::Command;
 /// privileges and leaves nothing behind.
 const UNSHARE: [&str; 4] = ["unshare", "-Urm", "sh", "-c"];
 const MOUNT: &str = "mount -t tmpfs -o size=48m none \"$0\" && exec \"$@\"";
-
-fn can_mount() -> bool {
-    let mounted = Command::new("unshare").args(["-Urm", "mount", "-t", "tmpfs", "none", "/tmp"]).output();
-    let succeeded = mounted.is_ok_and(|output| output.status.success());
-    if !succeeded {
-        orbweave_golden::skip("`unshare`, and permission to mount a tmpfs in a user namespace");
-    }
-    succeeded
-}
 
 /// Starts a node with its state directory on a small private disk, which the test accesses through `/proc`.
 async fn join_on_small_disk(node: &mut Node, ticket: &str) -> Status {
@@ -54,11 +46,9 @@ async fn wait_for_event(node: &Node, kind: EventKind) -> Event {
     .await
 }
 
+#[requires("user-namespaces")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn temporarily_full_disk_does_not_stop_running_replicas() {
-    if !can_mount() {
-        return;
-    }
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("small", &[])]);
     mesh.init().await;
@@ -101,11 +91,9 @@ async fn temporarily_full_disk_does_not_stop_running_replicas() {
     assert_eq!(mesh.nodes[1].get::<Status>("/v1/status").await.pid, before.pid, "the same process");
 }
 
+#[requires("user-namespaces")]
 #[test]
 fn node_does_not_start_on_a_full_disk_and_reports_the_required_space() {
-    if !can_mount() {
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let script =
         "mount -t tmpfs -o size=512k none \"$0\" && \"$1\" --dir \"$0\" init small && \"$1\" --dir \"$0\" up";

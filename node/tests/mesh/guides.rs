@@ -1,22 +1,15 @@
 //! Runs the commands of the README and the guides. Each page has a script in `tests/guides`.
 
 use crate::support::{ORBWEAVE, acquire_permit, secs};
-use crate::toolchains;
-use orbweave_golden::{require_program, skip};
+use orbweave_requires::requires;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 fn scripts() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guides")
 }
 
-async fn run_script(name: &str, programs: &[&str]) {
-    if !["ip", "curl", "python3"].iter().chain(programs).all(|program| require_program(program)) {
-        return;
-    }
-    if !Command::new("unshare").args(["-Urn", "true"]).output().is_ok_and(|output| output.status.success()) {
-        return skip("`unshare`, and permission to create user namespaces");
-    }
+async fn run_script(name: &str) {
     let _turn = acquire_permit().await;
     let mut command = tokio::process::Command::new(scripts().join("run"));
     command.arg(ORBWEAVE).arg(scripts().join(format!("{name}.sh"))).stdin(Stdio::null());
@@ -26,33 +19,18 @@ async fn run_script(name: &str, programs: &[&str]) {
 }
 
 macro_rules! pages {
-    ($($name:ident),*) => {$(
+    ($($name:ident $(: $($requirement:literal)+)?),*) => {$(
+        #[requires("user-namespaces", "ip", "curl", "python3" $($(, $requirement)+)?)]
         #[tokio::test]
         async fn $name() {
-            run_script(stringify!($name), &[]).await;
+            run_script(stringify!($name)).await;
         }
     )*};
 }
 
 pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
 pages!(composition, dashboard, migrating, plugins, policies, schedules, teams);
-
-#[tokio::test]
-async fn observability() {
-    run_script("observability", &["openssl"]).await;
-}
-
-#[tokio::test]
-async fn registries() {
-    run_script("registries", &["docker-registry"]).await;
-}
-
-#[tokio::test]
-async fn providers() {
-    if toolchains::built_dir().is_some() {
-        run_script("providers", &["redis-server"]).await;
-    }
-}
+pages!(observability: "openssl", registries: "docker-registry", providers: "toolchains" "redis-server");
 
 #[test]
 fn every_guide_with_commands_has_a_script() {

@@ -3,6 +3,7 @@
 
 use crate::support::{Mesh, Node, ORBWEAVE, acquire_permit, secs, wait_for};
 use orbweave_node::api::types::Status;
+use orbweave_requires::requires;
 use std::process::Command;
 
 /// Two network namespaces connected by a veth pair. They are deleted on drop.
@@ -59,15 +60,11 @@ async fn wait_for_two_members(node: &Node) {
     .await;
 }
 
+#[requires("root", "ip")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_nodes_on_a_local_network_need_no_address() {
     let _permit = acquire_permit().await;
-    let lan = match Lan::new("mdns") {
-        Ok(lan) => lan,
-        Err(reason) => {
-            return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({reason})"));
-        }
-    };
+    let lan = Lan::new("mdns").unwrap();
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
     mesh.nodes[0].run(&["init", "lan", "--name", "n1"]).await.ok();
     start(&mut mesh.nodes[0], &lan.names[0], &["up"]);
@@ -96,15 +93,11 @@ async fn two_nodes_on_a_local_network_need_no_address() {
     }
 }
 
+#[requires("root", "ip")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_ingress_accepts_both_ip_versions_by_default_even_with_bindv6only() {
     let _permit = acquire_permit().await;
-    let lan = match Lan::new("dual") {
-        Ok(lan) => lan,
-        Err(reason) => {
-            return orbweave_golden::skip(&format!("root, and the Debian package iproute2 ({reason})"));
-        }
-    };
+    let lan = Lan::new("dual").unwrap();
     let namespace = &lan.names[0];
     ip(&format!("netns exec {namespace} sysctl -qw net.ipv6.bindv6only=1")).unwrap();
     let mut mesh = Mesh::prepare(&[("n1", &[])]);

@@ -7,6 +7,7 @@ use crate::support::{
     CHANGE_TIMEOUT, Mesh, Node, READY_PATH, acquire_permit, http_request, manifest, wait_for,
 };
 use orbweave_node::api::types::Status;
+use orbweave_requires::requires;
 use rustix::process::Signal;
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
@@ -78,11 +79,9 @@ async fn a_background_node_reopens_and_rotates_its_log() {
     node.run(&["down"]).await.ok();
 }
 
+#[requires("script")]
 #[tokio::test]
 async fn a_foreground_node_survives_sighup_but_stops_when_its_terminal_closes() {
-    if !orbweave_golden::require_program("script") {
-        return;
-    }
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("a", &LOOPBACK)]);
     let (node, screen) = (&mut mesh.nodes[0], mesh.root.path().join("screen"));

@@ -3,6 +3,7 @@
 use crate::support::{
     Mesh, Server, acquire_permit, component_path, http_put, http_request, manifest, secs, wait_for,
 };
+use orbweave_requires::requires;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,15 +35,15 @@ async fn wait_for_sum(prometheus: &Server, series: &str, expected: u32) {
     .await;
 }
 
+#[requires("promtool")]
 #[test]
 fn the_alert_rules_pass_their_promtool_test() {
-    if orbweave_golden::require_program("promtool") {
-        assert_succeeds(
-            Command::new("promtool").args(["test", "rules"]).arg(example("prometheus/alerts.test.yml")),
-        );
-    }
+    assert_succeeds(
+        Command::new("promtool").args(["test", "rules"]).arg(example("prometheus/alerts.test.yml")),
+    );
 }
 
+#[requires("prometheus", "promtool")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prometheus_counts_the_requests_of_three_nodes_and_raises_alerts() {
     let _permit = acquire_permit().await;
@@ -60,7 +61,7 @@ async fn prometheus_counts_the_requests_of_three_nodes_and_raises_alerts() {
         json!({ "global": global, "rule_files": [rules], "scrape_configs": [job] }).to_string(),
     )
     .unwrap();
-    let Some(prometheus) = Server::prometheus(&config) else { return };
+    let prometheus = Server::prometheus(&config);
     for node in &mut mesh.nodes {
         node.flags.extend(["--admin-tcp".to_owned(), format!("--metrics-token-file={}", token.display())]);
     }

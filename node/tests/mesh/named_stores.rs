@@ -195,11 +195,10 @@ async fn kept_data_reserves_the_workload_name_until_it_is_deleted() {
     assert_eq!(get(node, "web", "/key").await, None);
 }
 
-/// `ORBWEAVE_RELEASED` must be the path of a released binary that supports stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
 async fn released_node_runs_no_workload_that_uses_a_shared_store() {
-    let released = crate::support::released_program();
+    let released = crate::support::released_program("414e7c5");
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[]), ("old", &[])]);
     mesh.nodes[2].program = released;

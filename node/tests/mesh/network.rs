@@ -7,6 +7,7 @@ use crate::support::{ORBWEAVE, User, acquire_all_permits, component_path, manife
 use fleet::{DEADLINE, Fleet, timed};
 use internet::{Internet, Nat};
 use orbweave_node::api::event::EventKind;
+use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -26,10 +27,11 @@ async fn increment_on_every_node(fleet: &Fleet, seen: &mut BTreeSet<String>) {
     }
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_clouds_two_homes_and_an_office_work_as_one_mesh() {
     let _permit = acquire_all_permits().await;
-    let Some(mut internet) = Internet::new("sites") else { return };
+    let mut internet = Internet::new("sites");
     internet.add_cloud_host("cloud1", "198.51.100.1");
     internet.add_cloud_host("cloud2", "198.51.100.2");
     internet.add_home_host("home1", "203.0.113.1", Nat::Symmetric);
@@ -84,10 +86,11 @@ async fn two_clouds_two_homes_and_an_office_work_as_one_mesh() {
     increment_on_every_node(&fleet, &mut counts).await;
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_resumes_when_a_route_breaks_an_address_changes_or_a_relay_dies() {
     let _permit = acquire_all_permits().await;
-    let Some(mut internet) = Internet::new("faults") else { return };
+    let mut internet = Internet::new("faults");
     internet.add_public_host("a", &["198.51.100.1"]);
     internet.add_public_host("b", &["198.51.100.2"]);
     internet.add_home_host("x", "203.0.113.1", Nat::Symmetric);
@@ -127,10 +130,11 @@ async fn traffic_resumes_when_a_route_breaks_an_address_changes_or_a_relay_dies(
     assert_ne!(fleet.wait_for_path("x", "y", "via ").await, relay);
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_join_an_issuer_behind_nat_also_by_proxy_and_from_another_ip_version() {
     let _permit = acquire_all_permits().await;
-    let Some(mut internet) = Internet::new("issuer") else { return };
+    let mut internet = Internet::new("issuer");
     internet.add_home_host("issuer", "203.0.113.1", Nat::Home);
     internet.add_public_host("hub", &["198.51.100.1", "2001:db8::1"]);
     internet.add_home_host("home", "203.0.113.2", Nat::Home);
@@ -160,10 +164,11 @@ async fn nodes_join_an_issuer_behind_nat_also_by_proxy_and_from_another_ip_versi
     fleet.run_job_on("six").await;
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn zones_whose_gateways_are_behind_nat_reach_each_other() {
     let _permit = acquire_all_permits().await;
-    let Some(mut internet) = Internet::new("zones") else { return };
+    let mut internet = Internet::new("zones");
     internet.add_public_host("hub", &["198.51.100.1"]);
     internet.add_home_host("north", "203.0.113.1", Nat::Symmetric);
     internet.add_home_host("south", "203.0.113.2", Nat::Symmetric);
@@ -175,10 +180,11 @@ async fn zones_whose_gateways_are_behind_nat_reach_each_other() {
     fleet.wait_for_path("north", "south", "via hub").await;
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hub_that_does_not_relay_causes_no_duplicates_and_doctor_names_it() {
     let _permit = acquire_all_permits().await;
-    let Some(mut internet) = Internet::new("no-relay") else { return };
+    let mut internet = Internet::new("no-relay");
     internet.add_public_host("hub", &["198.51.100.1"]);
     internet.add_home_host("x", "203.0.113.1", Nat::Symmetric);
     internet.add_home_host("y", "203.0.113.2", Nat::Symmetric);
@@ -201,10 +207,11 @@ async fn a_hub_that_does_not_relay_causes_no_duplicates_and_doctor_names_it() {
     }
 }
 
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_without_a_node_work_from_behind_nat_and_a_firewall() {
     let _permit = crate::support::acquire_permit().await;
-    let Some(mut internet) = Internet::new("users") else { return };
+    let mut internet = Internet::new("users");
     internet.add_cloud_host("cloud", "198.51.100.1");
     internet.add_home_host("plant", "203.0.113.1", Nat::Symmetric);
     internet.add_home_host("home", "203.0.113.2", Nat::Symmetric);

@@ -3,15 +3,17 @@
 use crate::support::{
     Mesh, PASSWORD, Server, acquire_permit, http_put, http_request, manifest, secs, wait_for,
 };
+use orbweave_requires::requires;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LOOPBACK: &str = "--allow-network=127.0.0.0/8";
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_outage_is_reported_once_on_every_node_and_recovery_is_detected_without_a_request() {
-    let Some(mut redis) = Server::redis() else { return };
     let _permit = acquire_permit().await;
+    let mut redis = Server::redis();
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[LOOPBACK, "--label=runs=shop"])]).await;
     let (other, holder) = (&mesh.nodes[0], &mesh.nodes[1]);
     other.set_secret("login", PASSWORD).await;

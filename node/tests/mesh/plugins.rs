@@ -2,7 +2,7 @@
 
 mod server;
 
-use crate::support::{CommandOutput, Mesh, Node, acquire_permit, http_request, is_nightly, secs, wait_for};
+use crate::support::{CommandOutput, Mesh, Node, acquire_permit, http_request, secs, wait_for};
 use futures::future::join_all;
 use orbweave_node::api::types::{CallRequest, CallResponse};
 use rustix::process::{Pid, Signal, kill_process};
@@ -224,11 +224,8 @@ async fn terminate(mut child: Child) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn sensor_example_survives_replacements_of_its_process() {
-    // The example is a separate Cargo project, which takes minutes to build.
-    if !is_nightly() {
-        return;
-    }
     let _permit = acquire_permit().await;
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/sensor");
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("sensor-plugin");

@@ -3,6 +3,7 @@
 
 use crate::support::{Mesh, Node, acquire_permit, secs, wait_for};
 use orbweave_node::api::finding::Finding;
+use orbweave_requires::requires;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -129,14 +130,7 @@ async fn mapping_finding(node: &Node) -> Finding {
 
 async fn check_join_through_router(name: &str, protocols: &str, port: u16) {
     let _permit = acquire_permit().await;
-    let mut network = match Network::new(name) {
-        Ok(network) => network,
-        Err(reason) => {
-            return orbweave_golden::skip(&format!(
-                "root, and the Debian packages iproute2, nftables and miniupnpd-nftables ({reason})"
-            ));
-        }
-    };
+    let mut network = Network::new(name).unwrap();
     let [home, _, outside] = network.names();
     let mut mesh = Mesh::prepare(&[("home", &["--no-mdns", "--port-mapping"]), ("outside", &["--no-mdns"])]);
     mesh.nodes[0].run(&["init", "test", "--name", "home"]).await.ok();
@@ -159,11 +153,13 @@ async fn check_join_through_router(name: &str, protocols: &str, port: u16) {
     assert_eq!(network.forwarded_ports(), 0, "a node that stops removes its mappings");
 }
 
+#[requires("root", "ip", "nft", "miniupnpd")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upnp_makes_a_node_behind_a_router_joinable() {
     check_join_through_router("upnp", "enable_upnp=yes\nenable_natpmp=no", 1900).await;
 }
 
+#[requires("root", "ip", "nft", "miniupnpd")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pcp_makes_a_node_behind_a_router_joinable() {
     check_join_through_router("pcp", "enable_upnp=no\nenable_natpmp=yes", 5351).await;

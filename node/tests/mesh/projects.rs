@@ -1,8 +1,8 @@
 //! Tests `orbweave new` and `orbweave build`. The real toolchains run only by night, also under `dev`.
 
 use crate::support::{
-    CommandOutput, Mesh, ORBWEAVE, acquire_all_permits, http_put, http_request, http_with_method, is_nightly,
-    secs, wait_for,
+    CommandOutput, Mesh, ORBWEAVE, acquire_all_permits, http_put, http_request, http_with_method, secs,
+    wait_for,
 };
 use orbweave_input::manifest::{ManifestFile, read_jobs};
 use rustix::process::{Pid, Signal, kill_process};
@@ -275,9 +275,6 @@ async fn check_request_probes(dir: &Path, url: &str) {
 /// Creates, builds, tests and runs each template of a language, as its README says. `source` is the file with
 /// the application, and `test` the command that tests it.
 async fn check_templates(language: &str, source: &str, test: &[&str]) {
-    if !is_nightly() {
-        return;
-    }
     // Other meshes and builds would distort the times.
     let _permits = acquire_all_permits().await;
     let mesh = Mesh::start(&[("a", &[])]).await;
@@ -324,22 +321,26 @@ async fn check_templates(language: &str, source: &str, test: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn rust_templates_run() {
     check_templates("rust", "app.rs", &["cargo", "test", "--locked"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn python_templates_run() {
     let test = ["target/venv/bin/python", "-m", "unittest", "discover", "src"];
     check_templates("python", "app.py", &test).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn javascript_templates_run() {
     check_templates("javascript", "app.js", &["npm", "test"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn typescript_templates_run() {
     check_templates("typescript", "app.ts", &["npm", "test"]).await;
 }

@@ -6,6 +6,7 @@ use crate::support::{
     http_request, is_nightly, manifest, secs, up_with_fake_clock, wait_for,
 };
 use orbweave_model::Hash;
+use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -89,9 +90,10 @@ async fn assert_filled(node: &Node, host: &str, keys: u64) {
     }
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disk_usage_returns_to_the_live_data_after_deploys_jobs_and_a_deleted_store() {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let _permit = acquire_permit().await;
     let (versions, jobs, deleted_keys, kept_keys) =
         if is_nightly() { (100, 200, 2_000, 400) } else { (4, 3, 200, 8) };

@@ -4,6 +4,7 @@
 use crate::support::{
     CommandOutput, Mesh, Node, ORBWEAVE, acquire_permit, component_path, manifest, secs, wait_for,
 };
+use orbweave_requires::requires;
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -22,13 +23,12 @@ struct Registry {
 }
 
 impl Registry {
-    /// Starts a registry. If `docker-registry` is not installed, panics in CI and otherwise returns `None` to
-    /// skip the test.
-    async fn start(dir: &Path, passwords: Option<&str>) -> Option<Self> {
+    /// Starts a registry.
+    async fn start(dir: &Path, passwords: Option<&str>) -> Self {
         Self::start_with(dir, passwords, Value::Null).await
     }
 
-    async fn start_with(dir: &Path, passwords: Option<&str>, tls: Value) -> Option<Self> {
+    async fn start_with(dir: &Path, passwords: Option<&str>, tls: Value) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let host = format!("127.0.0.1:{port}");
         std::fs::create_dir_all(dir).unwrap();
@@ -47,15 +47,14 @@ impl Registry {
         let log = std::fs::File::create(dir.join("log")).unwrap();
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdout(Stdio::null()).stderr(log);
-        let process =
-            orbweave_golden::require_program("docker-registry").then(|| command.spawn().unwrap())?;
+        let process = command.spawn().unwrap();
         let registry = Self { process, host };
         let address: std::net::SocketAddr = registry.host.parse().unwrap();
         wait_for("an answer of the registry", secs(20), async || {
             tokio::net::TcpStream::connect(address).await.ok().map(drop)
         })
         .await;
-        Some(registry)
+        registry
     }
 }
 
@@ -78,11 +77,12 @@ fn guest_path(guest: &str) -> String {
     component_path(guest).to_str().unwrap().to_owned()
 }
 
+#[requires("docker-registry")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn component_is_pulled_from_a_registry_once_and_then_fetched_from_the_mesh() {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);
-    let Some(registry) = Registry::start(&mesh.root.path().join("registry"), None).await else { return };
+    let registry = Registry::start(&mesh.root.path().join("registry"), None).await;
     mesh.init().await;
     let node = &mesh.nodes[0];
     let tagged = format!("{}/team/hello:1.0", registry.host);
@@ -135,14 +135,13 @@ async fn run_with_docker_config(
     CommandOutput { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
 }
 
+#[requires("docker-registry")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn registry_login_uses_docker_credentials_without_printing_them() {
     let _permit = acquire_permit().await;
     let mesh = Mesh::prepare(&[("n1", &[])]);
     let node = &mesh.nodes[0];
-    let Some(registry) = Registry::start(&mesh.root.path().join("registry"), Some(PASSWORDS)).await else {
-        return;
-    };
+    let registry = Registry::start(&mesh.root.path().join("registry"), Some(PASSWORDS)).await;
     let dir = mesh.root.path().join("docker");
     std::fs::create_dir(&dir).unwrap();
     let helper = dir.join("docker-credential-test");
@@ -167,6 +166,7 @@ async fn registry_login_uses_docker_credentials_without_printing_them() {
     }
 }
 
+#[requires("docker-registry")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
     let (mesh, certificates) =
@@ -174,9 +174,7 @@ async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
     let tls =
         json!({ "certificate": certificates.join("service.pem"), "key": certificates.join("service.key") });
     let root = mesh.root.path();
-    let Some(registry) = Registry::start_with(&root.join("registry"), Some(PASSWORDS), tls).await else {
-        return;
-    };
+    let registry = Registry::start_with(&root.join("registry"), Some(PASSWORDS), tls).await;
     let host = registry.host.replace("127.0.0.1", "localhost");
     let auth = |password: &str| json!({ "auth": data_encoding::BASE64.encode(format!("ada:{password}").as_bytes()) });
     let logins = json!({ "auths": { &host: auth("wrong"), format!("{host}/team"): auth(PASSWORD) } });
@@ -192,10 +190,11 @@ async fn a_registry_on_localhost_may_use_tls_and_podmans_login() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+#[requires("docker-registry")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upload_may_take_longer_than_the_idle_timeout() {
     let mesh = Mesh::prepare(&[("n1", &[])]);
-    let Some(registry) = Registry::start(&mesh.root.path().join("registry"), None).await else { return };
+    let registry = Registry::start(&mesh.root.path().join("registry"), None).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (reference, target) = (format!("{}/slow:1", listener.local_addr().unwrap()), registry.host.clone());
     let component = guest_path("hello-http");

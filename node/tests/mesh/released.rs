@@ -3,11 +3,12 @@
 //! keys in them protect nothing.
 
 use crate::support::{
-    CHANGE_TIMEOUT, Fleet, Mesh, Node, acquire_all_permits, acquire_permit, faketime, http_request, manifest,
-    now_ms, secs, up_with_fake_clock, wait_for,
+    CHANGE_TIMEOUT, Fleet, Mesh, Node, acquire_permit, faketime, http_put, http_request, manifest, now_ms,
+    secs, up_with_fake_clock, wait_for,
 };
 use orbweave_node::api::job::{JobState, JobView};
 use orbweave_node::api::types::QuotaView;
+use orbweave_requires::requires;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -27,9 +28,10 @@ fn unpack(archive: &str, to: &Path) {
     assert!(status.success(), "tar: {status}");
 }
 
+#[requires("libfaketime")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_of_the_first_release_is_fully_readable() {
-    let Some(faketime) = faketime() else { return };
+    let faketime = faketime();
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]);
     unpack("051bea8.tar.gz", mesh.root.path());
@@ -68,6 +70,7 @@ async fn state_of_the_first_release_is_fully_readable() {
 /// Runs a mesh of two released nodes, at the indices `old_indices`, and two current nodes. Node 0 is the
 /// founder.
 async fn run_mixed_mesh(released: &Path, old_indices: [usize; 2]) {
+    let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n0", &[]), ("n1", &[]), ("n2", &[]), ("n3", &[])]);
     for old in old_indices {
         mesh.nodes[old].program = released.to_owned();
@@ -123,15 +126,27 @@ async fn run_mixed_mesh(released: &Path, old_indices: [usize; 2]) {
     eprintln!("{round} rounds, {counted} counted");
 }
 
-/// `ORBWEAVE_RELEASED=PROGRAM cargo test --workspace --test mesh -- --ignored one_mesh_with_released`
-/// takes ten minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
-async fn new_nodes_work_in_one_mesh_with_released_ones() {
-    let released = crate::support::released_program();
-    let _permit = acquire_all_permits().await;
-    run_mixed_mesh(&released, [0, 2]).await;
-    run_mixed_mesh(&released, [1, 3]).await;
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn new_nodes_work_in_one_mesh_with_051bea8() {
+    run_mixed_meshes("051bea8").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn new_nodes_work_in_one_mesh_with_414e7c5() {
+    run_mixed_meshes("414e7c5").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn new_nodes_work_in_one_mesh_with_fb974a9() {
+    run_mixed_meshes("fb974a9").await;
+}
+
+async fn run_mixed_meshes(release: &str) {
+    let released = crate::support::released_program(release);
+    tokio::join!(run_mixed_mesh(&released, [0, 2]), run_mixed_mesh(&released, [1, 3]));
 }
 
 /// The 414e7c5 directories were written shortly before this time, in seconds since 1970.
@@ -155,25 +170,27 @@ async fn assert_contents_of_414(node: &Node, next: u32) {
             "{counter}"
         );
     }
+    assert_values_and_objects(node, "values.mesh").await;
+    assert_eq!(get_text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-414");
+}
+
+async fn assert_values_and_objects(node: &Node, values_host: &str) {
     for n in 1..200 {
-        assert_eq!(get_text(node, "values.mesh", &format!("/k{n}")).await, (200, format!("v{n}")));
+        assert_eq!(get_text(node, values_host, &format!("/k{n}")).await, (200, format!("v{n}")));
     }
-    assert_eq!(get_text(node, "values.mesh", "/k200").await.0, 404, "it was deleted");
+    assert_eq!(get_text(node, values_host, "/k200").await.0, 404, "it was deleted");
     for n in 1..=3 {
         let expected: String = (1..=n * 20_000).map(|line| format!("{line}\n")).collect();
         assert!(get_text(node, "objects.mesh", &format!("/o{n}")).await == (200, expected), "o{n}");
     }
-    assert_eq!(get_text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-414");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stores_of_414e7c5_are_fully_readable_and_survive_replacing_their_voters() {
-    let Some(faketime) = faketime() else { return };
-    let _permit = acquire_permit().await;
+/// Starts the nodes of a release's state directories, with the clock set to `time_s`.
+async fn start_from_archive(archive: &str, founder: &str, time_s: i64) -> Fleet {
     let mut fleet = Fleet { mesh: Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]) };
-    unpack("414e7c5.tar.xz", fleet.mesh.root.path());
-    let clock = (faketime, FIXTURE_TIME_414 - (now_ms() / 1_000) as i64);
-    let founder = format!("--peer={FOUNDER_414}@127.0.0.1:{}", fleet["a"].port + 1);
+    unpack(archive, fleet.mesh.root.path());
+    let clock = (faketime(), time_s - (now_ms() / 1_000) as i64);
+    let founder = format!("--peer={founder}@127.0.0.1:{}", fleet["a"].port + 1);
     for node in &mut fleet.mesh.nodes {
         // The peers file has the founder's former port, which another program may be using.
         let _ = std::fs::remove_file(node.dir.peers());
@@ -182,6 +199,14 @@ async fn stores_of_414e7c5_are_fully_readable_and_survive_replacing_their_voters
         node.up().await;
     }
     fleet.mesh.wait_until_connected(secs(60)).await;
+    fleet
+}
+
+#[requires("libfaketime", "xz")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stores_of_414e7c5_are_fully_readable_and_survive_replacing_their_voters() {
+    let _permit = acquire_permit().await;
+    let mut fleet = start_from_archive("414e7c5.tar.xz", FOUNDER_414, FIXTURE_TIME_414).await;
     assert_contents_of_414(&fleet["a"], 6).await;
     let jobs: Vec<JobView> = fleet["a"].run(&["job", "ls", "-o", "json"]).await.json();
     assert!(jobs.iter().any(|job| job.name.as_str() == "kept-job" && job.state == JobState::Succeeded));
@@ -201,11 +226,10 @@ async fn stores_of_414e7c5_are_fully_readable_and_survive_replacing_their_voters
     assert!(queues.concat().contains("orders.new"), "the waiting message was handed over: {queues:?}");
 }
 
-/// `ORBWEAVE_RELEASED` must be the path of the 414e7c5 binary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
 async fn voters_on_an_old_version_are_reported_and_can_be_replaced_manually() {
-    let released = crate::support::released_program();
+    let released = crate::support::released_program("414e7c5");
     let _permit = acquire_permit().await;
     let mut fleet = Fleet { mesh: Mesh::prepare(&[("new", &[]), ("old1", &[]), ("old2", &[])]) };
     fleet["old1"].program.clone_from(&released);
@@ -229,4 +253,53 @@ async fn voters_on_an_old_version_are_reported_and_can_be_replaced_manually() {
     let after: u64 =
         fleet["new"].wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap();
     assert!(after > before);
+}
+
+#[requires("libfaketime", "xz")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn state_of_fb974a9_is_fully_readable() {
+    let _permit = acquire_permit().await;
+    let founder = "d09549bff7040cf526dfa5a3f5e00d53dbf0a3b598aae2f3478998100186750e";
+    let fleet = start_from_archive("fb974a9.tar.xz", founder, 1_798_458_000).await;
+    let node = &fleet["a"];
+    assert_values_and_objects(node, "shop--values.mesh").await;
+    assert_eq!(node.wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim(), "6");
+    assert_eq!(get_text(node, "config.mesh", "/api-token").await.1.trim(), "sesame-fb9");
+    node.wait_for_response("composed.mesh", CHANGE_TIMEOUT).await;
+    for (command, name) in [("job", "kept-job"), ("schedule", "yearly"), ("policy", "limits")] {
+        let listing = node.run(&[command, "ls"]).await.ok();
+        assert!(listing.contains(name), "{listing}");
+    }
+    let mut queues = String::new();
+    for node in fleet.running() {
+        queues += &node.run(&["messages"]).await.ok();
+    }
+    assert!(queues.contains("orders.new"), "{queues}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn a_store_moves_from_voters_on_fb974a9_to_new_nodes() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet { mesh: Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]) };
+    for node in &mut fleet.mesh.nodes {
+        node.program = crate::support::released_program("fb974a9");
+    }
+    fleet.mesh.init_and_join().await;
+    let spec = "route: { host: values.mesh }\nuses: { keyvalue: { default: { shared: db } } }\n";
+    fleet["a"].deploy(&manifest("values", "keep-value", spec)).await;
+    for (old, new) in [("c", "d"), ("b", "e"), ("a", "f")] {
+        wait_for("a write", CHANGE_TIMEOUT, async || {
+            let response =
+                http_put(fleet[old].ingress(), "values.mesh", &format!("/{old}"), old.into()).await;
+            response.ok()?.status.is_success().then_some(())
+        })
+        .await;
+        fleet.join(new, &[]).await;
+        fleet.drain(old, &[]).await.ok();
+        fleet.destroy(old);
+    }
+    for key in ["a", "b", "c"] {
+        assert_eq!(get_text(&fleet["f"], "values.mesh", &format!("/{key}")).await, (200, key.to_owned()));
+    }
 }

@@ -6,6 +6,7 @@ use crate::support::{
     wait_for,
 };
 use orbweave_node::ingress::ATTEMPTS_HEADER;
+use orbweave_requires::requires;
 use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Instant;
@@ -229,6 +230,7 @@ async fn curl(node: &Node, host: &str, path: &str, args: &[&str], bytes: usize) 
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
+#[requires("curl")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_upload_gets_a_response_instead_of_a_broken_pipe() {
     let _permit = acquire_permit().await;
@@ -255,6 +257,7 @@ async fn unread_upload_gets_a_response_instead_of_a_broken_pipe() {
     }
 }
 
+#[requires("curl")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streaming_guest_receives_its_upload_and_an_oversized_upload_is_logged() {
     let _permit = acquire_permit().await;

@@ -4,6 +4,7 @@ use crate::support::{
     CommandOutput, Fleet, Mesh, Node, PASSWORD, Server, acquire_permit, http_request, manifest, secs,
     wait_for,
 };
+use orbweave_requires::requires;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::path::Path;
@@ -92,10 +93,11 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     .await;
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_worker_receives_a_secret_without_storing_it_on_disk() {
-    let Some(redis) = Server::redis() else { return };
     let _permit = acquire_permit().await;
+    let redis = Server::redis();
     let worker: &[&str] = &["--label=role=worker", "--allow-network=127.0.0.0/8"];
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     // The three copies exist before the worker joins.
@@ -113,9 +115,10 @@ async fn job_worker_receives_a_secret_without_storing_it_on_disk() {
     assert_eq!(count_sealed_secrets(&mesh.nodes[3]), 0);
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_program_authenticates_with_a_token_that_it_never_sees() {
-    let Some(built) = crate::toolchains::built_dir() else { return };
+    let built = crate::toolchains::built_dir();
     let _permit = acquire_permit().await;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

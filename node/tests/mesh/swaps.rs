@@ -5,6 +5,7 @@ use crate::support::{
     is_nightly, manifest, secs, wait_for,
 };
 use futures::{StreamExt, stream};
+use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -49,10 +50,11 @@ async fn under_load<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     responses
 }
 
+#[requires("redis-server", "nats-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_store_moves_through_all_providers_and_no_write_fails_or_is_lost() {
-    let (Some(redis), Some(nats)) = (Server::redis(), Server::nats().await) else { return };
     let _permit = acquire_all_permits().await;
+    let (redis, nats) = (Server::redis(), Server::nats().await);
     let mesh = Mesh::start(&[("n1", &[LOOPBACK]), ("n2", &[LOOPBACK]), ("n3", &[LOOPBACK])]).await;
     let node = &mesh.nodes[0];
     node.set_secret("login", PASSWORD).await;
@@ -83,10 +85,11 @@ async fn a_store_moves_through_all_providers_and_no_write_fails_or_is_lost() {
     stream::iter(0..written).for_each_concurrent(32, get).await;
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_in_two_zones_keep_counting_while_their_store_moves() {
-    let Some(redis) = Server::redis() else { return };
     let _permit = acquire_all_permits().await;
+    let redis = Server::redis();
     let mut mesh = Mesh::prepare(&[("n1", &[LOOPBACK, "--zone=north"]), ("s1", &[LOOPBACK, "--zone=south"])]);
     mesh.init().await;
     mesh.join(1).await;
@@ -115,10 +118,11 @@ async fn replicas_in_two_zones_keep_counting_while_their_store_moves() {
     .await;
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn provider_swap_is_rejected_while_a_node_cannot_switch() {
-    let Some(redis) = Server::redis() else { return };
     let _permit = acquire_permit().await;
+    let redis = Server::redis();
     let mut mesh = Mesh::start(&[("n1", &[LOOPBACK]), ("n2", &[LOOPBACK]), ("n3", &[])]).await;
     let url = format!("redis://127.0.0.1:{}", redis.port);
     mesh.nodes[0].set_secret("login", PASSWORD).await;

@@ -3,6 +3,7 @@
 use crate::support::passes::{Overpasses, SATELLITE};
 use crate::support::{Mesh, Node, Server, acquire_permit, http_request, manifest, now_ms, secs, wait_for};
 use crate::toolchains::built_dir;
+use orbweave_requires::requires;
 use serde_json::Value;
 use std::path::Path;
 use tempfile::NamedTempFile;
@@ -19,9 +20,9 @@ struct Collector {
 }
 
 impl Collector {
-    fn start() -> Option<Self> {
-        let (program, file) = (built_dir()?.join("otlp-server"), NamedTempFile::new().unwrap());
-        Some(Self { server: Server::start(program.to_str()?, &[file.path().to_str()?])?, file })
+    fn start() -> Self {
+        let (program, file) = (built_dir().join("otlp-server"), NamedTempFile::new().unwrap());
+        Self { server: Server::start(program.to_str().unwrap(), &[file.path().to_str().unwrap()]), file }
     }
 
     fn url(&self) -> String {
@@ -74,10 +75,11 @@ async fn metric(node: &Node, prefix: &str) -> f64 {
         .sum()
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_request_over_three_nodes_gives_one_connected_trace_without_secrets() {
     let _permit = acquire_permit().await;
-    let Some(collector) = Collector::start() else { return };
+    let collector = Collector::start();
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &["--label=at=b"]), ("c", &["--label=at=c"])]);
     let access_log = mesh.root.path().join("access.log");
     mesh.nodes[0].flags.push(format!("--access-log={}", access_log.display()));
@@ -94,7 +96,7 @@ async fn one_request_over_three_nodes_gives_one_connected_trace_without_secrets(
         ("greeter", "greeter", "c", ""),
         ("stock", "hello-http", "c", "route: { host: stock.mesh }"),
         ("orders", "print-message", "c", "messages: { subscribe: [orders.new] }"),
-        ("shop", built_dir().unwrap().join("python-traced").to_str().unwrap(), "b", shop),
+        ("shop", built_dir().join("python-traced").to_str().unwrap(), "b", shop),
     ] {
         a.deploy(&manifest(name, component, &format!("placement: {{ requires: [at={node}] }}\n{spec}")))
             .await;
@@ -143,10 +145,11 @@ a orbweave: GET shop
     assert_eq!(edges, ["shop greeter call", "shop orders message", "shop stock http"]);
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn telemetry_waits_for_an_absent_collector_within_its_buffer_and_losses_are_counted() {
     let _permit = acquire_permit().await;
-    let Some(mut collector) = Collector::start() else { return };
+    let mut collector = Collector::start();
     collector.server.kill();
     let mut mesh = Mesh::start(&[("a", &["--telemetry-buffer=300Ki"])]).await;
     let node = &mut mesh.nodes[0];
@@ -183,10 +186,11 @@ async fn telemetry_waits_for_an_absent_collector_within_its_buffer_and_losses_ar
     wait_for("the report ends", secs(60), async || (!is_reported().await).then_some(())).await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_satellite_keeps_its_telemetry_until_the_next_pass() {
     let _permit = acquire_permit().await;
-    let Some(collector) = Collector::start() else { return };
+    let collector = Collector::start();
     let sky = Overpasses::start(&[&format!("--otlp-endpoint={}", collector.url())], "").await;
     let next_pass = sky.wait_until_dark().await;
     http_request(sky.node(SATELLITE).ingress(), "nothing.mesh", "/", "").await.unwrap();

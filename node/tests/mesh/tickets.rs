@@ -180,12 +180,22 @@ async fn a_ticket_in_a_released_file_works_from_standard_input_and_errors_hide_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
-async fn tickets_work_between_the_released_program_and_this_one() {
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn tickets_work_between_the_released_414e7c5_and_this_program() {
+    check_tickets_with("414e7c5").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn tickets_work_between_the_released_fb974a9_and_this_program() {
+    check_tickets_with("fb974a9").await;
+}
+
+async fn check_tickets_with(release: &str) {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("old1", &[]), ("new", &[]), ("old2", &[])]);
     for index in [0, 2] {
-        mesh.nodes[index].program = released_program();
+        mesh.nodes[index].program = released_program(release);
     }
     mesh.init().await;
     join_as_admitter(&mut mesh, 1).await;
@@ -193,8 +203,12 @@ async fn tickets_work_between_the_released_program_and_this_one() {
     let ticket = mesh.nodes[1].run(&["ticket", "create"]).await.ok();
     mesh.nodes[2].spawn(&["join", ticket.trim(), "--name", "old2"]);
     mesh.nodes[2].wait_until_ready().await;
-    // The released admitting node never had the ticket, so it need not confirm.
-    mesh.nodes[1].run(&["ticket", "rm", ticket.trim()]).await.ok();
+    if release == "414e7c5" {
+        // The released admitting node never had the ticket, so it need not confirm.
+        mesh.nodes[1].run(&["ticket", "rm", ticket.trim()]).await.ok();
+    } else {
+        remove_everywhere(&mesh.nodes[1], ticket.trim()).await;
+    }
 }
 
 /// Joins the prepared node at `index`, with a copy of the founder's admission key.

@@ -5,6 +5,7 @@ use crate::support::{
     Mesh, ROUTES, acquire_permit, component_bytes, http_post_form, http_put, http_request, http_with_method,
     secs, wait_for,
 };
+use orbweave_requires::requires;
 use std::path::{Path, PathBuf};
 use wasmparser::{Parser, Payload};
 use wit_component::{DecodedWasm, StringEncoding};
@@ -20,16 +21,10 @@ fn checked_in_dir() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../components/toolchains/dist")
 }
 
-/// Returns the directory of the large components. If they have not been built, panics in CI and otherwise
-/// returns `None`.
-pub fn built_dir() -> Option<PathBuf> {
+/// Returns the directory of the large components.
+pub fn built_dir() -> PathBuf {
     let dir = std::env::var_os(DIR_ENV_VAR).map(PathBuf::from);
-    if dir.is_none() {
-        orbweave_golden::skip(&format!(
-            "the large test components; run `{BUILD_COMMAND}`, and set {DIR_ENV_VAR} to the absolute path of DIR"
-        ));
-    }
-    dir
+    dir.unwrap_or_else(|| panic!("run `{BUILD_COMMAND}`, and set {DIR_ENV_VAR} to the absolute path of DIR"))
 }
 
 /// Deploys the service of each language, and checks its responses through both nodes.
@@ -91,9 +86,10 @@ async fn rust_and_c_services_respond_unmodified() {
     check_services(&checked_in_dir(), &["rust", "c"]).await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_and_javascript_services_respond_unmodified() {
-    let Some(dir) = built_dir() else { return };
+    let dir = built_dir();
     let _permit = acquire_permit().await;
     check_services(&dir, &["python", "javascript"]).await;
 }
@@ -105,16 +101,18 @@ async fn rust_c_and_preview_1_programs_run_unmodified() {
     check_programs(&checked_in_dir(), &[("rust", "rust", 1), ("c", "c", 1), ("preview1", "c", 3)]).await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_and_javascript_programs_run_unmodified() {
-    let Some(dir) = built_dir() else { return };
+    let dir = built_dir();
     let _permit = acquire_permit().await;
     check_programs(&dir, &[("python", "python", 3), ("javascript", "javascript", 3)]).await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn todo_example_shows_an_item_added_through_another_node() {
-    let Some(dir) = built_dir() else { return };
+    let dir = built_dir();
     let _permit = acquire_permit().await;
     let mesh = start_two_nodes().await;
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/todo/todo.yaml");
@@ -130,9 +128,10 @@ async fn todo_example_shows_an_item_added_through_another_node() {
     .await;
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn image_example_serves_images_through_another_node_and_rejects_other_files() {
-    let Some(dir) = built_dir() else { return };
+    let dir = built_dir();
     let _permit = acquire_permit().await;
     let mesh = start_two_nodes().await;
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/images/images.yaml");

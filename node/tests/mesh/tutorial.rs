@@ -1,7 +1,7 @@
 //! Runs the tutorial's commands, and compares their output with the output that the tutorial shows.
 
 use crate::projects::rust_toolchain;
-use crate::support::{Mesh, ORBWEAVE, acquire_permit, is_nightly, secs};
+use crate::support::{Mesh, ORBWEAVE, acquire_permit, secs};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -33,10 +33,8 @@ async fn tutorial_commands_produce_the_documented_output() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "builds a project, which takes minutes: .ci/night projects"]
 async fn tutorial_leads_from_an_empty_folder_to_a_service_in_every_language() {
-    if !is_nightly() {
-        return;
-    }
     for language in ["rust", "python", "javascript", "typescript"] {
         let sections = ["Install", "Create a mesh", PROJECT_SECTION];
         run_steps(steps(|title| sections.contains(&title)), language).await;

@@ -1,6 +1,7 @@
 //! Tests the access to external resources that `uses` grants, with test servers on loopback.
 
 use crate::support::{Mesh, Node, PASSWORD, Server, acquire_permit, http_request, manifest, secs, wait_for};
+use orbweave_requires::requires;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
@@ -101,9 +102,10 @@ async fn import_missing_from_uses_is_rejected_immediately_with_the_line_to_add()
     assert!(logged.contains("INFO read-config: asked for /region"), "{logged}");
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_on_two_nodes_share_a_store_without_revealing_its_password() {
-    let Some(redis) = Server::redis() else { return };
+    let redis = Server::redis();
     let port = redis.port;
     let _permit = acquire_permit().await;
     let flags: &[&str] = &["--allow-network=127.0.0.0/8"];
@@ -156,6 +158,7 @@ async fn job_tasks_can_use_the_stores_in_their_manifest() {
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text, "--name", "again"]).await.ok(), "2");
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_store_objects_in_a_directory_on_the_node_that_provides_it() {
     let _permit = acquire_permit().await;
@@ -176,7 +179,7 @@ async fn jobs_store_objects_in_a_directory_on_the_node_that_provides_it() {
     write("rust", program.as_ref(), "images, put, 2026/a.txt, hello");
     assert_eq!(mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok(), "written");
     assert_eq!(std::fs::read_to_string(photos.path().join("2026/a.txt")).unwrap(), "hello");
-    let Some(built) = crate::toolchains::built_dir() else { return };
+    let built = crate::toolchains::built_dir();
     write("python", &built.join("python-objects.wasm"), "images, b.txt, from Python");
     let output = mesh.nodes[0].run(&["job", "run", "-f", path_text]).await.ok();
     assert!(output.starts_with("python: [") && output.trim_end().ends_with("] from Python"), "{output}");

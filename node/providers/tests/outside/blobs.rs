@@ -1,9 +1,10 @@
 //! Tests of object containers in a directory and on an S3 server. `components/toolchains/build` installs the
-//! server; without it, the S3 tests print a message and are skipped.
+//! server; without it, the S3 tests are ignored.
 
 use crate::container::{FULL_RANGE, assert_container_conformance, chunks, get, names, put};
 use crate::names::{LOOPBACK, node_with};
 use orbweave_model::uses::{ContainerUse, Uses};
+use orbweave_requires::requires;
 use orbweave_wasm::{Container, Providers};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -28,13 +29,8 @@ impl Drop for S3 {
 }
 
 impl S3 {
-    pub fn start() -> Option<Self> {
-        let Some(dir) = std::env::var_os("ORBWEAVE_TOOLCHAINS").map(PathBuf::from) else {
-            orbweave_golden::skip(
-                "an S3 server; run `components/toolchains/build DIR`, and set ORBWEAVE_TOOLCHAINS=DIR",
-            );
-            return None;
-        };
+    pub fn start() -> Self {
+        let dir = PathBuf::from(std::env::var_os("ORBWEAVE_TOOLCHAINS").expect("ORBWEAVE_TOOLCHAINS"));
         let mut server = Command::new(dir.join("s3-server"));
         let mut process =
             server.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -46,7 +42,7 @@ impl S3 {
         let secrets = tempfile::tempdir().unwrap();
         let login = format!("http://{}:{}@s3.test:{port}\nfor: shop\n", text("key"), text("secret"));
         write_login(secrets.path(), &login);
-        Some(Self { process, port, session: text("session"), secrets })
+        Self { process, port, session: text("session"), secrets }
     }
 
     /// Returns the providers that a node grants to a workload whose manifest uses this server's bucket.
@@ -136,9 +132,10 @@ async fn objects_are_stored_as_files_and_cannot_escape_the_directory() {
     assert!(gone.contains("cannot open the container's directory"), "{gone}");
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread")]
 async fn bucket_stores_objects_only_for_workloads_with_its_login() {
-    let Some(s3) = S3::start() else { return };
+    let s3 = S3::start();
     assert_container_conformance(&images(&s3.grant(&[LOOPBACK], "shop"))).await;
     let refused = async |providers: &Providers| images(providers).info("a".into()).await.unwrap_err();
     let unauthorized = refused(&s3.grant(&[LOOPBACK], "stranger")).await;

@@ -5,8 +5,8 @@ use crate::container::{FULL_RANGE, assert_container_conformance, get, names, put
 use crate::process::{Process, TestNode, free_port, wait_until};
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
-use orbweave_golden::require_program;
 use orbweave_model::uses::{ContainerUse, Uses};
+use orbweave_requires::requires;
 use orbweave_wasm::Container;
 use std::sync::Arc;
 
@@ -53,11 +53,9 @@ async fn put_raw(server: &Process, path: &str) -> bool {
     client.request(request).await.is_ok_and(|response| response.status().is_success())
 }
 
+#[requires("weed")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_server_is_reached_by_path_or_by_host_and_below_a_prefix() {
-    if !require_program("weed") {
-        return;
-    }
     let (server, node) = (seaweedfs().await, TestNode::new());
     wait_until("a bucket", async || put_raw(&server, "/photos").await).await;
     let at = |host: &str, path: &str| {
@@ -85,9 +83,10 @@ async fn a_real_server_is_reached_by_path_or_by_host_and_below_a_prefix() {
 
 /// Uses the test S3 server, because SeaweedFS normalises unusual keys and does not issue session tokens
 /// itself.
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_token_is_sent_and_odd_keys_do_not_break_a_list() {
-    let Some(s3) = S3::start() else { return };
+    let s3 = S3::start();
     let (node, origin) = (TestNode::new(), format!("http://s3.test:{}", s3.port));
     let shared = open(&node, &format!("{origin}/shared"), node.login(&origin, &s3.session));
     assert_eq!(names(&shared).await, [" spaced ", "folder/file", "plus+percent%41"]);

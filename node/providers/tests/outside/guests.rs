@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt, Empty};
 use orbweave_model::uses::{StoreUse, Uses};
+use orbweave_requires::requires;
 use orbweave_trust::Component;
 use orbweave_wasm::{HostBindings, LogLine, LogStream, Program, Providers, Service};
 use std::sync::{Arc, Mutex};
@@ -156,6 +157,7 @@ async fn exercise_store(service: &Service, store: &str) {
     }
 }
 
+#[requires("redis-server", "nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn both_drafts_of_key_value_stores_work_in_memory_and_on_a_server() {
     let (bench, component) = (bench(), verified("stores", built_guest("try-stores")));
@@ -173,11 +175,10 @@ async fn both_drafts_of_key_value_stores_work_in_memory_and_on_a_server() {
     let (other_workload, _) = start(&bench, &component, node.grant("stranger", &uses)).await;
     assert_eq!(run(&other_workload, &["1", "", "get", "a"]).await, "none");
 
-    if let Some(nats) = Nats::start() {
-        let (service, _) = start(&bench, &component, nats.grant(&[LOOPBACK], "sessions")).await;
-        exercise_store(&service, "sessions").await;
-    }
-    let Some(redis) = Redis::start() else { return };
+    let nats = Nats::start();
+    let (service, _) = start(&bench, &component, nats.grant(&[LOOPBACK], "sessions")).await;
+    exercise_store(&service, "sessions").await;
+    let redis = Redis::start();
     let providers = redis.grant(&[LOOPBACK]);
     while sessions(&providers).get(vec!["a".into()], SECOND).await.is_err() {
         tokio::time::sleep(SECOND / 20).await;
@@ -210,6 +211,7 @@ async fn exercise_container(service: &Service) {
     assert_eq!(run(&["list"]).await, "");
 }
 
+#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_stream_between_guests_and_their_containers() {
     let (bench, component) = (bench(), verified("blobs", built_guest("try-blobs")));
@@ -222,7 +224,7 @@ async fn objects_stream_between_guests_and_their_containers() {
         lines.lock().unwrap()
     );
     assert!(run(&service, &["other", "list"]).await.contains("add it to `uses.blobstore`"));
-    let Some(s3) = S3::start() else { return };
+    let s3 = S3::start();
     let (service, _) = start(&bench, &component, s3.grant(&[LOOPBACK], "shop")).await;
     exercise_container(&service).await;
 }

@@ -1,10 +1,9 @@
-//! Tests against NATS with JetStream, as packaged by Debian. Without `nats-server`, they print a message and
-//! are skipped.
+//! Tests against NATS with JetStream, as packaged by Debian. Without `nats-server`, they are ignored.
 
 use crate::names::{LOOPBACK, node_with};
 use crate::redis::sessions;
-use orbweave_golden::require_program;
 use orbweave_model::uses::{StoreUse, Uses};
+use orbweave_requires::requires;
 use orbweave_wasm::{Providers, Store};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -31,7 +30,7 @@ impl Drop for Nats {
 }
 
 impl Nats {
-    pub fn start() -> Option<Self> {
+    pub fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let login = dir.path().join("nats-login");
@@ -40,10 +39,10 @@ impl Nats {
         let mut server = Command::new("nats-server");
         server.args(["-js", "-a", "127.0.0.1", "-p", &port.to_string(), "--user", "me", "--pass", PASSWORD]);
         server.arg("-sd").arg(dir.path().join("data")).stderr(Stdio::null());
-        let process = require_program("nats-server").then(|| server.spawn().unwrap())?;
+        let process = server.spawn().unwrap();
         let nats = Self { process, port, dir };
         nats.create_bucket();
-        Some(nats)
+        nats
     }
 
     /// Creates the bucket, as `nats kv add sessions` would.
@@ -81,9 +80,10 @@ impl Nats {
     }
 }
 
+#[requires("nats-server")]
 #[tokio::test]
 async fn nats_store_supports_get_set_increment_swap_and_list() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let store = sessions(&nats.grant(&[LOOPBACK], "sessions"));
     let bytes = |text: &str| Some(text.as_bytes().to_vec());
     store.set(vec![("a".into(), bytes("1")), ("b/c.d".into(), Some(vec![0, 255]))], TIMEOUT).await.unwrap();
@@ -120,9 +120,10 @@ async fn nats_store_supports_get_set_increment_swap_and_list() {
     }
 }
 
+#[requires("nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_increments_from_two_nodes_are_not_lost() {
-    let Some(nats) = Nats::start() else { return };
+    let nats = Nats::start();
     let count = async |store: Arc<dyn Store>| {
         for _ in 0..50 {
             store.add("visits".into(), 1, TIMEOUT).await.unwrap();
@@ -133,9 +134,10 @@ async fn concurrent_increments_from_two_nodes_are_not_lost() {
     assert_eq!(one.add("visits".into(), 0, TIMEOUT).await, Ok(150));
 }
 
+#[requires("nats-server")]
 #[tokio::test]
 async fn unavailable_or_rejecting_nats_server_causes_a_timely_error() {
-    let Some(mut nats) = Nats::start() else { return };
+    let mut nats = Nats::start();
     let get = async |store: &Arc<dyn Store>, within| store.get(vec!["a".into()], within).await;
     let store = sessions(&nats.grant(&[LOOPBACK], "sessions"));
     get(&store, TIMEOUT).await.unwrap();
@@ -156,7 +158,7 @@ async fn unavailable_or_rejecting_nats_server_causes_a_timely_error() {
         "{error}"
     );
     drop(silent);
-    let again = Nats::start().unwrap();
+    let again = Nats::start();
     let wrong = format!("nats://me:another@nats.test:{}\nfor: shop\n", again.port);
     std::fs::write(again.dir.path().join("nats-login"), wrong).unwrap();
     let wrong = get(&sessions(&again.grant(&[LOOPBACK], "sessions")), TIMEOUT).await.unwrap_err();

@@ -8,7 +8,7 @@ use async_nats::ConnectOptions;
 use data_encoding::BASE64URL_NOPAD;
 use futures::StreamExt;
 use nkeys::KeyPair;
-use orbweave_golden::require_program;
+use orbweave_requires::requires;
 use orbweave_wasm::Store;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -106,11 +106,9 @@ async fn assert_write_counts(server: &Process, writes: &[crate::process::Write])
     }
 }
 
+#[requires("nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_loses_and_repeats_no_write() {
-    if !require_program("nats-server") {
-        return;
-    }
     let (mut server, node) = (start_nats("").await, TestNode::new());
     create_bucket(&server, 1, ConnectOptions::new).await;
     let store = node.store(&url(std::slice::from_ref(&server)), None);
@@ -124,11 +122,9 @@ async fn a_restart_loses_and_repeats_no_write() {
     assert_write_counts(&server, &writes).await;
 }
 
+#[requires("nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_continue_at_an_announced_server_when_the_leader_dies() {
-    if !require_program("nats-server") {
-        return;
-    }
     let (mut servers, node) = (start_cluster("").await, TestNode::new());
     let info = request_until_success(&servers[0], ConnectOptions::new, STREAM_INFO_SUBJECT, json!({})).await;
     let leader = servers.iter().position(|server| info["cluster"]["leader"] == format!("s{}", server.port));
@@ -149,11 +145,9 @@ async fn writes_continue_at_an_announced_server_when_the_leader_dies() {
     }
 }
 
+#[requires("nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_announced_server_must_pass_the_policy() {
-    if !require_program("nats-server") {
-        return;
-    }
     let forbidden = tokio::net::TcpListener::bind("127.0.0.2:0").await.unwrap();
     let (mut servers, node) =
         (start_cluster(&forbidden.local_addr().unwrap().to_string()).await, TestNode::new());
@@ -170,11 +164,9 @@ async fn an_announced_server_must_pass_the_policy() {
     .await;
 }
 
+#[requires("nats-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_has_each_key_once_while_they_are_overwritten() {
-    if !require_program("nats-server") {
-        return;
-    }
     let (server, node) = (start_nats("").await, TestNode::new());
     create_bucket(&server, 1, ConnectOptions::new).await;
     let store = node.store(&url(std::slice::from_ref(&server)), None);
@@ -198,11 +190,9 @@ async fn a_list_has_each_key_once_while_they_are_overwritten() {
     tokio::select! { () = overwrite => {}, () = list => {} }
 }
 
+#[requires("nats-server")]
 #[tokio::test]
 async fn a_denied_write_fails_alone_and_a_user_logs_in_by_nkey() {
-    if !require_program("nats-server") {
-        return;
-    }
     let user = KeyPair::new_user();
     let permissions = "{ publish: { deny: \"$KV.b.private\" } }";
     let config =
@@ -226,11 +216,9 @@ fn jwt(issuer: &KeyPair, subject: &KeyPair, mut claims: Value) -> String {
     format!("{signed}.{}", BASE64URL_NOPAD.encode(&issuer.sign(signed.as_bytes()).unwrap()))
 }
 
+#[requires("nats-server")]
 #[tokio::test]
 async fn a_user_logs_in_by_a_creds_file_over_tls() {
-    if !require_program("nats-server") {
-        return;
-    }
     let (operator, system, account, user) =
         (KeyPair::new_operator(), KeyPair::new_account(), KeyPair::new_account(), KeyPair::new_user());
     let limits =
@@ -266,11 +254,9 @@ async fn a_user_logs_in_by_a_creds_file_over_tls() {
 }
 
 /// Debian's server is too old to send error 10164, so a subscriber simulates the stream.
+#[requires("nats-server")]
 #[tokio::test]
 async fn a_swap_that_lost_a_race_is_retried() {
-    if !require_program("nats-server") {
-        return;
-    }
     let port = free_port();
     let server = Process::start(&format!("nats-server -a 127.0.0.1 -p {port}"), "", port).await;
     let client = async_nats::connect(format!("127.0.0.1:{port}")).await.unwrap();

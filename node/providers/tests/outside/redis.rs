@@ -1,8 +1,8 @@
-//! Tests against Redis, as packaged by Debian. Without `redis-server`, they print a message and are skipped.
+//! Tests against Redis, as packaged by Debian. Without `redis-server`, they are ignored.
 
 use crate::names::{LOOPBACK, node_with};
-use orbweave_golden::require_program;
 use orbweave_model::uses::{StoreUse, Uses};
+use orbweave_requires::requires;
 use orbweave_wasm::{Providers, Store};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -33,7 +33,7 @@ fn write_login(secrets: &Path, text: &str) {
 }
 
 impl Redis {
-    pub fn start() -> Option<Self> {
+    pub fn start() -> Self {
         let secrets = tempfile::tempdir().unwrap();
         let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         write_login(secrets.path(), &format!("redis://:{PASSWORD}@cache.test:{port}\nfor: shop\n"));
@@ -42,7 +42,7 @@ impl Redis {
             ["--bind", "127.0.0.1", "--port", &port_text, "--save", "", "--requirepass", PASSWORD];
         let mut server = Command::new("redis-server");
         server.args(arguments).current_dir(secrets.path()).stdout(Stdio::null());
-        require_program("redis-server").then(|| Self { process: server.spawn().unwrap(), port, secrets })
+        Self { process: server.spawn().unwrap(), port, secrets }
     }
 
     /// Returns the manifest's `uses` section for a store on this server.
@@ -77,9 +77,10 @@ async fn wait_for_store(providers: &Providers) -> Arc<dyn Store> {
     store
 }
 
+#[requires("redis-server")]
 #[tokio::test]
 async fn redis_store_supports_get_set_increment_swap_and_list() {
-    let Some(redis) = Redis::start() else { return };
+    let redis = Redis::start();
     let store = wait_for_store(&redis.grant(&[LOOPBACK])).await;
     let bytes = |text: &str| Some(text.as_bytes().to_vec());
     store.set(vec![("a".into(), bytes("1")), ("b".into(), Some(vec![0, 255]))], TIMEOUT).await.unwrap();
@@ -105,9 +106,10 @@ async fn redis_store_supports_get_set_increment_swap_and_list() {
     assert_eq!(keys.len(), 3_003);
 }
 
+#[requires("redis-server")]
 #[tokio::test]
 async fn unavailable_or_rejecting_redis_server_causes_a_timely_error() {
-    let Some(mut redis) = Redis::start() else { return };
+    let mut redis = Redis::start();
     let providers = redis.grant(&[LOOPBACK]);
     let store = wait_for_store(&providers).await;
     redis.process.kill().unwrap();
@@ -127,7 +129,7 @@ async fn unavailable_or_rejecting_redis_server_causes_a_timely_error() {
         "{error}"
     );
     drop(silent);
-    let again = Redis::start().unwrap();
+    let again = Redis::start();
     wait_for_store(&again.grant(&[LOOPBACK])).await;
     let private = sessions(&again.grant(&[])).get(vec!["a".into()], TIMEOUT).await.unwrap_err();
     assert!(private.contains("--allow-network"), "{private}");

@@ -5,7 +5,7 @@ use crate::process::{
 };
 use crate::server::certificate;
 use futures::FutureExt;
-use orbweave_golden::require_program;
+use orbweave_requires::requires;
 use orbweave_wasm::Store;
 use redis::FromRedisValue;
 use std::sync::Arc;
@@ -69,11 +69,9 @@ async fn assert_survives_fault(
     assert!(lost <= lost_max);
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_connection_fails_no_request_and_restart_loses_no_write() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (mut server, node) = (start_redis("appendonly yes\nappendfsync always").await, TestNode::new());
     let store = node.store(&format!("redis://127.0.0.1:{}", server.port), None);
     for sum in 1..=3 {
@@ -95,11 +93,9 @@ async fn closed_connection_fails_no_request_and_restart_loses_no_write() {
     assert_eq!(node.providers.outages(), []);
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_follow_a_failover_that_leaves_the_connection_open() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (servers, node) = (primary_and_replica().await, TestNode::new());
     let store = node.store(&format!("redis://{}", hosts(&servers)), None);
     assert_survives_fault("failover", &store, 0, async {
@@ -112,11 +108,9 @@ async fn writes_follow_a_failover_that_leaves_the_connection_open() {
     assert!(replica.add("a".into(), 1, OPERATION_TIMEOUT).await.unwrap_err().contains("is a replica"));
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_refuses_only_writes_fails_until_a_write_succeeds() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (server, node) = (start_redis("maxmemory 1").await, TestNode::new());
     let store = node.store(&format!("redis://127.0.0.1:{}", server.port), None);
     assert!(store.add("a".into(), 1, OPERATION_TIMEOUT).await.unwrap_err().contains("OOM"));
@@ -133,11 +127,9 @@ async fn a_server_that_refuses_only_writes_fails_until_a_write_succeeds() {
     assert_eq!(node.providers.outages(), []);
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_returns_from_a_replica_to_the_primary() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (mut primary, node) = (start_redis("").await, TestNode::new());
     let stale = start_redis(&format!("replicaof 127.0.0.1 {}", free_port())).await;
     let store = node.store(&format!("redis://127.0.0.1:{},127.0.0.1:{}", primary.port, stale.port), None);
@@ -158,11 +150,9 @@ async fn start_sentinel(primary: &str, port: u16) -> Process {
     Process::start("redis-server config --sentinel", &config, own).await
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
-    if !require_program("redis-server") {
-        return;
-    }
     let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
     let sentinel = start_sentinel("127.0.0.1", primary.port).await;
     wait_for_reply_containing(&sentinel, "INFO sentinel", "slaves=1").await;
@@ -182,11 +172,9 @@ async fn sentinels_lead_to_the_new_primary_when_the_old_one_hangs() {
     assert!(direct.contains("use redis+sentinel://"), "{direct}");
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promoted_replica_is_found_while_connecting_to_a_primary_that_hangs() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (servers, node) = (primary_and_replica().await, TestNode::new());
     let (store, [primary, replica]) = (node.store(&format!("redis://{}", hosts(&servers)), None), &servers);
     primary.freeze();
@@ -198,11 +186,9 @@ async fn a_promoted_replica_is_found_while_connecting_to_a_primary_that_hangs() 
     assert_eq!(read, Ok(vec![None]));
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_leave_a_primary_as_soon_as_sentinels_replace_it() {
-    if !require_program("redis-server") {
-        return;
-    }
     let ([primary, replica], node) = (primary_and_replica().await, TestNode::new());
     let sentinel = start_sentinel("127.0.0.1", primary.port).await;
     let store = node.store(&format!("redis+sentinel://127.0.0.1:{}/main", sentinel.port), None);
@@ -249,11 +235,9 @@ async fn id(server: &Process) -> String {
     run(server, "CLUSTER MYID").await.unwrap()
 }
 
+#[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed_node_dies() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (mut servers, node) = (start_cluster(["127.0.0.1"; 3]).await, TestNode::new());
     let store = node.store(&format!("redis://{}", hosts(&servers[..1])), None);
     let mut keys: Vec<String> = (0..4_000).map(|n| format!("k{n}")).collect();
@@ -295,11 +279,9 @@ async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed
     .await;
 }
 
+#[requires("redis-server")]
 #[tokio::test]
 async fn announced_addresses_must_pass_the_policy() {
-    if !require_program("redis-server") {
-        return;
-    }
     let node = TestNode::new();
     let (cluster, hidden) = (
         start_cluster(["127.0.0.1", "127.0.0.1", "127.0.0.2"]).await,
@@ -315,11 +297,9 @@ async fn announced_addresses_must_pass_the_policy() {
     }
 }
 
+#[requires("redis-server")]
 #[tokio::test]
 async fn a_user_without_scripts_swaps_and_logs_in_with_an_encoded_password_over_tls() {
-    if !require_program("redis-server") {
-        return;
-    }
     let (tls, file) = (free_port(), |name| certificate(name).display().to_string());
     let config = format!(
         "user app on >p@ss/w%41 ~* +@all -@scripting -@admin\ntls-port {tls}\ntls-auth-clients no\n\

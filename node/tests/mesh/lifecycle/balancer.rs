@@ -5,6 +5,7 @@ use crate::support::{
     CHANGE_TIMEOUT, HaProxy, Mesh, ORBWEAVE, READY_PATH, acquire_all_permits, http_request, manifest,
     released_program, wait_for,
 };
+use orbweave_requires::requires;
 use rustix::process::Signal;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -71,12 +72,13 @@ async fn wait_until_settled(mesh: &Mesh) {
     mesh.wait_for_replicas("hello", REPLICAS, &mesh.ids().await, CHANGE_TIMEOUT).await;
 }
 
+#[requires("haproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_behind_haproxy_fails_no_request() {
     let _permit = acquire_all_permits().await;
     let flags: &[&str] = &["--shutdown-delay=5s"];
     let mut mesh = Mesh::start(&[("a", flags), ("b", flags), ("c", flags)]).await;
-    let Some(balancer) = HaProxy::start(&mesh.nodes, Some(READY_PATH)) else { return };
+    let balancer = HaProxy::start(&mesh.nodes, Some(READY_PATH));
     let clients = deploy_and_start_clients(&mesh, &balancer).await;
     for index in 0..mesh.nodes.len() {
         wait_until_settled(&mesh).await;
@@ -93,17 +95,27 @@ async fn a_rolling_restart_behind_haproxy_fails_no_request() {
     clients.assert_no_request_failed().await;
 }
 
-/// `ORBWEAVE_RELEASED` must be the path of the 414e7c5 binary, which has no readiness endpoint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
-async fn a_rolling_upgrade_from_414e7c5_behind_haproxy_fails_no_request() {
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn a_rolling_upgrade_from_the_released_414e7c5_behind_haproxy_fails_no_request() {
+    check_rolling_upgrade("414e7c5").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn a_rolling_upgrade_from_the_released_fb974a9_behind_haproxy_fails_no_request() {
+    check_rolling_upgrade("fb974a9").await;
+}
+
+/// Drains each node in HAProxy, because 414e7c5 has no readiness endpoint.
+async fn check_rolling_upgrade(release: &str) {
     let _permit = acquire_all_permits().await;
     let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[])]);
     for node in &mut mesh.nodes {
-        node.program = released_program();
+        node.program = released_program(release);
     }
     mesh.init_and_join().await;
-    let Some(balancer) = HaProxy::start(&mesh.nodes, None) else { return };
+    let balancer = HaProxy::start(&mesh.nodes, None);
     let clients = deploy_and_start_clients(&mesh, &balancer).await;
     // The old processes keep running, but all commands use the new program.
     for node in &mut mesh.nodes {

@@ -22,20 +22,13 @@ pub enum Nat {
 }
 
 impl Internet {
-    /// Creates the core namespace. Prints a notice and returns `None` if the test is not running as root.
-    pub fn new(test: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            orbweave_golden::skip("root, to create network namespaces");
-            return None;
-        }
-        if !["ip", "nft", "curl", "tinyproxy"].into_iter().all(orbweave_golden::require_program) {
-            return None;
-        }
+    /// Creates the core namespace.
+    pub fn new(test: &str) -> Self {
         let mut internet =
             Self { prefix: format!("ow-{test}-{}", std::process::id()), namespaces: Vec::new() };
         internet.add_namespace(CORE);
         internet.sh(CORE, "ip route add blackhole default; ip -6 route add blackhole default");
-        Some(internet)
+        internet
     }
 
     pub fn namespace(&self, host: &str) -> String {

@@ -28,26 +28,21 @@ pub struct Browser {
     _profile: TempDir,
 }
 
-/// Returns the path of Chromium. If it is not installed, panics in CI and otherwise returns `None`.
-fn find_chromium() -> Option<PathBuf> {
+/// Returns the path of Chromium.
+fn find_chromium() -> PathBuf {
     let named = std::env::var_os(CHROMIUM_ENV_VAR).map(PathBuf::from);
     let found = named.or_else(|| {
         let path = std::env::var_os("PATH")?;
         let programs = ["chromium", "chromium-browser", "google-chrome"];
         std::env::split_paths(&path).flat_map(|dir| programs.map(|name| dir.join(name))).find(|p| p.exists())
     });
-    if found.is_none() {
-        orbweave_golden::skip(&format!(
-            "the Debian package chromium, or the path of a Chromium in {CHROMIUM_ENV_VAR}"
-        ));
-    }
-    found
+    found.unwrap_or_else(|| panic!("install chromium, or set {CHROMIUM_ENV_VAR} to its path"))
 }
 
 impl Browser {
-    /// Starts a browser. Returns `None` if none is installed.
-    pub async fn start() -> Option<Self> {
-        let program = find_chromium()?;
+    /// Starts a browser.
+    pub async fn start() -> Self {
+        let program = find_chromium();
         let profile = tempfile::tempdir().unwrap();
         // The pipe uses file descriptors 3 and 4. A shell can set them up without unsafe code.
         let mut command = Command::new("sh");
@@ -77,7 +72,7 @@ impl Browser {
         for domain in ["Page", "Runtime", "Log"] {
             browser.call(&format!("{domain}.enable"), json!({})).await;
         }
-        Some(browser)
+        browser
     }
 
     /// Calls a DevTools protocol method and returns its result.

@@ -3,15 +3,11 @@
 use super::Node;
 use std::path::{Path, PathBuf};
 
-/// Returns the path of libfaketime. Prints a skip notice and returns `None` if it is not installed.
-pub fn faketime() -> Option<PathBuf> {
+/// Returns the path of libfaketime.
+pub fn faketime() -> PathBuf {
     let found = ["x86_64", "aarch64"]
         .map(|arch| PathBuf::from(format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1")));
-    let found = found.into_iter().find(|path| path.exists());
-    if found.is_none() {
-        orbweave_golden::skip("the Debian package libfaketime");
-    }
-    found
+    found.into_iter().find(|path| path.exists()).expect("install libfaketime")
 }
 
 /// Starts a node with a fake clock. `time` is an offset in seconds, or `@` followed by a UTC time.

@@ -18,12 +18,8 @@ pub struct HaProxy {
 }
 
 impl HaProxy {
-    /// Starts HAProxy. Its health check requests `check_path`, or only connects if that is `None`. Returns
-    /// `None` if HAProxy is not installed.
-    pub fn start(nodes: &[Node], check_path: Option<&str>) -> Option<Self> {
-        if !orbweave_golden::require_program("haproxy") {
-            return None;
-        }
+    /// Starts HAProxy. Its health check requests `check_path`, or only connects if that is `None`.
+    pub fn start(nodes: &[Node], check_path: Option<&str>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports::allocate_four()));
         let mut config = format!(
@@ -45,7 +41,7 @@ impl HaProxy {
         std::fs::write(&file, config).unwrap();
         let mut command = Command::new("haproxy");
         command.args(["-db", "-q", "-f"]).arg(file).stdin(Stdio::null());
-        Some(Self { address, process: command.spawn().unwrap(), dir })
+        Self { address, process: command.spawn().unwrap(), dir }
     }
 
     /// Sets the administrative state of a server: `drain` or `ready`.

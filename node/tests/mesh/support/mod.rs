@@ -10,6 +10,7 @@ mod keys;
 mod load;
 mod node;
 pub mod passes;
+mod permits;
 mod ports;
 mod routes;
 mod servers;
@@ -26,6 +27,7 @@ pub use haproxy::{HaProxy, READY_PATH};
 pub use keys::Keys;
 pub use load::Load;
 pub use node::{CommandOutput, Mesh, Node, ORBWEAVE, corrupt_file};
+pub use permits::{acquire_all_permits, acquire_permit};
 pub use routes::ROUTES;
 pub use servers::{PASSWORD, Server};
 pub use user::User;
@@ -37,25 +39,10 @@ pub use writes::{Service, Writes};
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 /// Interval between two checks of an awaited condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of meshes that run concurrently. With more, the results would depend on the machine's load.
-const CONCURRENT_MESHES_MAX: usize = 2;
-
-static MESH_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_MESHES_MAX);
-
-/// Waits for a permit to run a mesh alongside the other tests of this binary.
-pub async fn acquire_permit() -> SemaphorePermit<'static> {
-    MESH_PERMITS.acquire().await.unwrap()
-}
-
-/// Acquires all permits, so that no other test of this binary runs a mesh concurrently.
-pub async fn acquire_all_permits() -> SemaphorePermit<'static> {
-    MESH_PERMITS.acquire_many(CONCURRENT_MESHES_MAX as u32).await.unwrap()
-}
 
 /// Polls `check` until it returns `Some`, and returns the value. Panics with `description` after `timeout`.
 pub async fn wait_for<T>(
@@ -83,9 +70,10 @@ pub fn is_nightly() -> bool {
     std::env::var_os("ORBWEAVE_NIGHT").is_some()
 }
 
-/// Returns the path of an earlier release's program, from `ORBWEAVE_RELEASED`.
-pub fn released_program() -> PathBuf {
-    std::env::var_os("ORBWEAVE_RELEASED").expect("set ORBWEAVE_RELEASED to the program of a release").into()
+/// Returns the path of the program that was released from `commit`.
+pub fn released_program(commit: &str) -> PathBuf {
+    let releases = std::env::var_os("ORBWEAVE_RELEASES").expect("run this test with `.ci/night mixed-mesh`");
+    PathBuf::from(releases).join(commit).join("orbweave")
 }
 
 /// Returns a duration of `n` seconds.

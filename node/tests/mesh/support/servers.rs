@@ -1,5 +1,4 @@
-//! Runs Redis, NATS and other servers on loopback. If a server is not installed, its tests are skipped with a notice, or
-//! fail in CI.
+//! Runs Redis, NATS and other servers on loopback.
 
 use super::{ports, secs, wait_for};
 use std::path::Path;
@@ -19,13 +18,13 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn redis() -> Option<Self> {
+    pub fn redis() -> Self {
         Self::start("redis-server", &["--bind", "127.0.0.1", "--save", "", "--requirepass", PASSWORD])
     }
 
     /// Starts NATS with the key-value bucket `data`.
-    pub async fn nats() -> Option<Self> {
-        let server = Self::start("nats-server", &["-js", "-a", "127.0.0.1", "-sd", "."])?;
+    pub async fn nats() -> Self {
+        let server = Self::start("nats-server", &["-js", "-a", "127.0.0.1", "-sd", "."]);
         let connect = async || TcpStream::connect(("127.0.0.1", server.port)).await.ok();
         let mut stream = wait_for("NATS listens", secs(60), connect).await;
         let config =
@@ -34,7 +33,7 @@ impl Server {
         stream.write_all(format!("CONNECT {{}}\r\nSUB made 1\r\n{create}").as_bytes()).await.unwrap();
         let mut lines = BufReader::new(stream).lines();
         while !lines.next_line().await.unwrap().unwrap().starts_with("MSG") {}
-        Some(server)
+        server
     }
 
     pub fn kill(&mut self) {
@@ -48,7 +47,7 @@ impl Server {
     }
 
     /// Starts Prometheus with a configuration file.
-    pub fn prometheus(config: &Path) -> Option<Self> {
+    pub fn prometheus(config: &Path) -> Self {
         let flag = format!("--config.file={}", config.display());
         Self::start_on_port("prometheus", &[&flag], |port| {
             ["--web.listen-address".into(), format!("127.0.0.1:{port}")]
@@ -56,17 +55,17 @@ impl Server {
     }
 
     /// Starts a program that takes `--port`.
-    pub fn start(program: &str, flags: &[&str]) -> Option<Self> {
+    pub fn start(program: &str, flags: &[&str]) -> Self {
         Self::start_on_port(program, flags, |port| ["--port".into(), port.to_string()])
     }
 
-    fn start_on_port(program: &str, flags: &[&str], port_flags: fn(u16) -> [String; 2]) -> Option<Self> {
+    fn start_on_port(program: &str, flags: &[&str], port_flags: fn(u16) -> [String; 2]) -> Self {
         let (port, dir) = (ports::allocate_four(), tempfile::tempdir().unwrap());
         let mut command = Command::new(program);
         command.args(flags).args(port_flags(port)).current_dir(dir.path());
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        let process = orbweave_golden::require_program(program).then(|| command.spawn().unwrap())?;
-        Some(Self { port, command, process, _dir: dir })
+        let process = command.spawn().expect(program);
+        Self { port, command, process, _dir: dir }
     }
 }
 

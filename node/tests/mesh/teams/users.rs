@@ -2,6 +2,7 @@
 
 use super::{assert_has, expect_output, expect_response, two_namespaces, user};
 use crate::support::{Browser, Mesh, User, acquire_permit, manifest, released_program, secs, wait_for};
+use orbweave_requires::requires;
 use serde_json::Value;
 
 fn hello(name: &str) -> String {
@@ -96,10 +97,11 @@ async fn a_context_reaches_other_zones_and_outlives_the_inviting_node() {
     expect_output(&mesh.nodes[0], "get red--api", "2/2").await;
 }
 
+#[requires("chromium")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remote_dashboard_shows_only_the_users_namespace() {
-    let Some(mut page) = Browser::start().await else { return };
     let _permit = acquire_permit().await;
+    let mut page = Browser::start().await;
     let mesh = two_namespaces().await;
     user(&mesh, "blue", "deployer").await.deploy(&hello("api")).await.ok();
     let red = user(&mesh, "red", "deployer").await;
@@ -127,11 +129,11 @@ async fn a_remote_dashboard_shows_only_the_users_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of a release in ORBWEAVE_RELEASED; .ci/night builds it"]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
 async fn a_released_node_gives_a_scoped_key_nothing_and_passes_on_no_forged_caller() {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("new", &["--label=at=1"]), ("old", &[])]);
-    mesh.nodes[1].program = released_program();
+    mesh.nodes[1].program = released_program("414e7c5");
     mesh.init_and_join().await;
     let (new, old) = (&mesh.nodes[0], &mesh.nodes[1]);
     assert_has(&new.run_line("namespace set red").await.stderr, "upgrade old");

@@ -13,17 +13,14 @@ use thread_cache::CachedMimalloc;
 /// Whether this process is a child process that compiles a WebAssembly component within a memory limit.
 /// Computed once, on the first allocation.
 static HAS_MEMORY_LIMIT: LazyLock<bool> = LazyLock::new(|| {
-    [orbweave_wasm::COMPILE_ARGUMENT, orbweave_host::POLICY_ARGUMENT]
+    [orbweave_wasm::COMPILE_ARGUMENT, crate::POLICY_ARGUMENT]
         .into_iter()
         .any(orbweave_platform::will_limit_memory)
 });
 
 /// Selects the allocator of this process. Its functions must not be inlined: a caller on a guest's stack can move
 /// to another thread, and would keep the address of the previous thread's cache.
-struct MimallocOrSystemAllocator;
-
-#[global_allocator]
-static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
+pub struct MimallocOrSystemAllocator;
 
 #[allow(unsafe_code)]
 // SAFETY: every call is forwarded unchanged to one allocator, which stays the same for the lifetime of the

@@ -1,0 +1,52 @@
+//! Limits how many tests run a mesh concurrently, and records how long each takes.
+//!
+//! The package's `build.rs` raises the number of test threads, so that these permits are the only limit.
+
+use std::fs::File;
+use std::io::Write;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Most meshes wait for timers most of the time, so several share a processor.
+const MESHES_PER_PROCESSOR: usize = 3;
+const MESHES_MAX: usize = 16;
+
+static MESH_COUNT: LazyLock<usize> = LazyLock::new(|| {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    (processors * MESHES_PER_PROCESSOR).min(MESHES_MAX)
+});
+static PERMITS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(*MESH_COUNT));
+/// One line per test of the latest run: seconds, permits and name.
+static TIMES: LazyLock<File> =
+    LazyLock::new(|| File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/mesh-times.txt")).unwrap());
+
+/// Permission to run a mesh.
+pub struct Permit {
+    held: SemaphorePermit<'static>,
+    acquired_at: Instant,
+}
+
+/// Waits for a permit to run a mesh alongside the other tests of this binary.
+pub async fn acquire_permit() -> Permit {
+    Permit { held: PERMITS.acquire().await.unwrap(), acquired_at: Instant::now() }
+}
+
+/// Acquires all permits, so that no other test of this binary runs a mesh concurrently.
+pub async fn acquire_all_permits() -> Permit {
+    // Queueing would leave permits unused until the slowest running test ends. By polling, these tests run last.
+    loop {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        if let Ok(held) = PERMITS.try_acquire_many(*MESH_COUNT as u32) {
+            return Permit { held, acquired_at: Instant::now() };
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let (seconds, test) = (self.acquired_at.elapsed().as_secs_f64(), std::thread::current());
+        let line = format!("{seconds:6.1} {:2} {}\n", self.held.num_permits(), test.name().unwrap_or("?"));
+        let _ = (&*TIMES).write_all(line.as_bytes());
+    }
+}
