@@ -43,12 +43,19 @@ pub fn dead_links(pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> boo
     findings
 }
 
-/// Checks that both the README and the CI script contain `command`.
-pub fn missing_command(command: &str, readme: &str, ci: &str) -> Vec<Finding> {
-    [("README.md", readme), (".ci/run", ci)]
+/// Checks that the README shows `command`, and that an unconditional step of the CI script ends with it,
+/// followed by exactly `ci_flags`.
+pub fn missing_command(command: &str, ci_flags: &str, readme: &str, ci: &str) -> Vec<Finding> {
+    fn code(line: &str) -> &str {
+        line.split('#').next().unwrap_or_default().trim_end()
+    }
+    let ending = format!(" {command} {ci_flags}");
+    let is_shown = readme.lines().any(|line| code(line) == command);
+    let is_run = ci.lines().any(|line| line.starts_with("run ") && code(line).ends_with(ending.trim_end()));
+    [("README.md", is_shown), (".ci/run", is_run)]
         .into_iter()
-        .filter(|(_, text)| !text.lines().any(|line| line.contains(command)))
-        .map(|(path, _)| Finding::new(path, format!("does not contain `{command}`")))
+        .filter(|(_, is_found)| !is_found)
+        .map(|(path, _)| Finding::new(path, format!("has no line that runs `{command}`")))
         .collect()
 }
 

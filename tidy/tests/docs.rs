@@ -29,8 +29,8 @@ fn every_link_within_the_repository_resolves() {
 #[test]
 fn ci_runs_the_readme_commands() {
     let (readme, ci) = (tree::read("README.md"), tree::read(".ci/run"));
-    assert_clean(&docs::missing_command(TEST, &readme, &ci));
-    assert_clean(&docs::missing_command(DEMO, &readme, &ci));
+    assert_clean(&docs::missing_command(TEST, "", &readme, &ci));
+    assert_clean(&docs::missing_command(DEMO, "--headless", &readme, &ci));
 }
 
 #[test]
@@ -59,7 +59,15 @@ fn a_dead_link_is_found() {
 
 #[test]
 fn command_missing_from_readme_or_ci_is_reported() {
-    assert_clean(&docs::missing_command(TEST, "run `cargo test --workspace`", TEST));
-    assert_eq!(docs::missing_command(TEST, TEST, "cargo test")[0].location, ".ci/run");
-    assert_eq!(docs::missing_command(TEST, "cargo test", TEST)[0].location, "README.md");
+    let step = format!("run tests {TEST}");
+    assert_clean(&docs::missing_command(TEST, "", &format!("{TEST}  # all tests"), &step));
+    assert_eq!(docs::missing_command(TEST, "", "cargo test", &step)[0].location, "README.md");
+    for ci in [
+        format!("tests=({TEST})"),
+        format!("# {step}"),
+        format!("{step} --no-run"),
+        format!("{step} || true"),
+    ] {
+        assert_eq!(docs::missing_command(TEST, "", TEST, &ci)[0].location, ".ci/run", "{ci}");
+    }
 }
