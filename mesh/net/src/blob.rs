@@ -212,6 +212,7 @@ impl BlobStore {
         hash: Hash,
         size_max: u64,
         providers: Vec<(NodeId, Option<Arc<Link>>)>,
+        is_unresponsive: impl Fn(NodeId) -> bool,
     ) -> Result<(), FetchError> {
         let lock = self.blob_lock(hash);
         let _guard = lock.lock().await;
@@ -225,12 +226,18 @@ impl BlobStore {
                 tried.push((node, "no link".to_owned()));
                 continue;
             };
+            let is_queued = link.blob_fetch_permits.available_permits() == 0;
             // Acquire the per-peer permit first, so that waiting for a slow peer does not hold a global
             // permit.
             let (_peer_permit, _global_permit) = match link.blob_fetch_permits.acquire().await {
                 Ok(peer_permit) => (peer_permit, self.fetch_permits.acquire().await),
                 Err(e) => return Err(FetchError::Store(e.to_string())),
             };
+            // Otherwise each fetch in the queue would stall in turn.
+            if is_queued && is_unresponsive(node) {
+                tried.push((node, "the peer has stopped responding".to_owned()));
+                continue;
+            }
             let store = self.store.current_store();
             match self.fetch_from(&store, &link, hash, size_max).await {
                 Ok(()) => return Ok(self.sync_blob_to_disk(&store, hash).await?),

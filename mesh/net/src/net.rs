@@ -396,14 +396,14 @@ impl Net {
         providers: &[NodeId],
     ) -> Result<(), FetchError> {
         // The link to a dead peer stays open for minutes, and every fetch would first stall on it.
+        let is_unresponsive = |node: NodeId| {
+            let to = self.shared.socket.with_paths(|paths, now| paths.path_of(now, node));
+            to.is_some_and(|to| to.path == PathKind::NoDataPath)
+        };
         let mut providers = providers.to_vec();
-        self.shared.socket.with_paths(|paths, now| {
-            providers.sort_by_key(|node| {
-                paths.path_of(now, *node).is_some_and(|to| to.path == PathKind::NoDataPath)
-            });
-        });
+        providers.sort_by_cached_key(|node| is_unresponsive(*node));
         let links = providers.iter().map(|node| (*node, self.shared.links.get(node)));
-        self.shared.blobs.fetch(hash, size_max, links.collect()).await
+        self.shared.blobs.fetch(hash, size_max, links.collect(), is_unresponsive).await
     }
 
     /// Fetches at most `bytes_max` of the first missing bytes of a blob of `size` bytes, in whole blocks of

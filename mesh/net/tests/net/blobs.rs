@@ -65,7 +65,7 @@ async fn every_request_is_checked_by_the_gate_and_a_denied_fetch_tries_the_next_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_provider_that_stopped_responding_is_tried_last() {
+async fn a_provider_that_stopped_responding_is_tried_last_and_stalls_queued_fetches_once() {
     // `b` has a runtime of its own, and freezes when that is no longer driven.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let started = runtime.spawn(start(2));
@@ -86,6 +86,12 @@ async fn a_provider_that_stopped_responding_is_tried_last() {
     let fetch = a.net.fetch_blob(hash, SIZE as u64, &providers);
     let fetched = tokio::time::timeout(orbweave_net::limit::BLOB_STALL_MAX / 2, fetch).await;
     fetched.expect("no stall").expect("fetched");
+
+    let queued = (0..40).map(|n| a.net.fetch_blob(orbweave_model::Hash::of(&[n]), 1, &providers[..1]));
+    let ended =
+        tokio::time::timeout(orbweave_net::limit::BLOB_STALL_MAX * 2, futures::future::join_all(queued))
+            .await;
+    assert!(ended.expect("one stall").iter().all(Result::is_err));
 }
 
 #[tokio::test(flavor = "multi_thread")]
