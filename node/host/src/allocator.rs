@@ -22,6 +22,10 @@ static HAS_MEMORY_LIMIT: LazyLock<bool> = LazyLock::new(|| {
 /// to another thread, and would keep the address of the previous thread's cache.
 pub struct MimallocOrSystemAllocator;
 
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: MimallocOrSystemAllocator = MimallocOrSystemAllocator;
+
 #[allow(unsafe_code)]
 // SAFETY: every call is forwarded unchanged to one allocator, which stays the same for the lifetime of the
 // process.
