@@ -335,10 +335,10 @@ impl Membership {
             if peer.suspected_incarnation.is_none() || peer.generation != member_id.generation {
                 return; // The peer was seen since, or has a new generation.
             }
-            if peer.unresponsive_since.is_none()
-                || self.are_down_decisions_paused()
-                || self.is_seen_indirectly(member_id.node)
-            {
+            let is_responsive = peer.unresponsive_since.is_none();
+            // Members that left or were removed since the last check have raised the share of lost peers.
+            self.update_isolation_suspicion();
+            if is_responsive || self.are_down_decisions_paused() || self.is_seen_indirectly(member_id.node) {
                 // Wait until this node's own probes have failed too, and until it stops suspecting that it is
                 // isolated.
                 self.start_probe_round(member_id.node);

@@ -175,7 +175,7 @@ impl Membership {
     }
 
     /// Starts or stops suspecting that this node is isolated, depending on the share of peers that are lost.
-    fn update_isolation_suspicion(&mut self) {
+    pub(super) fn update_isolation_suspicion(&mut self) {
         let (now, evaluated_until, window) =
             (self.now, self.isolation.last_suspicion_timed_out_at, self.timing.doubt_window);
         let just_lost = |peer: &Peer| {

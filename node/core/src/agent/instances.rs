@@ -53,7 +53,10 @@ impl Agent {
                 self.stop_unwanted_replacement_instance(ctx, key, wanted.map(|wanted| wanted.revision_hash));
                 self.start_desired_revision(ctx, catalogue, key);
             }
-            SlotAction::KeepUntilReplaced => self.stop_unwanted_replacement_instance(ctx, key, None),
+            SlotAction::KeepUntilReplaced => {
+                self.stop_unwanted_replacement_instance(ctx, key, None);
+                self.slots.entry(key.clone()).and_modify(|slot| slot.retry_at = None);
+            }
             SlotAction::Suspend(why) => self.suspend_slot(ctx, key, why),
             SlotAction::Release(why) => self.drain_slot(ctx, key, why),
         }

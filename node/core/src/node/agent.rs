@@ -52,6 +52,10 @@ impl Node {
     pub(crate) fn on_offer(&mut self, from: NodeId, offer: Offer) {
         match self.replica_agent.evaluate_offer(&self.ctx, &self.agent_view(), from, &offer) {
             OfferDecision::Respond(verdict) => {
+                if verdict == Verdict::Fits && from != self.ctx.me && !self.is_on_scheduled_links() {
+                    // The placer has missed this node's claim, and would next offer the slot to another node.
+                    self.send_claim(from, &offer.workload);
+                }
                 self.respond_to_offer(from, offer.id, &offer.workload, verdict)
             }
             OfferDecision::WaitForDurableClaim => {}

@@ -413,6 +413,13 @@ impl Node {
         }
     }
 
+    pub(super) fn send_claim(&mut self, to: NodeId, name: &WorkloadName) {
+        let id = RecordId { kind: RecordKind::CLAIM, key: name.to_string(), author: self.ctx.me.into() };
+        if let Some(bytes) = self.records.store().get(&id).and_then(encode_datagram) {
+            self.ctx.emit(Output::Datagram { to, bytes });
+        }
+    }
+
     /// Sends this node's claim immediately to the directly connected members (its hosts). Used on scheduled
     /// links, where the claim would otherwise wait for the next record exchange. Other nodes keep offering
     /// the slot until the hosts have the claim.

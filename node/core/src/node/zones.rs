@@ -372,6 +372,16 @@ pub(super) fn gateways_to_workload(
         linked
     };
     let remote = if zones.is_gateway() { through(&|other| running.contains(other)) } else { Vec::new() };
+    if !remote.is_empty() {
+        return remote;
+    }
     // A gateway that reaches none of the remote gateways goes through another gateway of its own zone.
-    if remote.is_empty() { through(&|other| other == zone) } else { remote }
+    // A former gateway's summary survives a restart, and two such nodes would forward to each other.
+    let (mut current, others): (Vec<_>, Vec<_>) = through(&|other| other == zone)
+        .into_iter()
+        .partition(|(node, _)| zones.ranked_gateways().contains(node));
+    if current.is_empty() || zones.is_gateway() {
+        current.extend(others);
+    }
+    current
 }

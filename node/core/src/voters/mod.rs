@@ -305,6 +305,9 @@ impl VoterManager {
         let mut usage =
             if is_voter && group.own_status.is_active_voter { local.store_usage } else { Vec::new() };
         usage.truncate(STORE_USAGE_ENTRIES_MAX);
+        let earlier = group.voters.lenders().iter().take_while(|voter| **voter != ctx.me);
+        state.usage_rate_limit.rank =
+            earlier.filter(|voter| group.can_vote_in_election(**voter)).count() as u32;
         state.publish_roster(ctx, group.workload, roster, (copy, usage));
     }
 

@@ -1,4 +1,6 @@
 //! Decides when a voter publishes the sizes of its stores. Every roster travels to all nodes of the mesh.
+//!
+//! Readers use the largest size that a live voter reports, so one voter suffices to report small growth.
 
 use crate::durability::roster::RosterStoreUsage;
 use orbweave_model::Mono;
@@ -11,6 +13,8 @@ const LARGE_CHANGE_BYTES_MIN: u64 = 4_096;
 const LARGE_CHANGE_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum time between two publications after a small change, and while sizes fluctuate.
 const REGULAR_INTERVAL: Duration = Duration::from_secs(60);
+/// Number of regular intervals that the other voters wait, in addition to one per rank.
+const OTHER_VOTER_INTERVALS: u32 = 4;
 /// Sizes fluctuate if they have more than `SHRINK_BURST` large decreases beyond one per `SHRINK_INTERVAL`.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(300);
 const SHRINK_BURST: u32 = 2;
@@ -18,6 +22,8 @@ const SHRINK_BURST: u32 = 2;
 /// Limits the rate of rosters that differ only in the sizes of stores.
 #[derive(Debug, Default)]
 pub(super) struct UsageRateLimit {
+    /// The number of working voters ahead of this one.
+    pub rank: u32,
     published_at: Mono,
     /// The highest total size that was published. Large growth beyond it is urgent, and ends at the size limit.
     peak_bytes: u64,
@@ -31,8 +37,16 @@ impl UsageRateLimit {
         // A store of a few keys would grow by an eighth with every key, so it must double.
         let growth_min = self.peak_bytes.min(large_change_threshold(self.peak_bytes)).max(1);
         let has_grown = total_bytes(new).saturating_sub(self.peak_bytes) >= growth_min;
-        let is_urgent = has_grown || (!is_fluctuating && large_changes(old, new).next().is_some());
-        let interval = if is_urgent { LARGE_CHANGE_INTERVAL } else { REGULAR_INTERVAL };
+        let has_shrunk = total_bytes(old).saturating_sub(total_bytes(new)) > LARGE_CHANGE_BYTES_MIN;
+        let is_urgent =
+            (has_grown && self.rank == 0) || (!is_fluctuating && large_changes(old, new).next().is_some());
+        let interval = if is_urgent {
+            LARGE_CHANGE_INTERVAL
+        } else if self.rank == 0 || has_shrunk {
+            REGULAR_INTERVAL
+        } else {
+            REGULAR_INTERVAL * (OTHER_VOTER_INTERVALS + self.rank)
+        };
         old != new && now >= self.published_at + interval
     }
 
@@ -76,8 +90,8 @@ mod tests {
     use super::*;
 
     /// Returns the seconds of an hour in which the size of a store is published.
-    fn publications(size_at: impl Fn(u64) -> u64) -> Vec<u64> {
-        let (mut limit, mut published) = (UsageRateLimit::default(), Vec::new());
+    fn publications(rank: u32, size_at: impl Fn(u64) -> u64) -> Vec<u64> {
+        let (mut limit, mut published) = (UsageRateLimit { rank, ..Default::default() }, Vec::new());
         let publishes = |second: &u64| {
             let now = Mono(0) + Duration::from_secs(*second);
             let new =
@@ -95,20 +109,26 @@ mod tests {
     #[test]
     fn growth_and_a_cleanup_are_published_promptly() {
         assert_eq!(
-            publications(|second| if second < 12 { 100 << second } else { 100 }),
+            publications(0, |second| if second < 12 { 100 << second } else { 100 }),
             [2, 4, 6, 8, 10, 12]
         );
     }
 
     #[test]
     fn single_keys_of_a_small_store_are_published_together() {
-        assert_eq!(publications(|second| 430 + 73 * (second / 10).min(3)), [2, 62]);
+        assert_eq!(publications(0, |second| 430 + 73 * (second / 10).min(3)), [2, 62]);
+    }
+
+    #[test]
+    fn other_voters_delay_small_growth_but_not_a_deletion() {
+        assert_eq!(publications(1, |second| if second < 10 { 900_000 } else { 950_000 }), [2, 302]);
+        assert_eq!(publications(1, |second| if second < 10 { 950_000 } else { 900_000 }), [2, 62]);
     }
 
     #[test]
     fn a_fluctuating_size_is_published_about_once_a_minute() {
         for (bytes, count_max) in [(100, 62), (1 << 20, 80)] {
-            let count = publications(|second| bytes + bytes * (second / 7 % 2)).len();
+            let count = publications(0, |second| bytes + bytes * (second / 7 % 2)).len();
             assert!((50..=count_max).contains(&count), "{count} times at {bytes} bytes");
         }
     }

@@ -19,7 +19,12 @@ pub fn run(seed: u64, mut tables: Scenario) -> Result<bool, String> {
         schedule.expectations.clear();
     }
     let fails = |schedule: &Schedule, tables: &Scenario| {
-        let report = Run::from_scenario(build_scenario(schedule, tables), seed).until_broken().execute();
+        let scenario = build_scenario(schedule, tables);
+        // An expectation about a workload that was removed would fail too, and could not be replayed.
+        if !schedule.expectations.is_empty() && Scenario::parse(&scenario.to_toml()).is_err() {
+            return false;
+        }
+        let report = Run::from_scenario(scenario, seed).until_broken().execute();
         report.symptom().as_ref() == Some(&symptom)
     };
     for k in (0..tables.paths.as_ref().map_or(0, |plan| plan.events.len())).rev() {

@@ -18,6 +18,14 @@ impl ScheduleGenerator<'_> {
         }
         let mut reliable = self.reliable_hosts();
         reliable.retain(|host| !host.previous_version);
+        // A clone's disk is discarded, and with it any job that only this node coordinates.
+        for event in &self.events {
+            if let Action::RunJob { stewards, .. } = &event.action
+                && let [only] = &stewards[..]
+            {
+                reliable.retain(|host| host.name != *only);
+            }
+        }
         for n in 0..self.rng.between(1, CLONES_MAX) {
             let Some(original) = self.rng.pick(&reliable).cloned() else { return };
             let (node, clone_host) = (original.name.clone(), format!("clone-{n}"));
