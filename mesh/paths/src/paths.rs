@@ -1,5 +1,6 @@
 //! The path state machine: tracks links and addresses, and routes each outgoing packet.
 
+mod forwarded_probes;
 pub(crate) mod observed;
 mod probing;
 mod rejoin;
@@ -12,6 +13,7 @@ use crate::bucket::TokenBucket;
 use crate::frame::{Header, Kind};
 use crate::peer::{Link, Path, PathHealth, Peer, RetryState};
 use crate::session::FrameSession;
+use forwarded_probes::ForwardedProbes;
 use orbweave_model::limit::{ADDRESSES_MAX, MEMBERS_MAX};
 use orbweave_model::{Mono, NodeId};
 use orbweave_trust::SecretKey;
@@ -137,6 +139,7 @@ pub struct Paths {
     /// The directly linked peers, keyed by the source addresses of their frames.
     pub(crate) neighbour_by_source_address: BTreeMap<SocketAddr, ShortId>,
     pub(crate) relay_routes: LearnedRoutes,
+    forwarded_probes: ForwardedProbes,
     pub(crate) own_addresses: Vec<SocketAddr>,
     pub(crate) relay_search_rate_limiter: TokenBucket,
     /// The number of peers without a working UDP path at the end of the last probe round.
@@ -159,6 +162,7 @@ impl Paths {
             peer_by_handshake_address: BTreeMap::new(),
             neighbour_by_source_address: BTreeMap::new(),
             relay_routes: LearnedRoutes::default(),
+            forwarded_probes: ForwardedProbes::default(),
             own_addresses: Vec::new(),
             relay_search_rate_limiter: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
             probed_peer_count: 0,

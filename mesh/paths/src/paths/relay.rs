@@ -151,17 +151,22 @@ impl Paths {
         if self.add_source_address(sender, from) {
             self.handle_new_source_address(now, sender, from);
         }
+        let message = is_control.then(|| Message::decode(payload)).flatten();
+        if let Some(Message { ping: Some(ping), .. }) = &message
+            && header.destination != self.short_id
+            && !self.forwarded_probes.admit(now, sender, &header, ping.nonce)
+        {
+            return FrameAction::NothingToDo;
+        }
         if header.relays_traversed > 0 {
             self.relay_routes.record_route(now, header.source, sender, header.is_probe_only, false);
         }
         if is_control {
-            match Message::decode(payload) {
+            match message {
                 Some(message) if header.destination == self.short_id => {
                     self.handle_control_message(now, (sender, from), &header, message);
                 }
-                Some(message) => {
-                    self.forward_control_frame(now, sender, header, payload, message.ping.is_some())
-                }
+                Some(message) => self.forward_control_frame(now, sender, header, payload, &message),
                 None => {}
             }
             return FrameAction::NothingToDo;
@@ -215,12 +220,14 @@ impl Paths {
         sender: ShortId,
         header: Header,
         payload: &[u8],
-        is_ping: bool,
+        message: &Message,
     ) {
+        let is_ping = message.ping.is_some();
         let is_probe_only = header.is_probe_only || self.config.relay_bytes_per_s.is_none();
         let header = Header { is_probe_only, ..header };
         let next = self
-            .reverse_path_hop(now, sender, header, is_ping)
+            .return_hop(sender, header, message)
+            .or_else(|| self.reverse_path_hop(now, sender, header, is_ping))
             .or_else(|| self.next_hop(now, sender, header));
         if let Some(hop) = &next {
             self.send_frame(hop, payload);
@@ -259,6 +266,24 @@ impl Paths {
                 payload,
             );
         }
+    }
+
+    /// Returns the next hop for a response to a probe that this node forwarded: the neighbour that sent the
+    /// probe. Returns `None` if this node has a working direct path to the prober, which is shorter.
+    fn return_hop(&self, sender: ShortId, header: Header, message: &Message) -> Option<Hop> {
+        let is_direct =
+            |link: &Link| link.health == PathHealth::Working && matches!(link.path, Path::Direct(_));
+        if header.relays_traversed >= HOPS_MAX || self.link(header.destination).is_some_and(is_direct) {
+            return None;
+        }
+        let nonce = message.signed_pong.as_ref()?.decode_unverified()?.nonce;
+        let neighbour = self.forwarded_probes.sender_of(header.destination, nonce)?;
+        let to = self.neighbour_address(neighbour).filter(|_| neighbour != sender)?;
+        Some(Hop {
+            to,
+            neighbour,
+            header: Header { relays_traversed: header.relays_traversed + 1, ..header },
+        })
     }
 
     /// Returns the next hop that retraces the most recent frame received from the destination. Responses use
