@@ -336,6 +336,9 @@ impl Node {
         self.with_links(Links::tick_fleet);
         self.reevaluate_expired_absences();
         self.placer.expire_candidate_reports(self.ctx.now.mono);
+        for node in self.placer.take_overdue_members(self.ctx.now.mono) {
+            self.enqueue_workloads_claimed_by(node);
+        }
         self.assume_local_zone_for_timed_out_peers();
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);

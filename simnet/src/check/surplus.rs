@@ -7,11 +7,12 @@
 //! These rules also apply immediately after a relay crash, an address change or a broken link, provided that
 //! the graph stays connected. The checker is used only in scenarios with a `[paths]` table.
 
+use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::network::paths::should_check_surplus_replicas;
 use orbweave_core::{EventKind, Node, Output};
-use orbweave_model::{Mono, WorkloadName};
+use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -90,10 +91,16 @@ impl SurplusReplicaChecker {
         // A restarted node resumes its own slots before it has contacted any peer.
         let is_resumed = starter.started.iter().any(|(_, n, s)| (n, *s) == (name, slot))
             && cluster.uptime(host) < RESTART_GRACE_PERIOD;
+        // A claim that has not arrived yet is not disregarded. The limit on overlaps applies to that duplicate.
+        let has_claim_of = |holder: NodeId| {
+            let claims = cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name.as_str());
+            claims.iter().any(|(author, claim)| *author == holder && claim.at(slot).is_some())
+        };
         let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
             holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
                 && self.is_stable_member(cluster, *i)
                 && !node.counts(holder.id)
+                && has_claim_of(holder.id)
         });
         match replaced.filter(|_| !is_resumed) {
             Some((_, holder)) => Err(format!(

@@ -239,6 +239,9 @@ impl Node {
             return;
         }
         if !known {
+            if uses_swim && self.membership.state(node) == MemberState::Unknown {
+                self.placer.await_member(self.ctx.now.mono, node);
+            }
             self.zones.request_leader_selection();
             self.enqueue_workloads_claimed_by(node);
         }

@@ -158,6 +158,7 @@ impl Node {
     /// Notifies the placer that a member came up.
     pub(super) fn on_member_joined(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
+        self.placer.stop_awaiting_member(node);
         if let Some(times) = self.links.record_join_and_count_recent(now, node, MEMBER_FLAP_WINDOW) {
             self.placer.on_member_joined(now, node, times, !self.replica_agent.slots().is_empty());
         }
@@ -219,7 +220,17 @@ impl SlotHolderLookup for Node {
         // Slots that this node has just claimed or released may not be published yet.
         let own =
             self.replica_agent.build_claim(name).ranges.into_iter().filter(move |range| is_kept(range.phase));
-        Box::new(self.claimed_slots(name, is_kept).chain(own.map(|range| (self.ctx.me, range.slots))))
+        let claims = self.catalogue.claims().get(name).into_iter().flatten();
+        let awaited =
+            claims.filter(|(holder, _)| self.placer.is_awaiting_member(**holder) && !self.counts(**holder));
+        let awaited = awaited.flat_map(move |(holder, claim)| {
+            claim.ranges.iter().filter(move |range| is_kept(range.phase)).map(|range| (*holder, range.slots))
+        });
+        Box::new(
+            self.claimed_slots(name, is_kept)
+                .chain(own.map(|range| (self.ctx.me, range.slots)))
+                .chain(awaited),
+        )
     }
 
     fn split_into_moving_and_staying_slots(

@@ -41,6 +41,8 @@ pub(crate) struct Placer {
     is_ready_to_place: bool,
     /// Earliest time at which placement may start.
     paused_until: Mono,
+    /// New members that this node has not seen yet, each with the time until which its slots are left to it.
+    awaited_members: BTreeMap<NodeId, Mono>,
     vacancies: Vacancies,
     /// The resources and load that each candidate reported in its last response.
     candidate_reports: BTreeMap<NodeId, CandidateReport>,
@@ -54,6 +56,7 @@ impl Placer {
         Self {
             is_ready_to_place: false,
             paused_until: now + PLACEMENT_PAUSE_WHEN_ALONE,
+            awaited_members: BTreeMap::new(),
             vacancies: Vacancies::default(),
             candidate_reports: BTreeMap::new(),
             total_offers_made: 0,
@@ -78,6 +81,24 @@ impl Placer {
         self.is_ready_to_place = false;
         // Placer ranks are meaningless while the membership is incomplete.
         self.vacancies.clear();
+    }
+
+    /// Leaves a new member's slots to it for a moment, because its claims may arrive before it can be reached.
+    pub fn await_member(&mut self, now: Mono, node: NodeId) {
+        self.awaited_members.insert(node, now + PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
+    }
+
+    pub fn is_awaiting_member(&self, node: NodeId) -> bool {
+        self.awaited_members.contains_key(&node)
+    }
+
+    pub fn stop_awaiting_member(&mut self, node: NodeId) {
+        self.awaited_members.remove(&node);
+    }
+
+    /// Stops waiting for the members that were not seen in time, and returns them.
+    pub fn take_overdue_members(&mut self, now: Mono) -> Vec<NodeId> {
+        self.awaited_members.extract_if(.., |_, until| *until <= now).map(|(node, _)| node).collect()
     }
 
     /// Resumes placement if the pause has elapsed. Returns `true` if this call resumed it, in which case
