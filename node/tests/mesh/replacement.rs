@@ -4,6 +4,8 @@ use crate::support::{
     CHANGE_TIMEOUT, Fleet, Node, Service, Writes, acquire_permit, http_put, http_request, is_nightly,
     manifest, secs, wait_for,
 };
+use orbweave_node::api::types::{NodeState, NodeView};
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -171,6 +173,63 @@ async fn one_copy_grows_to_three_and_survives_upgrades_replacements_and_a_revoca
     fleet["f"].deploy(&values_manifest("kept")).await;
     assert_eq!(get(&fleet["f"], "kept.mesh", "/key").await, (200, b"kept".to_vec()));
     assert_secrets(&fleet["f"], &[("unused", "sesame")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_drain_of_a_stopped_node_needs_the_confirmation_of_a_quorum() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    fleet["a"].deploy(&values_manifest("values")).await;
+    fleet.join("b", &[]).await;
+    fleet.join("c", &[]).await;
+    assert_eq!(fleet.wait_for_three_copies("values").await, ["a", "b", "c"]);
+    fleet.join("d", &[]).await;
+    fleet.down("d").await;
+    wait_for("d has stopped", CHANGE_TIMEOUT, async || {
+        let nodes: Vec<NodeView> = fleet["a"].get("/v1/nodes").await;
+        let has_stopped = |node: &NodeView| matches!(node.state, NodeState::Left | NodeState::Down);
+        nodes.iter().any(|node| node.name == "d" && has_stopped(node)).then_some(())
+    })
+    .await;
+
+    // For a moment, a still lists the frozen voters as alive. Afterwards it refuses for the lack of a quorum.
+    let signal_voters = |signal| ["b", "c"].into_iter().for_each(|name| fleet[name].signal(signal));
+    wait_for("a refusal while the voters count as alive", CHANGE_TIMEOUT, async || {
+        signal_voters(Signal::STOP);
+        let refused = fleet["a"].run(&["drain", "d", "--wait", "--timeout", "1s"]).await;
+        signal_voters(Signal::CONT);
+        let error = refused.failed();
+        fleet.wait_until_connected().await;
+        fleet.wait_for_three_copies("values").await;
+        error.contains("no quorum of the voters of values has confirmed").then_some(())
+    })
+    .await;
+    fleet.drain("d", &[]).await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_without_a_link_confirm_a_drain_through_the_gateways() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &["--zone", "site", "--label", "place=site"]).await;
+    for name in ["b", "c", "d"] {
+        fleet.join(name, &["--zone", "site"]).await;
+    }
+    for name in ["office", "stopped"] {
+        fleet.join(name, &["--zone", "office"]).await;
+    }
+    fleet.wait_until_connected().await;
+    // Each of the four nodes is the only voter of a store, and only three of them are gateways.
+    for name in ["a", "b", "c", "d"] {
+        let (store, uses) = (
+            format!("on-{name}"),
+            "placement: { requires: [place=site] }\nuses: { keyvalue: { default: mesh } }\n",
+        );
+        fleet["a"].deploy(&manifest(&store, "keep-value", uses)).await;
+        fleet.wait_for_three_copies(&store).await;
+        fleet["a"].run(&["voters", &store, "--to", name, "--wait"]).await.ok();
+    }
+    fleet.down("stopped").await;
+    fleet["office"].run(&["drain", "stopped", "--wait", "--timeout", "2m"]).await.ok();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -131,12 +131,23 @@ impl ActiveRun {
                 let knows_all =
                     self.cluster.storage_test_workloads().all(|name| queried.current_voters(name).is_some());
                 // The queried node may be out of date, so the command also queries the drained node.
-                let drained =
-                    self.cluster.hosts[i].up().filter(|_| self.cluster.can_transfer_objects(entry, i));
+                let is_reachable = |host: &usize| *host == entry || self.cluster.is_reachable(entry, *host);
+                let drained = self.cluster.hosts[i].up().filter(|_| is_reachable(&i));
                 let blocks_stop = |node: &Node| {
                     node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
                 };
                 if !knows_all || blocks_stop(queried) || drained.is_some_and(blocks_stop) {
+                    return None;
+                }
+                // If that node does not respond, the command queries the voters instead.
+                let confirms = |voter: NodeId, name: &WorkloadName| {
+                    let host = self.cluster.host_of(&voter).filter(is_reachable);
+                    host.and_then(|v| self.cluster.hosts[v].up()).is_some_and(|voter| {
+                        voter.service(id) == Service::Drained
+                            && voter.risks_of_stopping(id).iter().all(|risk| risk.workload != *name)
+                    })
+                };
+                if drained.is_none() && !queried.workloads_with_unconfirmed_drain(id, confirms).is_empty() {
                     return None;
                 }
                 if self.cluster.hosts[i].is_up() {

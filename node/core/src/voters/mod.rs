@@ -339,6 +339,14 @@ impl VoterManager {
     /// should propose it.
     fn propose_voters(&mut self, ctx: &Context, group: &VoterGroup<'_>) -> Option<VoterChangeRequest> {
         let (now, after) = (ctx.now.mono, group.voters.change());
+        // An unreachable invitee is no longer a candidate, so it is penalized before the next plan omits it.
+        // Otherwise a dead gateway of another zone would be invited again once this node stops probing it.
+        let invited =
+            self.groups.get(group.workload).into_iter().flat_map(|s| s.copy_progress_by_node.keys());
+        for node in invited.filter(|node| !group.is_alive(**node) && !group.voters.lenders().contains(node)) {
+            Branch::VoterInviteeFailed.mark();
+            self.failed_invitee_penalty_until.insert(*node, now + FAILED_INVITEE_PENALTY_DURATION);
+        }
         let may_propose =
             group.own_status.is_active_voter && !group.own_status.has_lost_state && group.has_quorum_joined();
         let wanted = if may_propose { self.plan_next_voters(now, group).ok().flatten() } else { None };
@@ -354,6 +362,7 @@ impl VoterManager {
             earlier.copied().filter(|voter| group.can_vote_in_election(*voter)).collect();
         let is_proposed = earlier.iter().any(|voter| group.voter_set_proposed_by(*voter).is_some());
         if is_proposed || now < since + INVITE_DELAY_PER_RANK * earlier.len() as u32 {
+            state.copy_progress_by_node.retain(|node, _| group.is_alive(*node));
             return None;
         }
         state.copy_progress_by_node.retain(|node, _| voters.contains(node));
@@ -367,7 +376,7 @@ impl VoterManager {
             let within = if copy.is_some() { COPY_STALL_TIMEOUT } else { INVITE_RESPONSE_TIMEOUT };
             let is_stalled = now.since(*at) >= within && !copy.is_some_and(|copy| copy.is_nearly_complete);
             state.nodes_with_stalled_copy.extend(is_stalled.then_some(*node));
-            if (is_stalled || !group.is_alive(*node)) && !group.voters.lenders().contains(node) {
+            if is_stalled && !group.voters.lenders().contains(node) {
                 Branch::VoterInviteeFailed.mark();
                 self.failed_invitee_penalty_until.insert(*node, now + FAILED_INVITEE_PENALTY_DURATION);
             }

@@ -54,6 +54,22 @@ impl VoterGroup<'_> {
         best.map(|(_, roster)| roster.store_usage.clone()).unwrap_or_default()
     }
 
+    /// Returns whether `node` may have become a voter without this node's knowledge, given the voters that
+    /// confirm that it has not. An election needs a majority, so it includes a voter of any other majority.
+    pub fn may_include_unknown_voter(&self, node: NodeId, confirms: impl Fn(NodeId) -> bool) -> bool {
+        let (voters, member) = (self.voters.lenders(), self.nodes.node_status(node));
+        // The voters of exclusive work stay in one zone.
+        let is_elsewhere = |voter: &NodeId| {
+            self.nodes.node_status(*voter).zone.zip(member.zone).is_some_and(|(home, zone)| home != zone)
+        };
+        let is_eligible = member.reachability != Reachability::Revoked
+            && (self.stores_created_at.is_some() || !voters.iter().any(is_elsewhere));
+        is_eligible
+            && !self.is_data_deleted
+            && !voters.contains(&node)
+            && !Quorum(voters).has_majority(|voter| confirms(*voter))
+    }
+
     /// Returns whether a decided change of voters is in progress and can finish, meaning that the nodes to
     /// copy from and a majority of the new voters are alive.
     fn can_voter_change_finish(&self) -> bool {
@@ -152,8 +168,10 @@ impl VoterManager {
         if !voters.contains(&node) {
             // While cut off from the voters, this node cannot know whether they have elected `node`.
             let (own, other) = (group.nodes.node_status(group.own_node_id), group.nodes.node_status(node));
-            let is_state_known = other.reachability == Reachability::Revoked
-                || (group.is_alive(node) && other.zone == own.zone);
+            let is_revoked = other.reachability == Reachability::Revoked;
+            let may_be_voter = !is_revoked && group.may_have_elected(node);
+            let is_state_known =
+                is_revoked || (group.is_alive(node) && other.zone == own.zone && !may_be_voter);
             if change == Err(VoterChangeObstacle::NoQuorum)
                 && !is_state_known
                 && !group.previous_voters().contains(&node)
@@ -161,8 +179,9 @@ impl VoterManager {
                 return risk(NodeStopRiskKind::Unknown, Some(VoterChangeObstacle::NoQuorum));
             }
             // An invited node may be elected at any moment, until the voters have seen that it is drained.
-            let is_needed = group.previous_voters().contains(&node) || group.is_learner(node);
-            return risk(NodeStopRiskKind::CopyBeingMoved, change.err()).filter(|_| is_needed);
+            let is_needed = group.previous_voters().contains(&node) || group.is_learner(node) || may_be_voter;
+            let obstacle = change.err().filter(|_| !may_be_voter);
+            return risk(NodeStopRiskKind::CopyBeingMoved, obstacle).filter(|_| is_needed);
         }
         let others = || voters.iter().copied().filter(|voter| *voter != node && group.is_alive(*voter));
         let ready = others().filter(|voter| group.has_joined_with_data(*voter)).count();

@@ -1,16 +1,17 @@
 //! Unit tests for voter selection and election.
 
+use super::VoterManager;
 use super::election::ElectionProposer;
 use super::history::VoterHistory;
 use super::planning::{choose_initial_voters, choose_next_voters};
 use super::view::{PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus};
 use crate::context::Context;
-use crate::durability::roster::{Roster, VoterElectionState};
-use crate::durability::{VoterChangeObstacle, VoterChangeRequest};
+use crate::durability::roster::{ElectionBallot, Roster, VoterElectionState};
+use crate::durability::{NodeStopRiskKind, VoterChangeObstacle, VoterChangeRequest};
 use crate::exclusive::Exclusive;
 use crate::leases::VoterStatus;
 use crate::testing::TestMesh;
-use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
+use orbweave_model::{Labels, Mono, NodeId, Wall, WorkloadName};
 use orbweave_trust::Strict;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -274,6 +275,59 @@ fn competing_proposers_never_decide_on_different_successors() {
         decided += outcomes.len();
     }
     assert!(decided >= 20, "{decided}");
+}
+
+#[test]
+fn a_node_that_unreachable_voters_may_have_elected_is_not_safe_to_stop() {
+    let mut fleet = Fleet::new(&["a"; 4]);
+    let (voters, invited) = (fleet.voters(&[0, 1, 2]), fleet.contexts[3].me);
+    let has_accepted = |(node, election): &(NodeId, VoterElectionState)| {
+        *node == fleet.contexts[0].me && election.accepted_proposal.is_some()
+    };
+    let published = run_election(&fleet, 1, [Some([0, 1, 3]), None, None]);
+    let (proposer, accepted) = published.into_iter().find(has_accepted).unwrap();
+    let promised_ballot = ElectionBallot(accepted.promised_ballot.0 + 1, 1);
+    let outbid = VoterElectionState { promised_ballot, accepted_proposal: None, ..accepted.clone() };
+    let roster = |election: &VoterElectionState| {
+        Arc::new(Roster {
+            election: Some(election.clone()),
+            has_data_of_joined_voter_set: true,
+            ..Roster::default()
+        })
+    };
+    let mut rosters = BTreeMap::from([(proposer, roster(&accepted))]);
+    let risk = |fleet: &Fleet, rosters: &BTreeMap<NodeId, Arc<Roster>>| {
+        let group = VoterGroup { rosters: rosters.clone(), ..fleet.group(&voters) };
+        let risk = VoterManager::default().risk_of_stopping(Mono(0), &group, invited);
+        risk.map(|risk| (risk.kind, risk.obstacle))
+    };
+    let pending = Some((NodeStopRiskKind::CopyBeingMoved, None));
+    assert_eq!(risk(&fleet, &rosters), pending, "the other voters can still accept");
+    rosters.extend(fleet.ids(&[1, 2]).into_iter().map(|voter| (voter, roster(&outbid))));
+    assert_eq!(risk(&fleet, &rosters), None, "they have promised a higher ballot");
+    fleet.dead.insert(1);
+    assert_eq!(risk(&fleet, &rosters), pending);
+    fleet.dead.insert(2);
+    assert_eq!(
+        risk(&fleet, &rosters),
+        Some((NodeStopRiskKind::Unknown, Some(VoterChangeObstacle::NoQuorum)))
+    );
+}
+
+#[test]
+fn a_quorum_must_confirm_the_drain_of_a_node_that_it_could_have_elected() {
+    let fleet = Fleet::new(&["a", "a", "a", "a", "b"]);
+    let voters = fleet.voters(&[0, 1, 2]);
+    let is_unconfirmed = |group: &VoterGroup<'_>, node: usize, confirming: &[usize]| {
+        group.may_include_unknown_voter(fleet.contexts[node].me, |voter| {
+            fleet.ids(confirming).contains(&voter)
+        })
+    };
+    let stores = fleet.group(&voters);
+    assert!(is_unconfirmed(&stores, 4, &[0, 3]) && !is_unconfirmed(&stores, 4, &[0, 2]));
+    assert!(!is_unconfirmed(&stores, 1, &[]), "a known voter is assessed as one");
+    let exclusive = VoterGroup { stores_created_at: None, ..fleet.group(&voters) };
+    assert!(is_unconfirmed(&exclusive, 3, &[]) && !is_unconfirmed(&exclusive, 4, &[]));
 }
 
 #[test]

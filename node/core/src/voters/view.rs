@@ -145,6 +145,30 @@ impl VoterGroup<'_> {
         !self.voters.lenders().contains(&node) && self.proposed_voters().any(|invited| invited == node)
     }
 
+    /// Returns whether the voters may have elected `node` without this node's knowledge: a voter proposed it,
+    /// and a majority has accepted that proposal, can still accept it, or cannot be reached.
+    pub(super) fn may_have_elected(&self, node: NodeId) -> bool {
+        let (set, voters) = (self.voters.change(), self.voters.lenders());
+        let has_proposed = |voter: &NodeId| {
+            let proposal = self.rosters.get(voter).and_then(|roster| roster.proposed_voters.as_ref());
+            proposal.is_some_and(|next| next.replaced_voter_set == set && next.voters.contains(&node))
+        };
+        let election = |voter: &NodeId| {
+            self.rosters.get(voter)?.election.as_ref().filter(|e| e.replaced_voter_set == set)
+        };
+        let accepted_ballot = |voter: &NodeId| {
+            let vote = election(voter)?.accepted_proposal.as_ref()?;
+            vote.voters.contains(&node).then_some(vote.ballot)
+        };
+        let newest = voters.iter().filter_map(accepted_ballot).max();
+        let may_accept = |voter: &NodeId| {
+            accepted_ballot(voter).is_some()
+                || newest.is_some_and(|ballot| election(voter).is_none_or(|e| e.promised_ballot <= ballot))
+                || !self.is_alive(*voter)
+        };
+        (newest.is_some() || voters.iter().any(has_proposed)) && Quorum(voters).has_majority(may_accept)
+    }
+
     /// Returns the progress of `node` in copying from the current voters.
     pub(super) fn copy_progress_of(&self, node: NodeId) -> Option<CopyProgress> {
         self.rosters.get(&node)?.copy_progress.filter(|copy| copy.source_voter_set == self.voters.change())

@@ -1,4 +1,4 @@
-//! Carries queries for logs, events and activity to the nodes of other zones, through the gateways.
+//! Carries queries for logs, events, activity and drains to the nodes of other zones, through the gateways.
 
 use super::zones::{self, ZoneQueries};
 use crate::peers::query::{self, QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 pub const FORWARD_QUERY: u8 = 23;
 /// The kinds of query that are passed on. None of them depends on the identity of the requester.
-const FORWARDED_KINDS: [u8; 4] = [1, 2, 21, 22];
+const FORWARDED_KINDS: [u8; 5] = [1, 2, 11, 21, 22];
 /// A gateway of the requester's zone, and one of the target's.
 const GATEWAYS_MAX: u8 = 2;
 /// Half of the streams of a link, so that the other half stays free for requests between zones.

@@ -127,6 +127,23 @@ impl Node {
         };
         self.leases.voter_groups().filter_map(|(name, _)| self.with_voter_group(name, risk)?).collect()
     }
+
+    /// Returns the workloads for which no quorum of voters confirms that the drained `node` can be stopped.
+    /// `confirms` specifies whether a voter has received the drain, and sees no risk to the workload.
+    ///
+    /// Use it when `node` cannot be queried. [`Node::risks_of_stopping`] is then not enough, because this node
+    /// presumes for some time that voters in other zones are reachable.
+    pub fn workloads_with_unconfirmed_drain(
+        &self,
+        node: NodeId,
+        confirms: impl Fn(NodeId, &WorkloadName) -> bool,
+    ) -> Vec<WorkloadName> {
+        let is_unconfirmed = |group: &VoterGroup<'_>| {
+            group.may_include_unknown_voter(node, |voter| confirms(voter, group.workload))
+        };
+        let names = self.leases.voter_groups().map(|(name, _)| name);
+        names.filter(|name| self.with_voter_group(name, is_unconfirmed) == Some(true)).cloned().collect()
+    }
 }
 
 impl Node {

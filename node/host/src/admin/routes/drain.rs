@@ -5,6 +5,7 @@ mod assess;
 
 use crate::inbox::ActorHandle;
 use crate::peers::query;
+use crate::queries::forward::{self, Target};
 use crate::queries::zones::{self, ZoneQueries};
 use crate::secrets::{self, SecretsHandle};
 use crate::view;
@@ -17,7 +18,7 @@ use minicbor::{Decode, Encode};
 use orbweave_api::ApiError;
 use orbweave_api::drain::{CordonView, DrainView};
 use orbweave_api::types::{NodeState, NodeView, Service, ZoneState};
-use orbweave_core::durability::{NodeStopRiskKind, VoterState};
+use orbweave_core::durability::{NodeStopRiskKind, VoterReport, VoterState};
 use orbweave_core::job::outcome::JobReport;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::messages::Way;
@@ -27,7 +28,7 @@ use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_net::Net;
 use orbweave_trust::Strict;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -62,7 +63,7 @@ pub fn read_routes() -> Router<DrainQueries> {
 }
 
 /// A node's response to a query about whether a drained node can be stopped. Nodes other than the drained
-/// node fill in only `cordon_generation`, `components` and `live_members`.
+/// node fill in only `cordon_generation`, `stored_components`, `live_members` and `workloads_needing_node`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
 pub struct DrainReport {
@@ -93,7 +94,7 @@ pub struct DrainReport {
     /// joined members that are missing from its own view.
     #[n(8)]
     live_members: Option<Vec<NodeId>>,
-    /// The workloads whose data still needs the drained node, according to the drained node itself. It is
+    /// The workloads whose data still needs the drained node, according to the reporting node. It is
     /// included because the querying node's view may be out of date.
     #[n(9)]
     workloads_needing_node: Option<Vec<WorkloadName>>,
@@ -108,16 +109,17 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
             let alive = Some(node.alive().into_iter().take(QUERIED_PEERS_MAX).collect());
             let mut report =
                 DrainReport { cordon_generation: generation, live_members: alive, ..DrainReport::default() };
-            if drained != node.id() {
+            let is_drained_node = drained == node.id();
+            let blocking = node.risks_of_stopping(drained).into_iter().filter(|risk| {
+                !is_drained_node || risk.kind != NodeStopRiskKind::CopyBeingMoved || risk.obstacle.is_none()
+            });
+            report.workloads_needing_node =
+                Some(blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect());
+            if !is_drained_node {
                 return (report, Vec::new(), Vec::new());
             }
             report.replica_count =
                 node.workloads().iter().map(|known| node.held_of(&known.name, drained)).sum();
-            let risks = node.risks_of_stopping(drained).into_iter();
-            let blocking =
-                risks.filter(|risk| risk.kind != NodeStopRiskKind::CopyBeingMoved || risk.obstacle.is_none());
-            report.workloads_needing_node =
-                Some(blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect());
             for queue in node.message_queues() {
                 report.queued_message_count += queue.messages as u64;
                 report.stranded_message_count +=
@@ -288,7 +290,51 @@ async fn get_drain_status(
         facts.components_on_other_nodes = lists.collect::<Option<Vec<_>>>().map(|lists| lists.concat());
     }
     facts.other_node_replies = witnesses.into_iter().map(|(_, name)| name).zip(replies).collect();
+    if matches!(facts.drained_node_reply, Reply::NotRunning) {
+        facts.unconfirmed_workloads =
+            confirm_with_voters(&handle, &facts).await.ok_or_else(node_stopping_error)?;
+    }
     Ok(Json(facts.assess_drain()))
+}
+
+/// Queries the voters of all workloads about a drained node that cannot be queried itself. Returns the workloads
+/// for which no quorum confirms that the node can be stopped.
+async fn confirm_with_voters(handle: &DrainQueries, facts: &DrainFacts) -> Option<Vec<WorkloadName>> {
+    let (drained, generation) = (facts.drained_node, facts.cordon_generation);
+    let groups = handle.actor.query_node(Node::voter_group_reports).await?;
+    let voters = groups.into_iter().flat_map(|group| group.voters);
+    let voters = voters.filter(|voter| matches!(voter.state, VoterState::Ready | VoterState::Copying(_)));
+    let voters: BTreeMap<NodeId, VoterReport> = voters.map(|voter| (voter.node, voter)).collect();
+    let (voters, mut replies) = (Vec::from_iter(voters.into_values()), BTreeMap::new());
+    for voters in voters.chunks(QUERIED_PEERS_MAX) {
+        let responses = join_all(voters.iter().map(|voter| fetch_voter_reply(handle, voter, drained))).await;
+        replies.extend(voters.iter().map(|voter| voter.node).zip(responses));
+    }
+    let assessed: Vec<WorkloadName> = facts.stop_risks.iter().map(|risk| risk.workload.clone()).collect();
+    let unconfirmed = move |node: &Node| {
+        let mut names = node.workloads_with_unconfirmed_drain(drained, |voter, workload| {
+            replies.get(&voter).is_some_and(|reply| reply.confirms_drain(generation, workload))
+        });
+        // This node may have learned of an election during the queries.
+        let risks = node.risks_of_stopping(drained).into_iter().map(|risk| risk.workload);
+        names.extend(risks.filter(|workload| !assessed.contains(workload)));
+        names.sort_unstable();
+        names.dedup();
+        names
+    };
+    handle.actor.query_node(unconfirmed).await
+}
+
+/// Queries a voter about a drain, through the gateways if this node has no link to it.
+async fn fetch_voter_reply(handle: &DrainQueries, voter: &VoterReport, drained: NodeId) -> Reply {
+    if voter.node == handle.actor.id() || handle.net.is_up(voter.node) {
+        return fetch_drain_reply(handle, voter.node, drained).await;
+    }
+    let target = Target { node: voter.node, name: voter.name.clone(), remote_zone: voter.zone.clone() };
+    // An older gateway refuses the query like an older voter, so no error counts as a response.
+    let report =
+        timeout(DRAIN_QUERY_TIMEOUT, query_remote_drain_report(&handle.zones, &target, drained)).await;
+    report.ok().and_then(Result::ok).map_or(Reply::Unresponsive, Reply::Report)
 }
 
 /// Collects the information about a drain that is available locally. Also returns the nodes that must confirm
@@ -324,6 +370,7 @@ fn collect_local_drain_facts(node: &Node, id: NodeId, own: Reply) -> (DrainFacts
         has_members_known_only_to_peers: false,
         drained_node_reply: own,
         other_node_replies: Vec::new(),
+        unconfirmed_workloads: Vec::new(),
     };
     (facts, witnesses.map(|witness| (witness, node.name(witness))).collect())
 }
@@ -332,7 +379,8 @@ async fn fetch_drain_reply(handle: &DrainQueries, node: NodeId, drained: NodeId)
     if node == handle.actor.id() {
         return build_drain_report(handle, drained).await.map_or(Reply::Unresponsive, Reply::Report);
     }
-    match timeout(DRAIN_QUERY_TIMEOUT, query_remote_drain_report(&handle.net, node, drained)).await {
+    let target = Target { node, name: node.short(), remote_zone: None };
+    match timeout(DRAIN_QUERY_TIMEOUT, query_remote_drain_report(&handle.zones, &target, drained)).await {
         Ok(Ok(report)) => Reply::Report(report),
         // An older version responds with an abort marker, which is not a valid head.
         Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => Reply::UnsupportedVersion,
@@ -341,11 +389,15 @@ async fn fetch_drain_reply(handle: &DrainQueries, node: NodeId, drained: NodeId)
 }
 
 /// Queries a node for its report on the drain of `drained`.
-async fn query_remote_drain_report(net: &Net, node: NodeId, drained: NodeId) -> io::Result<DrainReport> {
+async fn query_remote_drain_report(
+    zones: &ZoneQueries,
+    target: &Target,
+    drained: NodeId,
+) -> io::Result<DrainReport> {
     let workload = "all".parse().map_err(io::Error::other)?;
-    let mut recv = query::send_request(
-        net,
-        node,
+    let mut recv = forward::send_request(
+        zones,
+        target,
         &query::Request { kind: 11, workload, follow: false, node: Some(drained), since_ms: None },
     )
     .await?;

@@ -1,6 +1,6 @@
 //! Decides whether a drained node can be stopped, and formats the reasons.
 
-use super::DrainReport;
+use super::{DrainReport, REPORTED_NAMES_MAX};
 use orbweave_api::drain::{Blocker, DrainView};
 use orbweave_core::durability::{
     NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterGroupKind, VoterGroupReport, VoterState,
@@ -21,6 +21,24 @@ pub enum Reply {
     Unresponsive,
     /// The node is stopped or dead, and was not queried.
     NotRunning,
+}
+
+impl Reply {
+    /// Returns whether a voter has received the drain record of this generation, and sees no risk to `workload`.
+    pub fn confirms_drain(&self, cordon_generation: u64, workload: &WorkloadName) -> bool {
+        match self {
+            Self::Report(report) => {
+                let needing = report.workloads_needing_node.as_deref().unwrap_or_default();
+                let may_be_truncated = needing.len() >= REPORTED_NAMES_MAX;
+                report.cordon_generation >= cordon_generation
+                    && !may_be_truncated
+                    && !needing.contains(workload)
+            }
+            // Such a voter elects no successors.
+            Self::UnsupportedVersion => true,
+            Self::Unresponsive | Self::NotRunning => false,
+        }
+    }
 }
 
 /// The inputs for deciding whether a drained node can be stopped.
@@ -51,6 +69,9 @@ pub struct DrainFacts {
     /// The other nodes' replies, each with the node's name. Each of these nodes must confirm receipt of the
     /// drain record.
     pub other_node_replies: Vec<(String, Reply)>,
+    /// If the drained node is not running: the workloads whose voters may have elected it, because no quorum of
+    /// them confirms the drain.
+    pub unconfirmed_workloads: Vec<WorkloadName>,
 }
 
 impl DrainFacts {
@@ -66,6 +87,15 @@ impl DrainFacts {
         self.assess_drained_node_reply(&mut view);
         for (witness, reply) in &self.other_node_replies {
             view.blockers.extend(self.check_drain_record_received(witness, reply));
+        }
+        if !self.unconfirmed_workloads.is_empty() {
+            let workloads =
+                self.unconfirmed_workloads.iter().map(SharedStoreName::format_workload_or_store_name);
+            view.blockers.push(Blocker::new_self_resolving(format!(
+                "{name} is down or cut off, and no quorum of the voters of {} has confirmed that it holds no \
+                 copy; start or reconnect {name}, or run `orbweave revoke {name}` if it is lost for good",
+                format_name_list(&workloads.collect::<Vec<_>>())
+            )));
         }
         view
     }
@@ -314,6 +344,7 @@ mod tests {
             has_members_known_only_to_peers: false,
             drained_node_reply: Reply::Report(own),
             other_node_replies: Vec::new(),
+            unconfirmed_workloads: Vec::new(),
         }
     }
 
@@ -342,6 +373,29 @@ mod tests {
             ..DrainReport::default()
         });
         assert_eq!(blockers(&facts), ["a reports that shop still needs its copy"]);
+    }
+
+    #[test]
+    fn a_voter_confirms_a_drain_that_it_has_received_unless_it_needs_the_node() {
+        let shop: WorkloadName = "shop".parse().unwrap();
+        let confirms = |cordon_generation, needing: Option<Vec<&str>>| {
+            let names = needing.map(|names| names.iter().map(|name| name.parse().unwrap()).collect());
+            let report =
+                DrainReport { cordon_generation, workloads_needing_node: names, ..DrainReport::default() };
+            Reply::Report(report).confirms_drain(2, &shop)
+        };
+        assert!(confirms(2, Some(vec!["cart"])) && confirms(3, None));
+        assert!(!confirms(1, Some(Vec::new())) && !confirms(2, Some(vec!["shop"])));
+        assert!(!confirms(2, Some(vec!["cart"; REPORTED_NAMES_MAX])), "the list may be truncated");
+        assert!(!Reply::Unresponsive.confirms_drain(2, &shop));
+    }
+
+    #[test]
+    fn a_node_that_is_down_blocks_until_the_voters_confirm_its_drain() {
+        let mut facts = DrainFacts { drained_node_reply: Reply::NotRunning, ..facts(DrainReport::default()) };
+        assert!(blockers(&facts).is_empty());
+        facts.unconfirmed_workloads = vec!["shop".parse().unwrap()];
+        assert!(matches!(&blockers(&facts)[..], [text] if text.contains("no quorum of the voters of shop")));
     }
 
     #[test]
