@@ -1,5 +1,6 @@
 //! Tests that the committed scenarios pass, and that errors in scenario files are located.
 
+use orbweave_simnet::schedule::Scenario;
 use orbweave_simnet::{Report, Run, Schedule};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,9 +41,10 @@ fn scenario_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-fn read(path: &Path) -> Schedule {
+fn read(path: &Path) -> Scenario {
     let text = std::fs::read_to_string(path).expect("a scenario");
-    let mut schedule = Schedule::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let Scenario { mut schedule, paths, data } =
+        Scenario::parse(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     if let Some(matrix) = schedule.links.matrix.clone() {
         let measured = path.parent().expect("the scenario has a parent directory").join(matrix);
         let measured = std::fs::read_to_string(measured).expect("measured round trips");
@@ -54,13 +56,14 @@ fn read(path: &Path) -> Schedule {
     }
     let dir = path.parent().expect("the scenario has a parent directory");
     let load = |name: &str| std::fs::read_to_string(dir.join(name)).map_err(|e| format!("{name}: {e}"));
-    schedule.load(load).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    let schedule = schedule.load(load).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    Scenario { schedule, paths, data }
 }
 
 fn run(path: &Path, seed: u64) -> Report {
-    let schedule = read(path);
-    let seed = schedule.seed.unwrap_or(seed);
-    Run::of(schedule, seed).execute()
+    let scenario = read(path);
+    let seed = scenario.schedule.seed.unwrap_or(seed);
+    Run::from_scenario(scenario, seed).execute()
 }
 
 /// Runs scenarios in parallel, one per CPU, and asserts that each passes.
