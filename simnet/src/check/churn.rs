@@ -4,6 +4,7 @@
 //! - When one node leaves a stable cluster, others take over as many slots as it held, plus at most a quarter
 //!   and [`EXTRA_SLOT_MOVES_MAX`], provided that updates reach all nodes immediately. Handovers to a node that
 //!   joined earlier are not counted.
+//! - No node republishes a record in a loop.
 //! - A node's tables stay within the limits that it reports.
 //! - In a stable mesh without adversaries, a node sends at most [`GROUND_NODE_BYTES_PER_S_MAX`], excluding
 //!   workload messages. A dead voter is replaced minutes after the fault; that repair is not stable operation.
@@ -40,6 +41,9 @@ const RECONNECT_TIME_MAX: Duration = Duration::from_secs(75);
 const TRAFFIC_WINDOW_MIN: Duration = Duration::from_secs(60);
 /// How long traffic is not measured after the replacement of a dead voter has started.
 const VOTER_REPLACEMENT_TIME: Duration = Duration::from_secs(30);
+/// Maximum number of versions of one record that an honest node publishes within `RECORD_VERSIONS_WINDOW`.
+const RECORD_VERSIONS_MAX: u32 = 1_000;
+const RECORD_VERSIONS_WINDOW: Duration = Duration::from_secs(10);
 /// Interval between checks that a node's in-memory tables are within their size limits. Each check covers one
 /// node.
 const TABLE_SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -62,6 +66,9 @@ pub struct Churn {
     /// once, so the next window includes a replacement that never ends.
     replaced_voters: BTreeSet<(String, usize)>,
     measure_traffic_from: Mono,
+    /// The number of versions published since `counting_versions_since`, by host, record kind and key.
+    record_versions: BTreeMap<(usize, RecordKind, String), u32>,
+    counting_versions_since: Mono,
 }
 
 /// The departure of a node from a stable cluster.
@@ -141,10 +148,14 @@ impl Churn {
         for write in writes {
             let Write::PutRecord { value, .. } = write else { continue };
             let Some(record) = cluster.read(value) else { continue };
-            if record.id().kind == RecordKind::ROSTER && cluster.is_author(host, &record) {
+            if !cluster.is_author(host, &record) {
+                continue;
+            }
+            self.count_record_version(cluster, host, record.id().kind, &record.id().key);
+            if record.id().kind == RecordKind::ROSTER {
                 self.track_voter_replacement(cluster, host, &record.id().key);
             }
-            if record.id().kind != RecordKind::CLAIM || !cluster.is_author(host, &record) {
+            if record.id().kind != RecordKind::CLAIM {
                 continue;
             }
             let Ok(claim) = Claim::decode(record.body()) else { continue };
@@ -156,6 +167,22 @@ impl Churn {
             }
         }
         Ok(())
+    }
+
+    /// Panics if a record is republished in a loop. A violation would not end the run, which takes hours.
+    fn count_record_version(&mut self, cluster: &Cluster, host: usize, kind: RecordKind, key: &str) {
+        if cluster.time.since(self.counting_versions_since) >= RECORD_VERSIONS_WINDOW {
+            self.counting_versions_since = cluster.time;
+            self.record_versions.clear();
+        }
+        let count = self.record_versions.entry((host, kind, key.to_owned())).or_default();
+        *count += 1;
+        assert!(
+            *count <= RECORD_VERSIONS_MAX || cluster.is_controlled(host),
+            "{} republishes {kind:?} {key} in a loop at {:?}",
+            cluster.hosts[host].name,
+            cluster.time
+        );
     }
 
     fn track_voter_replacement(&mut self, cluster: &Cluster, host: usize, workload: &str) {

@@ -392,7 +392,7 @@ impl VoterManager {
         group: &VoterGroup<'_>,
     ) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
         let is_overdue = |node, keeps_data| self.is_due_for_replacement(now, node, keeps_data);
-        let wanted = planning::choose_next_voters(group, is_overdue, |node| {
+        let wanted = planning::choose_next_voters(group, self.invited_nodes(group), is_overdue, |node| {
             self.failed_invitee_penalty_until.contains_key(&node)
         });
         let is_full =
@@ -402,6 +402,17 @@ impl VoterManager {
         } else {
             wanted
         }
+    }
+
+    /// Returns the nodes that any voter has invited. This node's own invitation is the one that it published
+    /// last, even if it is not durable yet: planning from the durable one would alternate without end between
+    /// two invitations that wait for the disk.
+    fn invited_nodes(&self, group: &VoterGroup<'_>) -> BTreeSet<NodeId> {
+        let own = self.groups.get(group.workload).and_then(|state| state.own_roster.as_ref());
+        let own = own.and_then(|roster| roster.proposed_voters.as_ref());
+        let own = own.filter(|own| own.replaced_voter_set == group.voters.change()).map(|own| &*own.voters);
+        let others = group.voters.lenders().iter().filter(|voter| **voter != group.own_node_id);
+        others.filter_map(|voter| group.voter_set_proposed_by(*voter)).chain(own).flatten().copied().collect()
     }
 
     /// Returns a workload's current voters, derived from the voters in its specification (`first`) and the

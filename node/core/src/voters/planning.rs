@@ -35,13 +35,15 @@ pub(crate) fn choose_initial_voters(
 /// Returns the voters that a group would have if its most urgent repair happened now, without waiting for the
 /// replacement delay of unreachable voters.
 pub(crate) fn voters_after_immediate_repair(group: &VoterGroup<'_>) -> Vec<NodeId> {
-    let next = plan_repair(group, |_, _| true, &|_| false).ok().flatten();
+    let next = plan_repair(group, group.proposed_voters().collect(), |_, _| true, &|_| false).ok().flatten();
     next.unwrap_or_else(|| group.voters.lenders().to_vec())
 }
 
-/// Returns the voters that should replace the current ones, or `None` if no change is needed.
+/// Returns the voters that should replace the current ones, or `None` if no change is needed. Among equal
+/// candidates, those that are already `invited` are preferred.
 pub(super) fn choose_next_voters(
     group: &VoterGroup<'_>,
+    invited: BTreeSet<NodeId>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
     is_avoided: impl Fn(NodeId) -> bool,
 ) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
@@ -58,7 +60,7 @@ pub(super) fn choose_next_voters(
         Some(order) if is_open(order) && is_operator_voter_request_feasible(group, &order.voters) => {
             Some(order.voters.clone())
         }
-        _ => plan_repair(group, is_overdue, &is_avoided)
+        _ => plan_repair(group, invited, is_overdue, &is_avoided)
             .or_else(|obstacle| check_quorum(group).and(Err(obstacle)))?,
     };
 
@@ -92,6 +94,7 @@ fn is_operator_voter_request_feasible(group: &VoterGroup<'_>, voters: &[NodeId])
 /// or `None` if no repair is needed.
 fn plan_repair(
     group: &VoterGroup<'_>,
+    invited: BTreeSet<NodeId>,
     is_overdue: impl Fn(NodeId, bool) -> bool,
     is_avoided: &dyn Fn(NodeId) -> bool,
 ) -> Result<Option<Vec<NodeId>>, VoterChangeObstacle> {
@@ -138,7 +141,6 @@ fn plan_repair(
     candidates.retain(|node| !current.contains(node) && (is_stores || zone_of(node) == home));
     let bytes =
         group.rosters.values().map(|roster| required_memory_bytes(&roster.store_usage)).max().unwrap_or(0);
-    let invited = group.proposed_voters().collect();
     let choice = VoterSelector {
         workload: group.workload,
         nodes,

@@ -90,7 +90,8 @@ impl Fleet {
     ) -> Result<Option<Vec<usize>>, VoterChangeObstacle> {
         let numbers =
             |next: Vec<NodeId>| next.into_iter().map(|node| self.number(node)).collect::<BTreeSet<_>>();
-        let next = choose_next_voters(group, |_, _| is_overdue, |_| false)?;
+        let next =
+            choose_next_voters(group, group.proposed_voters().collect(), |_, _| is_overdue, |_| false)?;
         Ok(next.map(|next| numbers(next).into_iter().collect()))
     }
 
