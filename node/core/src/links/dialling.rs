@@ -21,9 +21,12 @@ const DIAL_BACKOFF: Backoff =
 /// a duplicate.
 const ISOLATED_DIAL_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_secs(2), max_delay: DIAL_BACKOFF.max_delay };
-/// Maximum delay between dials of a voter in another zone. It is short because stores may be blocked until
+/// Maximum backoff between dials of a voter in another zone. It is short because stores may be blocked until
 /// the voter is reachable.
 const REMOTE_VOTER_DIAL_DELAY_MAX: Duration = Duration::from_secs(16);
+/// Minimum interval between any two dials of lost voters in other zones, so that their cost does not grow
+/// with the number of voters.
+const LOST_VOTER_DIAL_INTERVAL: Duration = Duration::from_secs(8);
 /// Time after startup before this node reports peers as unreachable.
 const UNREACHABLE_REPORT_STARTUP_DELAY: Duration = Duration::from_secs(5);
 /// Number of failed dials after which a peer counts as lost, unless membership declares it down earlier.
@@ -82,6 +85,14 @@ impl Peer {
         !self.is_in_other_zone() || links_across_zones || self.is_pinned_remote_voter
     }
 
+    /// Returns whether the peer is a voter in another zone that is dialled only in rotation with other such
+    /// voters.
+    fn is_lost_voter(&self) -> bool {
+        self.is_pinned_remote_voter
+            && self.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST
+            && !self.is_likely_alive
+    }
+
     fn has_address(&self) -> bool {
         !self.known_addresses.is_empty() || !self.published_addresses.is_empty()
     }
@@ -119,6 +130,8 @@ impl Links {
         let entry = self.peers.entry(peer).or_default();
         let is_reconnect = std::mem::replace(&mut entry.was_ever_linked, true);
         let down_at = entry.link_down_at.take();
+        let has_failed_often = entry.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST;
+        let ends_outage = has_failed_often && entry.is_in_other_zone();
         entry.is_linked = true;
         entry.is_known_only_from_discovery = false;
         entry.rtt = Some(rtt);
@@ -130,7 +143,18 @@ impl Links {
         if let Some(down_at) = down_at {
             self.redial_peers_lost_at(now, down_at);
         }
+        if ends_outage {
+            self.redial_lost_voters(now);
+        }
         is_reconnect
+    }
+
+    /// Schedules immediate dials of the lost voters in other zones, including those that were never linked.
+    fn redial_lost_voters(&mut self, now: Mono) {
+        for voter in self.peers.values_mut().filter(|peer| peer.is_lost_voter()) {
+            voter.schedule_dial_no_later_than(now);
+        }
+        self.next_dial_at = now;
     }
 
     /// Schedules immediate dials of the peers whose links went down at about the time `at`. They probably
@@ -241,6 +265,13 @@ impl Links {
         }
     }
 
+    /// Prioritizes the dial of a fellow voter, unless it is in another zone: those have their own rotation.
+    pub fn prioritize_dial_of_voter(&mut self, voter: NodeId) {
+        if !self.pinned_remote_voters.contains(&voter) {
+            self.prioritize_dial(voter);
+        }
+    }
+
     /// Stores the addresses from a node's new record, which is also evidence that the node is alive. Returns
     /// whether the node is linked.
     pub fn on_addresses_published(
@@ -342,6 +373,8 @@ impl Links {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
         let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
             self.next_lost_peer_dial_at[usize::from(peer.is_in_other_zone())]
+        } else if peer.is_lost_voter() {
+            self.next_lost_voter_dial_at
         } else {
             Mono(0)
         };
@@ -379,6 +412,12 @@ impl Links {
                 *next_lost = now + pause;
                 self.dials_while_isolated =
                     if is_isolated { self.dials_while_isolated.saturating_add(1) } else { 0 };
+            }
+            if peer.is_lost_voter() {
+                if now < self.next_lost_voter_dial_at {
+                    continue;
+                }
+                self.next_lost_voter_dial_at = now + LOST_VOTER_DIAL_INTERVAL;
             }
             peer.is_likely_alive = false;
             peer.dial_attempts = peer.dial_attempts.saturating_add(1);

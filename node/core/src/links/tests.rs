@@ -236,6 +236,22 @@ fn peers_lost_together_are_redialled_when_one_of_them_returns() {
 }
 
 #[test]
+fn lost_voters_in_other_zones_are_dialled_in_rotation_until_one_returns() {
+    let mut bench = Bench::new();
+    let voters: Vec<NodeId> = (1..=10).map(|n| NodeId([n; 32])).collect();
+    for voter in &voters {
+        bench.links.pin_remote_voter(&bench.ctx, *voter, "there", vec![address()]);
+    }
+    bench.dials_within(120);
+    voters.iter().for_each(|voter| bench.links.prioritize_dial_of_voter(*voter));
+    let mut dialled: Vec<NodeId> = bench.dials_within(80).into_iter().map(|(_, voter)| voter).collect();
+    dialled.sort_unstable();
+    assert_eq!(dialled, voters, "one dial every eight seconds");
+    bench.links.on_link_up(bench.ctx.now.mono, voters[0], RTT);
+    assert_eq!(bench.dialled(), voters[1..]);
+}
+
+#[test]
 fn only_gateways_dial_peers_in_other_zones() {
     let mut bench = Bench::new();
     bench.publish(HIGH_ID);

@@ -97,7 +97,7 @@ impl Node {
         // Lost peers are dialled in rotation, one per minute. A quorum must not wait behind retired machines.
         let voters = group.voters.lenders();
         for voter in voters.iter().filter(|_| voters.contains(&self.ctx.me) && !group.is_data_deleted) {
-            self.links.prioritize_dial(*voter);
+            self.links.prioritize_dial_of_voter(*voter);
         }
         let is_unneeded =
             group.is_data_deleted || (self.voter_manager.is_replaced_as_voter(name) && !was_replaced);
