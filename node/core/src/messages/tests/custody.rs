@@ -72,7 +72,8 @@ const NODES: u8 = 4;
 
 fn arbitrary_fault() -> impl Strategy<Value = Fault> {
     let node = || 0..usize::from(NODES);
-    let pair = move || (node(), node()).prop_filter("a link has two ends", |(a, b)| a != b);
+    let pair =
+        move || (node(), 1..usize::from(NODES)).prop_map(|(a, step)| (a, (a + step) % usize::from(NODES)));
     prop_oneof![
         3 => pair().prop_map(|(a, b)| Fault::Disconnect(a, b)),
         3 => pair().prop_map(|(a, b)| Fault::Reconnect(a, b)),
