@@ -14,6 +14,9 @@ use std::time::Duration;
 /// Minimum and maximum of the random timeout after which a proposer in a voter election starts a higher
 /// round.
 const ELECTION_ROUND_TIMEOUT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(6));
+/// How often that timeout doubles in consecutive rounds. A round takes several disk writes, so on a slow disk
+/// no round would end within a fixed timeout.
+const ELECTION_TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 /// Maximum amount by which another voter's election round number may exceed this node's. Round numbers
 /// increase by one, so a larger jump indicates a faulty voter.
 const ELECTION_ROUNDS_AHEAD_MAX: u64 = 1 << 20;
@@ -23,6 +26,8 @@ const ELECTION_ROUNDS_AHEAD_MAX: u64 = 1 << 20;
 pub(super) struct ElectionProposer {
     /// The current round and its deadline.
     current_round: Option<(ElectionBallot, Mono)>,
+    /// The number of rounds that this node has started since it began to propose.
+    started_round_count: u32,
 }
 
 impl ElectionProposer {
@@ -46,7 +51,7 @@ impl ElectionProposer {
         let Some(position) =
             position.filter(|_| may_vote && own.as_ref().is_none_or(|e| e.replaced_voter_set == after))
         else {
-            self.current_round = None;
+            *self = Self::default();
             return own;
         };
         let mut own =
@@ -69,13 +74,13 @@ impl ElectionProposer {
             .map(|election| election.promised_ballot)
             .fold(own.promised_ballot, ElectionBallot::max);
         match (target, self.current_round.filter(|(_, until)| ctx.now.mono < *until)) {
-            (None, _) => self.current_round = None,
+            (None, _) => *self = Self::default(),
             (Some(_), None) => {
                 own.promised_ballot = ElectionBallot(own.promised_ballot.0.saturating_add(1), position);
-                self.current_round = Some((
-                    own.promised_ballot,
-                    ctx.now.mono + ctx.jitter(ELECTION_ROUND_TIMEOUT.0, ELECTION_ROUND_TIMEOUT.1),
-                ));
+                let timeout = ctx.jitter(ELECTION_ROUND_TIMEOUT.0, ELECTION_ROUND_TIMEOUT.1)
+                    * (1 << self.started_round_count.min(ELECTION_TIMEOUT_DOUBLINGS_MAX));
+                self.started_round_count = self.started_round_count.saturating_add(1);
+                self.current_round = Some((own.promised_ballot, ctx.now.mono + timeout));
             }
             (Some(target), Some((round, _))) => {
                 let promised: Vec<&VoterElectionState> =

@@ -279,6 +279,32 @@ fn competing_proposers_never_decide_on_different_successors() {
 }
 
 #[test]
+fn an_election_ends_although_each_write_takes_longer_than_the_first_timeout() {
+    const WRITE_SECONDS: usize = 8;
+    let fleet = Fleet::new(&["a"; 4]);
+    let (papers, voters, next) = (TestMesh::new(), fleet.voters(&[0, 1, 2]), fleet.ids(&[0, 1, 3]));
+    let mut contexts = [1, 2, 3].map(|number| papers.context(number));
+    let mut proposers = [(); 3].map(|()| ElectionProposer::default());
+    let mut states_by_second: Vec<[Option<VoterElectionState>; 3]> = vec![Default::default(); WRITE_SECONDS];
+    for second in WRITE_SECONDS..120 {
+        let durable = states_by_second[second - WRITE_SECONDS].clone();
+        let rosters = durable.map(|election| Arc::new(Roster { election, ..Roster::default() }));
+        let rosters = voters.voters.iter().copied().zip(rosters).collect();
+        let group = VoterGroup { rosters, ..fleet.group(&voters) };
+        let mut states = states_by_second[second - 1].clone();
+        for (i, ctx) in contexts.iter_mut().enumerate() {
+            ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
+            let target = (i == 0).then_some(&*next);
+            states[i] = proposers[i].advance_election(ctx, &group, states[i].take(), target);
+        }
+        states_by_second.push(states);
+    }
+    let published = states_by_second.into_iter().flat_map(|states| voters.voters.iter().zip(states));
+    let published = published.filter_map(|(node, state)| Some((*node, state?))).collect();
+    assert_eq!(outcomes(&fleet, published), BTreeSet::from([next]));
+}
+
+#[test]
 fn a_node_that_unreachable_voters_may_have_elected_is_not_safe_to_stop() {
     let mut fleet = Fleet::new(&["a"; 4]);
     let (voters, invited) = (fleet.voters(&[0, 1, 2]), fleet.contexts[3].me);
