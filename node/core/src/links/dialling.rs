@@ -272,6 +272,14 @@ impl Links {
         }
     }
 
+    /// Lets a lost voter bypass its rotation, because it has published a record. A voter does so when it
+    /// restarts or regains its peers, but it does not dial the users of its stores.
+    pub fn on_voter_record(&mut self, author: NodeId) {
+        if self.peers.get(&author).is_some_and(Peer::is_lost_voter) {
+            self.prioritize_dial(author);
+        }
+    }
+
     /// Stores the addresses from a node's new record, which is also evidence that the node is alive. Returns
     /// whether the node is linked.
     pub fn on_addresses_published(

@@ -247,8 +247,10 @@ fn lost_voters_in_other_zones_are_dialled_in_rotation_until_one_returns() {
     let mut dialled: Vec<NodeId> = bench.dials_within(80).into_iter().map(|(_, voter)| voter).collect();
     dialled.sort_unstable();
     assert_eq!(dialled, voters, "one dial every eight seconds");
+    bench.links.on_voter_record(voters[0]);
+    assert_eq!(bench.dialled(), [voters[0]]);
     bench.links.on_link_up(bench.ctx.now.mono, voters[0], RTT);
-    assert_eq!(bench.dialled(), voters[1..]);
+    assert_eq!(BTreeSet::from_iter(bench.dialled()), voters[1..].iter().copied().collect());
 }
 
 #[test]

@@ -269,6 +269,7 @@ impl Node {
                 }
             }
             RecordKind::VOTE | RecordKind::ROSTER | RecordKind::VOTER_CHANGE_REQUEST => {
+                self.links.on_voter_record(id.author.into());
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
                     self.update_voters(&name);
                 }
