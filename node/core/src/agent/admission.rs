@@ -1,6 +1,7 @@
 //! Admission control: decides whether this node accepts an offered slot, based on its actual local state.
 
 use super::Agent;
+use super::claims::next_epoch;
 use super::view::AgentView;
 use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
@@ -9,7 +10,7 @@ use crate::workload::resources_per_replica;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, SlotRange, limit};
-use orbweave_scheduler::rivals::Phase;
+use orbweave_scheduler::rivals::{Holding, Phase, keeper};
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_scheduler::zones;
 
@@ -161,18 +162,34 @@ impl OfferContext<'_> {
     /// Returns whether another node holds the slot. This is the case if that node has a claim that the placer
     /// has not seen, or if it runs the slot and is healthy.
     ///
-    /// An unresponsive holder does not count, because it may be dead. A holder does not count either if it is
-    /// offering its own slot in order to shed load.
+    /// An unresponsive holder may be dead, so it counts only if it would keep the slot anyway. A holder does
+    /// not count if it is offering its own slot in order to shed load.
     fn is_held_by_another(&self, slot: u32) -> bool {
         let holdings = self.agent.claims_on_slot(self.view, &self.offer.workload, slot);
         holdings.iter().filter(|holding| holding.phase != Phase::Draining).any(|holding| {
             let runs = holding.phase == Phase::Running && holding.holder != self.view.me && !holding.yields;
-            holding.epoch > self.offer.epoch_seen
-                || (runs
-                    && self.view.members.is_healthy(holding.holder)
-                    && !(holding.holder == self.placer
-                        && self.view.placement.may_take_load_from(self.placer)))
+            let keeps = || match self.view.members.is_healthy(holding.holder) {
+                true => {
+                    !(holding.holder == self.placer && self.view.placement.may_take_load_from(self.placer))
+                }
+                false => self.would_cede_to(holding, slot),
+            };
+            holding.epoch > self.offer.epoch_seen || (runs && keeps())
         })
+    }
+
+    /// Returns whether this node would release a new claim at once, in favour of a running one. The placer
+    /// would then repeat its offer as fast as the disk allows.
+    fn would_cede_to(&self, running: &Holding, slot: u32) -> bool {
+        let own = Holding {
+            holder: self.view.me,
+            epoch: next_epoch(self.view.catalogue, self.offer, slot),
+            phase: Phase::Preparing,
+            score: self.offer.score,
+            yields: false,
+        };
+        self.desired_workload.spec.exclusive.is_some()
+            || keeper(self.desired_workload.conflict_policy(), [&own, running]) == Some(running)
     }
 
     /// Returns the offered slot and as many following slots of its batch as fit on this node. The placer

@@ -153,7 +153,7 @@ impl Agent {
 }
 
 /// Returns the epoch with which to claim an offered slot.
-fn next_epoch(catalogue: &Catalogue, offer: &Offer, slot: u32) -> u64 {
+pub(super) fn next_epoch(catalogue: &Catalogue, offer: &Offer, slot: u32) -> u64 {
     let seen = catalogue.highest_epoch(&offer.workload, slot);
     let epoch =
         offer.epoch_seen.min(seen.saturating_add(OFFERED_EPOCH_INCREASE_MAX)).max(seen).saturating_add(1);

@@ -2,11 +2,13 @@
 
 use super::bench::{Bench, OTHER};
 use crate::agent::OfferDecision;
+use crate::claim::EPOCH_MAX;
+use crate::exclusive::Exclusive;
 use crate::message::Offer;
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Resources, SlotRange, limit};
-use orbweave_scheduler::rivals::Phase;
+use orbweave_scheduler::rivals::{Phase, Reconcile};
 use orbweave_scheduler::verdict::Verdict;
 use std::time::Duration;
 
@@ -98,6 +100,26 @@ fn running_slot_is_taken_only_if_its_holder_is_suspected_or_hands_it_over() {
     assert_eq!(runs(false, false), OfferDecision::Respond(Verdict::StaleView));
     assert_eq!(runs(true, false), claims_slots(0, 1));
     assert_eq!(runs(false, true), claims_slots(0, 1), "{OTHER} offers it itself");
+}
+
+#[test]
+fn the_slot_of_a_suspected_holder_is_not_claimed_only_to_be_released() {
+    let offer_with = |epoch, score, change: fn(&mut WorkloadSpec)| {
+        decide(|bench, offer| {
+            bench.deploy(change);
+            bench.claim_elsewhere(0, epoch, Phase::Running);
+            (offer.epoch_seen, offer.score, bench.mock.is_suspected) = (epoch, score, true);
+        })
+    };
+    let stale = OfferDecision::Respond(Verdict::StaleView);
+    assert_eq!(offer_with(1, 0, |spec| spec.reconcile = Some(Reconcile::KeepOriginal)), stale);
+    assert_eq!(offer_with(1, -1, |spec| spec.reconcile = Some(Reconcile::BestScore)), stale);
+    assert_eq!(offer_with(1, 1, |spec| spec.reconcile = Some(Reconcile::BestScore)), claims_slots(0, 1));
+    assert_eq!(offer_with(EPOCH_MAX, -1, |_| {}), stale);
+    let make_exclusive = |spec: &mut WorkloadSpec| {
+        spec.exclusive = Some(Exclusive { voters: vec![OTHER], lease_ms: 10_000, next: None });
+    };
+    assert_eq!(offer_with(1, 0, make_exclusive), stale);
 }
 
 #[test]
