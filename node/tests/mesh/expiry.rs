@@ -83,7 +83,13 @@ async fn a_workload_scales_and_fails_over_to_a_new_node_after_its_release_and_it
     mesh.nodes[0].run(&["scale", "web", "2", "--wait"]).await.ok();
     mesh.wait_for_replicas("web", 2, &mesh.ids().await, TIMEOUT).await;
     mesh.nodes[0].run(&["scale", "web", "1", "--wait"]).await.ok();
-    mesh.nodes[0].run(&["drain", "n1", "--wait"]).await.ok();
+    let drained = mesh.nodes[0].run(&["drain", "n1", "--wait"]).await;
+    assert!(
+        drained.stderr.contains("does not move keys: copy root.key, admission.key"),
+        "{}",
+        drained.stderr
+    );
+    drained.ok();
     mesh.nodes[0].kill();
     mesh.nodes[1].wait_for_response("web.mesh", TIMEOUT).await;
 

@@ -10,7 +10,7 @@ use orbweave_api::Client;
 use orbweave_api::drain::CordonView;
 use orbweave_api::types::{NodeView, Service as ServiceView, Status};
 use orbweave_core::cordon::{Cordon, Service};
-use orbweave_dir::StateDir;
+use orbweave_dir::{KeyFile, StateDir};
 use orbweave_failure::Failure;
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
@@ -67,7 +67,25 @@ pub async fn drain(
         return Ok(());
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
-    run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await
+    run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await?;
+    if node.this && !flags.keep_data {
+        warn_about_keys(dir, name);
+    }
+    Ok(())
+}
+
+/// Warns if the drained node's directory has keys of the mesh, because nothing copies them to other nodes.
+fn warn_about_keys(dir: &StateDir, name: &str) {
+    let keys = [KeyFile::Root, KeyFile::Admission, KeyFile::Publisher, KeyFile::Operator];
+    let present: Vec<&str> =
+        keys.into_iter().filter(|key| dir.key(*key).exists()).map(KeyFile::name).collect();
+    if !present.is_empty() {
+        output::warn(&format!(
+            "a drain does not move keys: copy {} from {} before you wipe the disk of {name}",
+            present.join(", "),
+            dir.path().display()
+        ));
+    }
 }
 
 /// Submits a cordon record unless the node already has the requested state. Returns the node and whether a

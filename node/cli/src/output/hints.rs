@@ -9,7 +9,7 @@ static CONTEXT_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
 /// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
 /// `--dir` flag is added to it.
-const COMMANDS_NEEDING_DIR_FLAG: [&str; 28] = [
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 30] = [
     "access",
     "namespace",
     "policy",
@@ -36,6 +36,8 @@ const COMMANDS_NEEDING_DIR_FLAG: [&str; 28] = [
     "call",
     "store",
     "voters",
+    "drain",
+    "uncordon",
     "contacts",
     "route",
 ];

@@ -195,7 +195,7 @@ impl VotersReport {
             if let Some(obstacle) = group.obstacle {
                 output::note(&format!(
                     "the voters cannot be changed, because {obstacle}: {}",
-                    group.advice_for_obstacle(obstacle)
+                    output::hints::with_dir_flag(&group.advice_for_obstacle(obstacle))
                 ));
             }
         }
