@@ -44,6 +44,7 @@ const ADMISSION_RULES: &[AdmissionRule] = &[
     refuse_if_disk_unwritable,
     refuse_if_placer_view_stale,
     refuse_if_quota_exhausted,
+    refuse_if_just_released,
     refuse_if_claim_record_full,
     accept_if_defect_injected,
     refuse_if_release_invalid,
@@ -129,6 +130,11 @@ fn refuse_if_quota_exhausted(input: &OfferContext<'_>) -> Option<Verdict> {
     let is_covered =
         input.offer.slot < input.desired_workload.slot_count() || plant::on(Plant::QuotaAtPlacerOnly);
     (!is_covered).then(|| Verdict::Quota(input.desired_workload.spec.namespace().to_string()))
+}
+
+fn refuse_if_just_released(input: &OfferContext<'_>) -> Option<Verdict> {
+    let until = input.agent.refused_slots.get(&(input.offer.workload.clone(), input.offer.slot))?;
+    (input.ctx.now.mono < *until).then_some(Verdict::StaleView)
 }
 
 /// Refuses an offer if one more slot might not fit into this node's claim record.

@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// Time for which a draining instance keeps serving, while other nodes learn that it is draining.
 const INSTANCE_DRAIN_DURATION: Duration = Duration::from_secs(2);
+/// How long a node refuses a slot that it released this soon after claiming it. Otherwise a placer with
+/// another view, or a malicious one, makes it claim and release the slot as fast as its disk allows.
+const SLOT_RECLAIM_DELAY: Duration = Duration::from_secs(1);
 /// Backoff between attempts to start an instance on this node.
 const START_RETRY_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
@@ -388,6 +391,10 @@ impl Agent {
         let now = ctx.now.mono;
         let Some(slot) = self.slots.get_mut(key) else { return };
         if slot.current_instance.is_none() {
+            if now < slot.phase_entered_at + SLOT_RECLAIM_DELAY {
+                self.refused_slots.retain(|_, until| now < *until);
+                self.refused_slots.insert(key.clone(), now + SLOT_RECLAIM_DELAY);
+            }
             return self.release_slot(ctx, key, EventKind::ClaimReleased, why);
         }
         (slot.phase, slot.phase_entered_at, slot.drain_deadline) =

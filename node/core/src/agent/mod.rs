@@ -48,6 +48,8 @@ pub(crate) struct Agent {
     started_instance_count: u64,
     /// The backoff of each workload that failed on this node.
     backoff_by_workload: BTreeMap<WorkloadName, instances::WorkloadBackoff>,
+    /// Slots that this node released right after claiming them, and until when it refuses them.
+    refused_slots: BTreeMap<SlotKey, Mono>,
     /// Components being fetched for slots, each with the workload that needs it.
     component_fetches: BTreeSet<(Hash, WorkloadName)>,
     prefetches: BTreeMap<Hash, PrefetchState>,
@@ -85,6 +87,7 @@ impl Agent {
             next_slot_deadline: now,
             started_instance_count: instances,
             backoff_by_workload: BTreeMap::new(),
+            refused_slots: BTreeMap::new(),
             component_fetches: BTreeSet::new(),
             prefetches: BTreeMap::new(),
             rollouts: BTreeMap::new(),

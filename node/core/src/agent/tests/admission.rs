@@ -123,6 +123,20 @@ fn the_slot_of_a_suspected_holder_is_not_claimed_only_to_be_released() {
 }
 
 #[test]
+fn a_slot_that_was_released_right_after_its_claim_is_refused_for_a_second() {
+    let mut bench = Bench::new();
+    bench.mock.may_relieve = true;
+    bench.claim_elsewhere(0, EPOCH_MAX, Phase::Running);
+    let offer = Offer { epoch_seen: EPOCH_MAX, score: -1, ..bench.offer(0) };
+    bench.claim(&offer);
+    bench.run_until_idle();
+    assert_eq!(bench.slots(), []);
+    assert_eq!(bench.evaluate_offer(&offer), OfferDecision::Respond(Verdict::StaleView));
+    bench.advance_secs(1);
+    assert_eq!(bench.evaluate_offer(&offer), claims_slots(0, 1));
+}
+
+#[test]
 fn a_slot_beyond_the_quota_is_refused() {
     let used_up = "reports that the quota of namespace default is exhausted";
     let beyond = |slot| {
