@@ -148,9 +148,15 @@ impl Jobs {
                     last_request_at: last_request,
                     has_complete_state_by_coordinator: responses,
                 }) if last_request.is_none_or(|last_request| now >= last_request + RECOVERY_RETRY_DELAY) => {
-                    *last_request = Some(now);
-                    let silent = others.into_iter().filter(|other| !responses.contains_key(other));
-                    requests.extend(silent.map(|other| (other, name.clone())));
+                    let is_retry = last_request.replace(now).is_some();
+                    for other in others.into_iter().filter(|other| !responses.contains_key(other)) {
+                        // A coordinator that never received the job cannot respond, and no leader sends it
+                        // the job while a majority is recovering.
+                        if is_retry && !coordinator.replication.coordinators_with_job.contains(&other) {
+                            ctx.send(other, JobMessage::Take(coordinator.ticket.bytes().to_vec().into()));
+                        }
+                        requests.push((other, name.clone()));
+                    }
                 }
                 _ => {}
             }

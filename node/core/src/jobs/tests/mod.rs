@@ -174,6 +174,20 @@ fn coordinator_that_lost_its_state_votes_again_after_recovery() {
 }
 
 #[test]
+fn two_coordinators_recover_although_the_third_never_received_the_job() {
+    let mut bench = Bench::new(3);
+    bench.zone.unreachable.insert(bench.id(2));
+    bench.submit(0, "job", &bench.spec(1));
+    bench.members[..2].iter_mut().for_each(|member| member.jobs.start_recovery());
+    bench.advance_secs(10);
+    bench.zone.unreachable.clear();
+    bench.advance_secs(20);
+    for member in &bench.members {
+        assert!(member.jobs.coordinated_jobs.get(&name()).is_some_and(|coordinator| coordinator.can_vote()));
+    }
+}
+
+#[test]
 fn cancelled_job_stops_running() {
     let mut bench = Bench::new(3);
     let spec = bench.spec(2);
