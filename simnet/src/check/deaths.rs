@@ -25,6 +25,8 @@ const ISOLATION_GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// Time window over which this checker counts the members that a node declares down. Slightly shorter than
 /// the window that the node itself uses.
 const DECLARED_DOWN_COUNT_WINDOW: Duration = Duration::from_secs(25);
+/// Time that a node needs to regain the links that its clone took over, once the clone has exited.
+const RELINK_TIME_MAX: Duration = Duration::from_secs(5);
 /// Minimum mesh size for the isolation check. In a mesh of at least this size, a node that loses most of its
 /// peers must suspect that it is isolated.
 const ISOLATION_CHECK_MEMBERS_MIN: usize = 4;
@@ -108,7 +110,7 @@ impl Deaths {
         let unreliable_watchers = cause.split([' ', ',']).filter(|word| {
             let witness = cluster.hosts.iter().position(|h| h.name == *word);
             witness.is_some_and(|i| {
-                cluster.is_controlled(i) || is_revoked(i) || cluster.has_running_duplicate(i)
+                cluster.is_controlled(i) || is_revoked(i) || cluster.had_duplicate_within(i, RELINK_TIME_MAX)
             })
         });
         if unreliable_watchers.count() > 1 {

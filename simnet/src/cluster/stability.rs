@@ -92,6 +92,14 @@ impl Cluster {
         }
     }
 
+    /// Returns whether another process with a host's key is running, or stopped less than `within` ago.
+    pub(crate) fn had_duplicate_within(&self, i: usize, within: Duration) -> bool {
+        let has_just_stopped = |other: usize| {
+            self.hosts[other].life > 0 && self.time.since(self.last_host_state_change_at(other)) < within
+        };
+        self.has_running_duplicate(i) || self.other_host_with_same_key(i).is_some_and(has_just_stopped)
+    }
+
     fn last_host_state_change_at(&self, i: usize) -> Mono {
         self.last_fault_times.last_state_change_by_host.get(i).copied().unwrap_or_default()
     }
