@@ -154,7 +154,7 @@ impl Node {
                 plan.slots.extend(from.map(|_| planned(Fate::Ends, None, unmet)));
                 continue;
             }
-            if let (None, Some(zones)) = (best, self.describe_zones_with_capacity(spec)) {
+            if let (None, Some(zones)) = (best, self.describe_zones_with_capacity(&need)) {
                 let fate = if from.is_some() { Fate::Moves } else { Fate::Starts };
                 plan.slots.push(planned(fate, None, Some(zones)));
                 continue;

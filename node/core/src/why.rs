@@ -90,7 +90,7 @@ impl Node {
     /// Evaluates every known node as a candidate for a slot.
     fn evaluate_candidates(&self, name: &WorkloadName, slot: u32, desired: &DesiredWorkload) -> Vec<Place> {
         let mut candidates = self.all_candidates(name, &desired.spec);
-        self.placer_view().treat_slot_as_vacant(&mut candidates, name, slot, &desired.spec);
+        self.placer_view().treat_slot_as_vacant(&mut candidates, name, slot);
         // The holder has compiled the component too. Without this bonus, every standby would outscore it.
         for holding in
             self.claims_on_slot(name, slot).iter().filter(|holding| holding.phase != Phase::Preparing)

@@ -6,7 +6,6 @@ use super::view::AgentView;
 use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
 use crate::message::Offer;
-use crate::workload::resources_per_replica;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, SlotRange, limit};
@@ -209,7 +208,7 @@ impl OfferContext<'_> {
         let jobs = self.view.placement.resources_used_by_jobs();
         let free =
             self.agent.free_capacity(&self.view.local_node_info.capacity, jobs, self.ctx.disk.is_writable());
-        let room = zones::room(&free, &resources_per_replica(&self.desired_workload.spec.need));
+        let room = zones::room(&free, &self.desired_workload.replica_resources());
         let max_count = count.min(room).min(batch.map_or(1, |batch| batch.len()));
         let assignment = |slot| self.view.zones.slot_zone_assignment(name, slot);
         let is_free = |slot: &u32| {

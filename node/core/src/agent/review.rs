@@ -48,7 +48,8 @@ impl AgentView<'_> {
         let qualifies = |(node, info): (&NodeId, &Arc<NodeInfo>)| {
             desired.spec.requires.matches(&info.labels) && self.members.has_effective_claims(*node)
         };
-        !self.nodes.iter().any(qualifies) && self.zones.has_remote_capacity(&desired.spec)
+        !self.nodes.iter().any(qualifies)
+            && self.zones.has_remote_capacity(&desired.placement_requirements(name, 0))
     }
 }
 

@@ -109,6 +109,15 @@ impl DesiredWorkload {
 }
 
 impl Agent {
+    /// Returns whether all slots of a workload should run the previous revision, because the rollout has
+    /// failed or this node rejects the new release.
+    pub fn is_rolled_back(&self, catalogue: &Catalogue, name: &WorkloadName) -> bool {
+        let has_failed = self.rollouts.get(name).is_some_and(RolloutState::has_failed)
+            && !plant::on(Plant::RollbackUndone);
+        let desired = catalogue.workloads().get(name);
+        desired.is_some_and(|desired| desired.rollout().is_some() && (has_failed || desired.release.is_err()))
+    }
+
     /// Returns the revision that a local slot should run. Returns `None` if the slot should keep its current
     /// revision, or if the workload is unknown.
     pub fn desired_revision<'a>(
@@ -121,7 +130,7 @@ impl Agent {
         let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous_revision()) else {
             return Some(desired.latest_revision());
         };
-        if desired.release.is_err() {
+        if self.is_rolled_back(catalogue, name) {
             return Some(previous);
         }
         let assigned = self.slots.get(&(name.clone(), slot));
@@ -130,9 +139,6 @@ impl Agent {
         // The state is computed when the workload is evaluated. Until then, no instance of the new revision
         // starts.
         let state = self.rollouts.get(name);
-        if state.is_some_and(RolloutState::has_failed) && !plant::on(Plant::RollbackUndone) {
-            return Some(previous);
-        }
         let starts = runs == Some(desired.revision_hash)
             || assigned.is_some_and(|slot| slot.settled_revision_mark == Some(desired.revision_mark()))
             || plant::on(Plant::GateIgnored)

@@ -3,9 +3,9 @@
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::node_info::NodeInfo;
-use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{NodeId, Resources, WorkloadName};
+use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_trust::Authority;
 use std::collections::BTreeMap;
@@ -59,7 +59,7 @@ pub(crate) trait ZoneQueries {
     /// Returns whether this zone has slots of the workload, and all of them are running.
     fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool;
     /// Returns whether another zone has capacity for a replica.
-    fn has_remote_capacity(&self, spec: &WorkloadSpec) -> bool;
+    fn has_remote_capacity(&self, need: &Need<'_>) -> bool;
 }
 
 /// Queries about this node as a candidate for a slot.

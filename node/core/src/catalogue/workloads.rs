@@ -32,6 +32,8 @@ pub(crate) struct DesiredWorkload {
     pub release: Result<Release, String>,
     /// The previous revision, if a rollout can roll back to it.
     pub previous_revision: Option<PreviousRevision>,
+    /// Whether all slots have returned to the previous revision.
+    is_rolled_back: bool,
     /// The number of replicas that the namespace's quota allows, and the limit that caps it. `None` if there
     /// is no quota.
     pub quota_coverage: Option<Covered>,
@@ -108,10 +110,21 @@ impl DesiredWorkload {
         self.spec.is_on_each_node()
     }
 
+    /// Returns the resources that one replica requires: those of the previous revision after a rollback, and
+    /// otherwise those of the newest, even for a slot that the rollout has not reached.
+    pub fn replica_resources(&self) -> Resources {
+        let previous = self.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
+        let restored = previous.filter(|_| self.is_rolled_back);
+        resources_per_replica(restored.map_or(&self.spec.need, |revision| &revision.need))
+    }
+
     /// Returns the placement requirements of one slot.
     pub fn placement_requirements<'a>(&'a self, name: &'a WorkloadName, slot: u32) -> Need<'a> {
         let imports = self.release.as_ref().map_or(&[][..], |release| &release.statement().imports);
-        placement_requirements(name, slot, &self.spec, imports)
+        Need {
+            resources: self.replica_resources(),
+            ..placement_requirements(name, slot, &self.spec, imports)
+        }
     }
 
     pub fn conflict_policy(&self) -> Reconcile {
@@ -160,10 +173,18 @@ impl Catalogue {
     }
 
     /// Returns the resources that one replica of a workload requires, or zero if the workload is unknown.
-    /// Uses the newest revision, even for a slot that still runs the previous one during a rollout.
     pub fn replica_resources(&self, name: &WorkloadName) -> Resources {
-        let desired = self.desired_workloads.get(name);
-        desired.map_or_else(Resources::default, |desired| resources_per_replica(&desired.spec.need))
+        self.desired_workloads.get(name).map_or_else(Resources::default, DesiredWorkload::replica_resources)
+    }
+
+    /// Records whether all slots of a workload have returned to the previous revision.
+    pub fn set_rolled_back(&mut self, name: &WorkloadName, is_rolled_back: bool) {
+        let Some(desired) = self.desired_workloads.get_mut(name) else { return };
+        let before = desired.replica_resources();
+        desired.is_rolled_back = is_rolled_back;
+        if desired.replica_resources() != before {
+            self.changes.workloads_needing_zone_assignment.insert(name.clone());
+        }
     }
 
     /// Selects the winning specification of a workload: by highest generation, then HLC, then author.
@@ -278,6 +299,7 @@ impl Catalogue {
             record_hlc: hlc,
             release,
             previous_revision: previous,
+            is_rolled_back: false,
             quota_coverage: covered,
             topics,
             uses,

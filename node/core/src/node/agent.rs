@@ -14,6 +14,7 @@ use crate::rollout::Progress;
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Hash, InstanceId, NodeId, Resources, SlotRange, WorkloadName};
+use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_state::membership::MemberState;
@@ -90,6 +91,8 @@ impl Node {
     pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
         let rollout = self.replica_agent.compute_rollout_state(&self.agent_view(), name);
         self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
+        let is_rolled_back = self.replica_agent.is_rolled_back(&self.catalogue, name);
+        self.catalogue.set_rolled_back(name, is_rolled_back);
         let review = self.replica_agent.start_slot_review(&self.agent_view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
@@ -327,8 +330,8 @@ impl ZoneQueries for Node {
             && self.zones.local_slots_except(&self.catalogue, name, running).next().is_none()
     }
 
-    fn has_remote_capacity(&self, spec: &WorkloadSpec) -> bool {
-        self.describe_zones_with_capacity(spec).is_some()
+    fn has_remote_capacity(&self, need: &Need<'_>) -> bool {
+        self.describe_zones_with_capacity(need).is_some()
     }
 }
 

@@ -1,18 +1,17 @@
 //! Estimates the free capacity of this zone, which its leader checks before taking slots, and of other zones.
 
 use crate::node::Node;
-use crate::workload::WorkloadSpec;
 use crate::zones::free_capacity_by_node;
 use orbweave_model::{NodeId, Resources, WorkloadName};
-use orbweave_scheduler::candidate::Choice;
+use orbweave_scheduler::candidate::{Choice, Need};
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_scheduler::zones;
 use std::collections::BTreeMap;
 
 impl Node {
     /// Describes the other zones that have capacity for a replica, if there are any.
-    pub(crate) fn describe_zones_with_capacity(&self, spec: &WorkloadSpec) -> Option<String> {
-        self.zones.format_zones_with_capacity(&self.own_node_info.zone, spec)
+    pub(crate) fn describe_zones_with_capacity(&self, need: &Need<'_>) -> Option<String> {
+        self.zones.format_zones_with_capacity(&self.own_node_info.zone, need)
     }
 
     /// Estimates how many more replicas fit on the nodes in this zone that are eligible for a slot.
@@ -48,7 +47,7 @@ impl Node {
         let scheduled: Vec<NodeId> = self.links.scheduled_nodes().filter(|node| self.counts(*node)).collect();
         if scheduled.is_empty()
             || spec.exclusive.is_some()
-            || self.describe_zones_with_capacity(spec).is_some()
+            || self.describe_zones_with_capacity(&desired.placement_requirements(name, slot)).is_some()
         {
             return false;
         }

@@ -5,7 +5,7 @@ use super::view::PlacerView;
 use crate::common::rtt_to_saturating_micros;
 use crate::cordon::Service;
 use crate::message::{Answer, Load};
-use crate::workload::{WorkloadSpec, resources_per_replica};
+use crate::workload::WorkloadSpec;
 use orbweave_model::{Mono, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::candidate::{Candidate, Choice};
 use orbweave_scheduler::coordinate::Coordinate;
@@ -150,7 +150,7 @@ impl Placer {
             others.retain(|node| *node != view.me);
             candidates = self.candidates(view, &others, name, spec);
         }
-        view.treat_slot_as_vacant(&mut candidates, name, slot, spec);
+        view.treat_slot_as_vacant(&mut candidates, name, slot);
         let targets = view.near_target_nodes(spec);
         candidates.push(Candidate {
             near_us: targets.iter().map(|near| view.round_trip_to_nearest(view.me, near, &[])).collect(),
@@ -186,13 +186,7 @@ impl<'a> PlacerView<'a> {
 
     /// Adjusts `candidates` as if `slot` were vacant, so that the slot neither counts against its holder nor
     /// excludes other nodes.
-    pub fn treat_slot_as_vacant(
-        &self,
-        candidates: &mut [Candidate<'_>],
-        name: &WorkloadName,
-        slot: u32,
-        spec: &WorkloadSpec,
-    ) {
+    pub fn treat_slot_as_vacant(&self, candidates: &mut [Candidate<'_>], name: &WorkloadName, slot: u32) {
         for holding in self.holder_lookup.effective_claims(name, slot) {
             if let Some(holder) = candidates.iter_mut().find(|c| c.node == holding.holder) {
                 holder.held = holder.held.saturating_sub(1);
@@ -200,7 +194,7 @@ impl<'a> PlacerView<'a> {
                     holder.ending = holder.ending.saturating_sub(1);
                 }
                 holder.load = holder.load.saturating_sub(1);
-                holder.free = holder.free.regained(&resources_per_replica(&spec.need));
+                holder.free = holder.free.regained(&self.catalogue.replica_resources(name));
             }
         }
     }

@@ -164,7 +164,7 @@ impl Placer {
         let nodes = view.nodes_to_evaluate(name, spec);
         let mut candidates =
             self.candidates_with_offers(view, &nodes, name, spec, &round.offered_slot_counts);
-        view.treat_slot_as_vacant(&mut candidates, name, slot, spec);
+        view.treat_slot_as_vacant(&mut candidates, name, slot);
         vacancy.apply_refusals(&mut candidates);
         let (to, score) = Choice::new(desired.placement_requirements(name, slot), &candidates).best(rng)?;
         let offer = Offer {

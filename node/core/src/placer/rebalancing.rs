@@ -352,7 +352,7 @@ impl Placer {
         nodes.retain(|node| *node != view.me);
         nodes.push(view.me);
         let mut candidates = self.candidates(view, &nodes, name, spec);
-        view.treat_slot_as_vacant(&mut candidates, name, slot, spec);
+        view.treat_slot_as_vacant(&mut candidates, name, slot);
         for candidate in &mut candidates {
             // Ignore latency, so that the holder gains no advantage from its zero distance to itself.
             candidate.rtt_us = Some(0);

@@ -7,8 +7,8 @@ use crate::catalogue::Catalogue;
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
 use crate::summary::{ROOMS_MAX, Room, VALUES_MAX};
-use crate::workload::{WorkloadSpec, resources_per_replica};
 use orbweave_model::{Labels, NodeId, Resources, Selector};
+use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::zones::room;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,10 +29,10 @@ impl Zones {
 
     /// Formats the other zones that have capacity for a replica, as in "in zone a or b". Returns `None` if
     /// there are none.
-    pub fn format_zones_with_capacity(&self, own_zone: &str, spec: &WorkloadSpec) -> Option<String> {
-        let need = resources_per_replica(&spec.need);
+    pub fn format_zones_with_capacity(&self, own_zone: &str, need: &Need<'_>) -> Option<String> {
+        let Need { requires, resources, .. } = need;
         let fits = |place: &Room| {
-            spec.requires.matches(&place.labels) && room(&place.total, &need) > 0 && place.most.fits(&need)
+            requires.matches(&place.labels) && room(&place.total, resources) > 0 && place.most.fits(resources)
         };
         let zones: BTreeSet<&str> = self
             .gateways

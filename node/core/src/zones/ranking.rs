@@ -5,7 +5,6 @@ use super::view::LocalNodeView;
 use super::{Gateway, Zones};
 use crate::catalogue::DesiredWorkload;
 use crate::summary::{Room, Summary};
-use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::candidate::{Candidate, Need};
 use orbweave_scheduler::policy::Policy;
@@ -67,7 +66,7 @@ impl Zones {
         let leader = leader.or(self.own_zone_leader);
         let record = leader.and_then(|leader| self.assignment_record(name, leader));
         let held = record.map_or(0, |record| record.claim.len());
-        let need = resources_per_replica(&desired.spec.need);
+        let need = desired.replica_resources();
         // Identify the zone by its name, because nodes may disagree about its leader.
         let node = NodeId(Hash::of(summary.zone.as_bytes()).0);
         let place = |room: &'a Room| Candidate {

@@ -15,6 +15,7 @@ use crate::testing::{START_TIME, ShortIdNames, TestMesh, node_info};
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{InstanceId, Label, NodeId, Resources, WorkloadName};
+use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::quota::Bounds;
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
@@ -95,7 +96,7 @@ impl ZoneQueries for MockNode {
         self.all_running
     }
 
-    fn has_remote_capacity(&self, _: &WorkloadSpec) -> bool {
+    fn has_remote_capacity(&self, _: &Need<'_>) -> bool {
         self.has_remote_capacity
     }
 }
