@@ -51,7 +51,8 @@ pub fn missing_command(command: &str, ci_flags: &str, readme: &str, ci: &str) ->
     }
     let ending = format!(" {command} {ci_flags}");
     let is_shown = readme.lines().any(|line| code(line) == command);
-    let is_run = ci.lines().any(|line| line.starts_with("run ") && code(line).ends_with(ending.trim_end()));
+    let is_step = |line: &str| line.starts_with("run ") || line.starts_with("start ");
+    let is_run = ci.lines().any(|line| is_step(line) && code(line).ends_with(ending.trim_end()));
     [("README.md", is_shown), (".ci/run", is_run)]
         .into_iter()
         .filter(|(_, is_found)| !is_found)
