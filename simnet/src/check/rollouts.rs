@@ -124,7 +124,8 @@ fn check_started_revision(
     let runs = |range: &ClaimRange| range.phase == Phase::Running;
     // A host acts on its own failures before they are durable.
     let own = cluster.latest_own_claim(host, name);
-    let all_claims = live.iter().copied().chain(elsewhere.iter().map(|(_, a)| &a.claim)).chain(&own);
+    let all_claims =
+        all.iter().map(|(_, claim)| claim).chain(elsewhere.iter().map(|(_, a)| &a.claim)).chain(&own);
     let failed = all_claims.flat_map(|claim| &claim.ranges).any(|range| range.failed == Some(mark));
     let settled =
         |slot: u32| live.iter().filter_map(|c| c.at(slot)).any(|r| runs(r) && r.settled == Some(mark));

@@ -173,8 +173,9 @@ impl Agent {
                 for slot in concerned {
                     *slot |= flags;
                 }
-                // A failure counts even if its slot has since been scaled away.
-                if counts && range.failed == Some(mark) {
+                // A failure counts even if its slot has since been scaled away, or its holder is down. That
+                // holder may have been the only one.
+                if range.failed == Some(mark) {
                     state.failure_reported_by.get_or_insert(holder);
                 }
             }

@@ -37,7 +37,7 @@ impl DesiredRevision<'_> {
     }
 }
 
-/// The progress of a rollout, according to the claims of live nodes.
+/// The progress of a rollout, according to the claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
     /// Number of slots that run the new revision.

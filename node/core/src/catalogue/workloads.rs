@@ -234,7 +234,9 @@ impl Catalogue {
         };
         let known = self.desired_workloads.get(name);
         let before = known.map(|d| (d.spec.generation, d.record_hlc, d.revoked_key));
-        let received = known.filter(|d| d.record.digest() == record.digest()).map_or(wall, |d| d.received_at);
+        let unchanged = known.filter(|d| d.record.digest() == record.digest());
+        let (received, is_rolled_back) =
+            unchanged.map_or((wall, false), |d| (d.received_at, d.is_rolled_back));
         // Expiry was checked by the node that accepted the submission. After that, only a revocation stops a
         // release.
         let verify = |release: &[u8], guard: &RollbackGuard| {
@@ -299,7 +301,7 @@ impl Catalogue {
             record_hlc: hlc,
             release,
             previous_revision: previous,
-            is_rolled_back: false,
+            is_rolled_back,
             quota_coverage: covered,
             topics,
             uses,
