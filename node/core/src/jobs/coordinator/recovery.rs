@@ -153,7 +153,13 @@ impl Jobs {
                         // A coordinator that never received the job cannot respond, and no leader sends it
                         // the job while a majority is recovering.
                         if is_retry && !coordinator.replication.coordinators_with_job.contains(&other) {
-                            ctx.send(other, JobMessage::Take(coordinator.ticket.bytes().to_vec().into()));
+                            let ticket = coordinator.ticket.bytes().to_vec().into();
+                            // `Take` is refused if the job's schedule has changed since.
+                            let is_held = coordinator.is_accepted_by_majority;
+                            ctx.send(
+                                other,
+                                if is_held { JobMessage::Held(ticket) } else { JobMessage::Take(ticket) },
+                            );
                         }
                         requests.push((other, name.clone()));
                     }
