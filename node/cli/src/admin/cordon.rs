@@ -68,7 +68,9 @@ pub async fn drain(
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
     run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await?;
-    if node.this && !flags.keep_data {
+    // With `--admin`, the directory may belong to another machine than the node that responds.
+    let is_local = dir.read_key(KeyFile::Node).is_ok_and(|key| key.node_id() == node.id);
+    if is_local && !flags.keep_data {
         warn_about_keys(dir, name);
     }
     Ok(())
