@@ -227,7 +227,11 @@ impl Node {
             // This is the first record of another node. Its claims may arrive before its heartbeats.
             self.placer.pause(self.ctx.now.mono, PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
         }
-        self.nodes.insert(node, info.clone());
+        let replaced = self.nodes.insert(node, info.clone());
+        // Gateways are chosen among the nodes whose records show support for zones, including this node.
+        if replaced.is_none_or(|old| old.lives_ms.is_some() != info.lives_ms.is_some()) {
+            self.zones.request_leader_selection();
+        }
         if is_new_legacy_node {
             // A node of the previous version expires records sooner, so bring the next refresh forward.
             self.next_record_refresh_at = self.next_record_refresh_at.min(self.next_record_refresh());
@@ -242,7 +246,6 @@ impl Node {
             if uses_swim && self.membership.state(node) == MemberState::Unknown {
                 self.placer.await_member(self.ctx.now.mono, node);
             }
-            self.zones.request_leader_selection();
             self.enqueue_workloads_claimed_by(node);
         }
         if labels_changed {
