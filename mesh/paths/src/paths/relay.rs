@@ -66,6 +66,15 @@ pub(crate) struct LearnedRoute {
     /// The neighbour that delivered the most recent frame, even on a probe-only route, and the time of
     /// delivery.
     last_frame_from: (ShortId, Mono),
+    /// The recent frame that passed the fewest relays.
+    shortest_arrival: Option<FrameArrival>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct FrameArrival {
+    neighbour: ShortId,
+    relays_traversed: u8,
+    at: Mono,
 }
 
 impl LearnedRoute {
@@ -104,6 +113,7 @@ impl LearnedRoutes {
             // fewer than the limit.
             self.0.retain(|_, route| route.has_signed_response && route.is_recent(now));
         }
+        let shortest_arrival = self.0.get(&node).and_then(|route| route.shortest_arrival);
         self.0.insert(
             node,
             LearnedRoute {
@@ -112,8 +122,21 @@ impl LearnedRoutes {
                 has_signed_response: is_proven,
                 updated_at: now,
                 last_frame_from: (via, now),
+                shortest_arrival,
             },
         );
+    }
+
+    /// Learns from a relayed frame that `neighbour` delivered.
+    fn record_frame(&mut self, now: Mono, neighbour: ShortId, header: &Header) {
+        let &Header { source, relays_traversed, is_probe_only, .. } = header;
+        self.record_route(now, source, neighbour, is_probe_only, false);
+        let Some(route) = self.0.get_mut(&source) else { return };
+        if route.shortest_arrival.is_none_or(|shortest| {
+            relays_traversed <= shortest.relays_traversed || now.since(shortest.at) >= RECENT_ROUTE_AGE_MAX
+        }) {
+            route.shortest_arrival = Some(FrameArrival { neighbour, relays_traversed, at: now });
+        }
     }
 }
 
@@ -159,7 +182,7 @@ impl Paths {
             return FrameAction::NothingToDo;
         }
         if header.relays_traversed > 0 {
-            self.relay_routes.record_route(now, header.source, sender, header.is_probe_only, false);
+            self.relay_routes.record_frame(now, sender, &header);
         }
         if is_control {
             match message {
@@ -228,7 +251,8 @@ impl Paths {
         let next = self
             .return_hop(sender, header, message)
             .or_else(|| self.reverse_path_hop(now, sender, header, is_ping))
-            .or_else(|| self.next_hop(now, sender, header));
+            .or_else(|| self.next_hop(now, sender, header))
+            .or_else(|| self.shortest_arrival_hop(now, sender, header).filter(|_| is_ping));
         if let Some(hop) = &next {
             self.send_frame(hop, payload);
         }
@@ -309,6 +333,20 @@ impl Paths {
             neighbour,
             header: Header { relays_traversed: header.relays_traversed + 1, is_probe_only, ..header },
         })
+    }
+
+    /// Returns the next hop that retraces the shortest recent path from the destination. A probe takes it if the
+    /// latest frame came by a detour through the probe's sender. Data would not follow, so the probe can only
+    /// show that the destination is alive.
+    fn shortest_arrival_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
+        let FrameArrival { neighbour, at, .. } =
+            self.relay_routes.get(now, header.destination)?.shortest_arrival?;
+        let is_usable = header.relays_traversed < HOPS_MAX
+            && now.since(at) < RECENT_ROUTE_AGE_MAX
+            && ![sender, header.source].contains(&neighbour);
+        let to = self.neighbour_address(neighbour).filter(|_| is_usable)?;
+        let header = Header { relays_traversed: header.relays_traversed + 1, is_probe_only: true, ..header };
+        Some(Hop { to, neighbour, header })
     }
 
     /// Returns the next hop on this node's own path to the destination, or else on a learned route. In both

@@ -41,10 +41,11 @@ impl Paths {
             return;
         }
         // The neighbour's frames keep the silence timer from firing, so only a new round can detect that the
-        // old address has failed.
+        // old address has failed. The round requests probes in return: if the neighbour's NAT changed the
+        // address, only their responses tell it that its plain QUIC packets are no longer recognised.
         if is_new && self.relay_search_rate_limiter.try_take(now, 1, 0) {
             peer.current_probe_round = None;
-            self.start_probe_round(now, id, true);
+            self.start_probe_round(now, id, false);
         } else {
             self.probe_soon(now, id);
         }
