@@ -172,7 +172,8 @@ impl<'a> ZoneSlots<'a> {
 }
 
 /// Checks that a rollout, unless reported as failed, has reached every slot whose holder has the required
-/// labels. Holders without those labels keep their current revision.
+/// labels. Holders without those labels keep their current revision, and their slots count as unavailable for
+/// the later ones.
 fn check_rollout_complete(
     cluster: &Cluster,
     host: usize,
@@ -189,7 +190,15 @@ fn check_rollout_complete(
         slot.generation.is_some_and(|generation| generation != spec.generation)
             && slot.holding.as_ref().is_some_and(|holding| cluster.has_required_labels(&holding.holder, spec))
     };
-    match node.slots(name).into_iter().find(is_outdated) {
+    let slots = node.slots(name);
+    let max_unavailable = spec.rollout.as_ref().map_or(usize::MAX, |r| r.max_unavailable.max(1) as usize);
+    let vacant = slots.iter().filter(|slot| slot.holding.is_none()).count().min(max_unavailable - 1);
+    let is_stuck = |slot: &&SlotReport| {
+        slot.holding.is_some() && slot.generation != Some(spec.generation) && !is_outdated(slot)
+    };
+    let last_reachable =
+        slots.iter().filter(is_stuck).nth(max_unavailable - 1 - vacant).map(|slot| slot.slot);
+    match slots.iter().find(|slot| is_outdated(slot) && last_reachable.is_none_or(|last| slot.slot < last)) {
         Some(slot) => {
             let (slot, actual) = (slot.slot, slot.generation);
             Err(format!("{name}/{slot} runs generation {actual:?}, expected {}", spec.generation))

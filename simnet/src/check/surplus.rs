@@ -122,6 +122,9 @@ impl SurplusReplicaChecker {
         for ((name, slot), hosts) in hosts {
             for (&a, &b) in hosts.iter().flat_map(|a| hosts.range(a + 1..).map(move |b| (a, b))) {
                 let duplicate = (name.clone(), slot, a, b);
+                if has_slots_per_zone(cluster, &duplicate) {
+                    continue;
+                }
                 let since = before.get(&duplicate).copied().unwrap_or(cluster.time);
                 self.duplicate_first_seen_at.insert(duplicate, since);
             }
@@ -130,7 +133,7 @@ impl SurplusReplicaChecker {
             .duplicate_first_seen_at
             .extract_if(.., |_, since| cluster.time.since(*since) > SLOT_OVERLAP_MAX);
         let overdue: Vec<DuplicateReplica> = overdue.map(|(duplicate, _)| duplicate).collect();
-        match overdue.into_iter().find(|duplicate| !has_slots_per_zone(cluster, duplicate)) {
+        match overdue.into_iter().next() {
             Some((name, slot, a, b)) => {
                 let (a, b) = (&cluster.hosts[a].name, &cluster.hosts[b].name);
                 Err(format!("{name}/{slot} has run on both {a} and {b} for {SLOT_OVERLAP_MAX:?}"))
