@@ -142,6 +142,7 @@ pub struct Paths {
     forwarded_probes: ForwardedProbes,
     pub(crate) own_addresses: Vec<SocketAddr>,
     pub(crate) relay_search_rate_limiter: TokenBucket,
+    next_lost_relay_redial_at: Mono,
     /// The number of peers without a working UDP path at the end of the last probe round.
     pub(crate) probed_peer_count: u16,
     pub(crate) counters: PathCounters,
@@ -165,6 +166,7 @@ impl Paths {
             forwarded_probes: ForwardedProbes::default(),
             own_addresses: Vec::new(),
             relay_search_rate_limiter: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
+            next_lost_relay_redial_at: Mono(0),
             probed_peer_count: 0,
             counters: PathCounters::default(),
             peer_timers: BTreeSet::new(),

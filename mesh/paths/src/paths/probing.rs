@@ -186,6 +186,7 @@ impl Paths {
         round.next_burst_at =
             now + rtt.saturating_add(rtt / 2).clamp(PROBE_BURST_INTERVAL_MIN, PROBE_BURST_INTERVAL_MAX);
         let (mut paths, mut should_search, mut current) = (Vec::new(), !is_confirmed, None);
+        let mut lacks_relay = false;
         if let Some(link) = &peer.link {
             if !link.has_session() {
                 return;
@@ -200,6 +201,7 @@ impl Paths {
             let is_relay_suspect = link.health == PathHealth::Suspect && matches!(link.path, Path::Relay(_));
             should_search &= burst > 0 || link.health == PathHealth::Lost || is_relay_suspect;
             should_search |= link.relay_count > 1 && burst == 0;
+            lacks_relay = is_relay_suspect && burst == 1;
             current = Some(link.path);
             let is_on_tunnel = matches!(link.path, Path::Direct(address) if is_tunnel(address));
             if !is_confirmed && link.health == PathHealth::Suspect && (burst >= 2 || is_on_tunnel) {
@@ -207,6 +209,9 @@ impl Paths {
                 peer.tunnel_address.take_if(|_| burst >= 2 && is_on_tunnel);
                 Self::request_tunnel(now, peer, &mut self.outputs);
             }
+        }
+        if lacks_relay {
+            self.redial_lost_relays(now);
         }
         if should_search {
             let count = RELAY_COUNT_BY_PROBE_BURST[usize::from(burst)];

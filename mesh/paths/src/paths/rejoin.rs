@@ -5,7 +5,7 @@
 
 use super::{Output, Paths};
 use crate::address::{ShortId, is_placeholder, is_tunnel, is_unicast};
-use crate::peer::{Link, Path, Peer};
+use crate::peer::{Link, Path, PathHealth, Peer};
 use orbweave_model::{Backoff, Mono, NodeId};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,6 +15,7 @@ const LOST_NEIGHBOUR_REDIALS_MAX: usize = 8;
 const LOST_NEIGHBOUR_REDIAL_DURATION: Duration = Duration::from_secs(15 * 60);
 const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(15) };
+const LOST_RELAY_REDIAL_INTERVAL_MIN: Duration = Duration::from_secs(2);
 
 impl Paths {
     /// Handles the loss of the link to a peer that is still a member, after a close, restart or timeout.
@@ -57,6 +58,23 @@ impl Paths {
         if peer.redial_retry.record_attempt_if_due(now, LOST_NEIGHBOUR_REDIAL_BACKOFF) {
             self.outputs.push_back(Output::Dial(peer.id));
         }
+    }
+
+    /// Redials lost relays without waiting for their backoff. Called when a relayed path has failed and no other
+    /// relay has responded: one of them may have returned without being able to tell this node.
+    pub(crate) fn redial_lost_relays(&mut self, now: Mono) {
+        if now < self.next_lost_relay_redial_at {
+            return;
+        }
+        self.next_lost_relay_redial_at = now + LOST_RELAY_REDIAL_INTERVAL_MIN;
+        let is_lost = |peer: &&Peer| match &peer.link {
+            Some(link) => {
+                link.peer_is_relay && link.health == PathHealth::Lost && matches!(link.path, Path::Direct(_))
+            }
+            None => now < peer.redial_until,
+        };
+        let lost = self.peers.values().filter(is_lost).take(LOST_NEIGHBOUR_REDIALS_MAX);
+        self.outputs.extend(lost.map(|peer| Output::Dial(peer.id)));
     }
 
     fn peer_may_be_unable_to_dial_back(&self, link: &Link, local: &[SocketAddr]) -> bool {
