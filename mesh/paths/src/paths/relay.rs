@@ -302,7 +302,10 @@ impl Paths {
         }
         let nonce = message.signed_pong.as_ref()?.decode_unverified()?.nonce;
         let neighbour = self.forwarded_probes.sender_of(header.destination, nonce)?;
-        let to = self.neighbour_address(neighbour).filter(|_| neighbour != sender)?;
+        // The neighbour has just sent the probe, so its link may work again although it is still marked as lost.
+        let Path::Direct(to) = self.link(neighbour).filter(|_| neighbour != sender)?.path else {
+            return None;
+        };
         Some(Hop {
             to,
             neighbour,
