@@ -30,6 +30,7 @@ struct Arrival {
     sender: ShortId,
     relays_traversed: u8,
     is_probe_only: bool,
+    has_second_copy: bool,
 }
 
 impl ForwardedProbes {
@@ -37,11 +38,11 @@ impl ForwardedProbes {
     /// and must be dropped.
     pub fn admit(&mut self, now: Mono, sender: ShortId, header: &Header, nonce: u64) -> bool {
         let (id, &Header { relays_traversed, is_probe_only, .. }) = ((header.source, nonce), header);
-        let arrival = Arrival { sender, relays_traversed, is_probe_only };
+        let arrival = Arrival { sender, relays_traversed, is_probe_only, has_second_copy: false };
         if let Some(first) = self.arrivals.get_mut(&id) {
             // Between zones a probe has several copies. One whose path carries data takes precedence.
             if first.is_probe_only && !is_probe_only {
-                *first = arrival;
+                *first = Arrival { has_second_copy: first.has_second_copy, ..arrival };
             }
             return relays_traversed < first.relays_traversed.saturating_add(LOOP_RELAYS_MIN);
         }
@@ -53,6 +54,12 @@ impl ForwardedProbes {
             self.arrivals.remove(&oldest);
         }
         true
+    }
+
+    /// Returns `true` once for each probe, so that its copies cannot multiply from hop to hop.
+    pub fn permit_second_copy(&mut self, prober: ShortId, nonce: u64) -> bool {
+        let arrival = self.arrivals.get_mut(&(prober, nonce));
+        arrival.is_some_and(|arrival| !std::mem::replace(&mut arrival.has_second_copy, true))
     }
 
     /// Returns the neighbour from which a probe arrived.
@@ -87,6 +94,7 @@ mod tests {
                 is_admitted
             );
             assert_eq!(probes.sender_of(PROBER, 7), Some(ShortId(expected)));
+            assert_eq!(probes.permit_second_copy(PROBER, 7), sender == 10);
         }
     }
 

@@ -251,10 +251,16 @@ impl Paths {
         let next = self
             .return_hop(sender, header, message)
             .or_else(|| self.reverse_path_hop(now, sender, header, is_ping))
-            .or_else(|| self.next_hop(now, sender, header))
-            .or_else(|| self.shortest_arrival_hop(now, sender, header).filter(|_| is_ping));
+            .or_else(|| self.next_hop(now, sender, header));
         if let Some(hop) = &next {
             self.send_frame(hop, payload);
+        }
+        if let Some(ping) = &message.ping
+            && let Some(hop) = self.shortest_arrival_hop(now, sender, header)
+            && next.is_none_or(|next| next.header.is_probe_only && next.neighbour != hop.neighbour)
+            && self.forwarded_probes.permit_second_copy(header.source, ping.nonce)
+        {
+            self.send_frame(&hop, payload);
         }
         // Count the probe as sent. Otherwise this node would never detect that its own path to the
         // destination has failed.
@@ -338,13 +344,14 @@ impl Paths {
         })
     }
 
-    /// Returns the next hop that retraces the shortest recent path from the destination. A probe takes it if the
-    /// latest frame came by a detour through the probe's sender. Data would not follow, so the probe can only
-    /// show that the destination is alive.
+    /// Returns the next hop that retraces the shortest recent path from a destination without a working link.
+    /// A probe takes this hop too, because the latest frame may have come by a detour that leads nowhere in reverse.
+    /// Data would not follow, so the probe can only show that the destination is alive.
     fn shortest_arrival_hop(&self, now: Mono, sender: ShortId, header: Header) -> Option<Hop> {
         let FrameArrival { neighbour, at, .. } =
             self.relay_routes.get(now, header.destination)?.shortest_arrival?;
         let is_usable = header.relays_traversed < HOPS_MAX
+            && self.link(header.destination).is_none_or(|link| link.health != PathHealth::Working)
             && now.since(at) < RECENT_ROUTE_AGE_MAX
             && ![sender, header.source].contains(&neighbour);
         let to = self.neighbour_address(neighbour).filter(|_| is_usable)?;
