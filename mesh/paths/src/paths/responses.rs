@@ -27,7 +27,7 @@ impl Paths {
             (_, Message { ping: Some(ping), .. }) => self.handle_relayed_ping(now, sender, header, ping),
             (0, Message { pong: Some(pong), .. }) => self.handle_pong(now, sender, pong),
             (_, Message { signed_pong: Some(pong), .. }) => {
-                self.handle_signed_pong(now, header.source, &pong)
+                self.handle_signed_pong(now, sender, header, &pong)
             }
             _ => {}
         }
@@ -122,7 +122,8 @@ impl Paths {
         }
     }
 
-    fn handle_signed_pong(&mut self, now: Mono, id: ShortId, signed: &SignedPong) {
+    fn handle_signed_pong(&mut self, now: Mono, sender: ShortId, header: &Header, signed: &SignedPong) {
+        let id = header.source;
         let Some((peer, pong)) = self.peers.get_mut(&id).zip(signed.decode_unverified()) else { return };
         let is_awaited = pong.prober_short_id == self.short_id.0
             && peer.pending_probes.iter().any(|probe| probe.nonce == pong.nonce);
@@ -135,7 +136,9 @@ impl Paths {
         let addresses = pong.responder_addresses.iter().rev().copied().filter(|address| is_unicast(*address));
         let new: Vec<_> = addresses.filter(|address| peer.add_address(*address)).collect();
         peer.probed_peer_count = pong.probed_peer_count;
-        self.relay_routes.record_route(now, id, relay, pong.is_probe_only, true);
+        // A response that takes a shortcut bypasses the probe's first relay, which then learns no route.
+        let via = if pong.is_probe_only || header.is_probe_only { relay } else { sender };
+        self.relay_routes.record_route(now, id, via, pong.is_probe_only, true);
         if pong.is_probe_only {
             self.handle_probe_only_response(now, id, relay);
         } else {
