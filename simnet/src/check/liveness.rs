@@ -330,19 +330,23 @@ fn would_admit_replica(
     let Some(node) = host.up() else { return false };
     let specs: BTreeMap<WorkloadName, WorkloadSpec> =
         node.workloads().into_iter().map(|w| (w.name, w.spec)).collect();
-    // After a rollback, every slot runs the previous revision.
-    let need_of = |name: &WorkloadName, spec: &WorkloadSpec| {
-        let is_rolled_back = node.progress(name).is_some_and(|progress| {
-            progress.failed.is_some() || node.workload(name).is_some_and(|workload| workload.release.is_err())
-        });
-        let previous = spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-        let need = previous.filter(|_| is_rolled_back).map_or(spec.need, |previous| previous.need);
-        Resources { instances: need.instances.max(1), ..need }
+    let with_instance = |need: Resources| Resources { instances: need.instances.max(1), ..need };
+    let previous = |spec: &WorkloadSpec| spec.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
+    // A slot uses the resources of the revision that it runs, which are unknown beyond the previous one.
+    let need_of = |(name, slot): &(&WorkloadName, u32)| {
+        let spec = specs.get(*name)?;
+        let generation = node.slots(name).into_iter().find(|report| report.slot == *slot)?.generation?;
+        let older = || previous(spec).filter(|old| old.generation == generation).map(|old| old.need);
+        (generation == spec.generation).then_some(spec.need).or_else(older).map(with_instance)
     };
     let slots: BTreeSet<(&WorkloadName, u32)> =
         host.instances.values().map(|instance| (&instance.workload, instance.slot)).collect();
-    let needs = slots.iter().filter_map(|(name, _)| Some(need_of(name, specs.get(*name)?)));
-    let used = needs.fold(Resources::default(), |sum, need| sum.plus(&need));
+    let used = slots.iter().try_fold(Resources::default(), |sum, slot| Some(sum.plus(&need_of(slot)?)));
+    let Some(used) = used else { return false };
+    let is_rolled_back = node.progress(name).is_some_and(|progress| {
+        progress.failed.is_some() || node.workload(name).is_some_and(|workload| workload.release.is_err())
+    });
+    let need = previous(spec).filter(|_| is_rolled_back).map_or(spec.need, |old| old.need);
     let is_malicious = cluster.host_of(&host.id).is_some_and(|i| cluster.is_controlled(i));
     // A satellite accepts slots only during a contact.
     !host.is_scheduled()
@@ -353,7 +357,7 @@ fn would_admit_replica(
         && !host.options.broken
         && !is_malicious
         && spec.requires.matches(&host.options.labels)
-        && host.options.capacity.minus(&used).fits(&need_of(name, spec))
+        && host.options.capacity.minus(&used).fits(&with_instance(need))
 }
 
 /// Returns whether one more replica on a host would satisfy the workload's spread constraints.
