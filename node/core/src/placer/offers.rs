@@ -26,6 +26,9 @@ const REFUSAL_COOLDOWN: Duration = Duration::from_secs(5);
 /// How long a candidate node is skipped after two refusals that were caused by outdated records, on either
 /// that node or this one.
 const OUTDATED_RECORDS_REFUSAL_COOLDOWN: Duration = Duration::from_millis(300);
+/// Number of candidates that must each refuse twice because of outdated records before the placer concludes that
+/// it has missed a claim. It would otherwise take the slot itself.
+const OUTDATED_REFUSERS_BEFORE_RECONCILING: usize = 2;
 /// Delay before an offer is retried after a refusal caused by outdated information. The delay is short
 /// because the refusal itself brings the placer's information up to date.
 const OUTDATED_RECORDS_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -213,8 +216,8 @@ impl Placer {
         None
     }
 
-    /// Handles the response to an offer from the candidate named `name`. Returns `true` if the candidate
-    /// lacks the workload's specification, in which case this node should reconcile records with it.
+    /// Handles the response to an offer from the candidate named `name`. Returns `true` if this node should
+    /// reconcile records with the candidate, because one of them lacks a record.
     pub fn on_offer_response(
         &mut self,
         ctx: &mut Context,
@@ -248,18 +251,20 @@ impl Placer {
             Verdict::Unknown => (REFUSAL_COOLDOWN, Some(UNKNOWN_WORKLOAD_RETRY_DELAY)),
             _ => (REFUSAL_COOLDOWN, None),
         };
-        self.vacancies.update(&batch, |vacancy| {
+        let has_missed_claim = self.vacancies.update(&batch, |vacancy| {
             (vacancy.pending_offer, vacancy.next_attempt_at) = (None, now);
             if let Some(wait) =
                 retry_after.filter(|_| vacancy.last_refuser_with_outdated_records.replace(from) != Some(from))
             {
                 vacancy.next_attempt_at = now + wait;
-            } else {
-                vacancy.refusals_by_node.insert(from, (verdict.clone(), now + cooldown));
+                return false;
             }
+            vacancy.refusals_by_node.insert(from, (verdict.clone(), now + cooldown));
+            let outdated = vacancy.refusals_by_node.values().filter(|(why, _)| *why == Verdict::StaleView);
+            *verdict == Verdict::StaleView && outdated.count() == OUTDATED_REFUSERS_BEFORE_RECONCILING
         });
         let text = format!("{name} refused {workload}/{first}");
         ctx.emit_event(event(EventKind::OfferRefused, text).because(verdict.to_string()));
-        *verdict == Verdict::Unknown && from != ctx.me
+        (*verdict == Verdict::Unknown || has_missed_claim == Some(true)) && from != ctx.me
     }
 }
