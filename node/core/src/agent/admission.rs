@@ -170,6 +170,16 @@ impl OfferContext<'_> {
     /// An unresponsive holder may be dead, so it counts only if it would keep the slot anyway. A holder does
     /// not count if it is offering its own slot in order to shed load.
     fn is_held_by_another(&self, slot: u32) -> bool {
+        let mut claims = self.view.catalogue.claims().get(&self.offer.workload).into_iter().flatten();
+        let is_held_by_new_member = claims.any(|(holder, claim)| {
+            self.view.members.is_awaited(*holder)
+                && claim.at(slot).is_some_and(|range| {
+                    range.phase != Phase::Draining && range.epoch > self.offer.epoch_seen
+                })
+        });
+        if is_held_by_new_member {
+            return true;
+        }
         let holdings = self.agent.claims_on_slot(self.view, &self.offer.workload, slot);
         holdings.iter().filter(|holding| holding.phase != Phase::Draining).any(|holding| {
             let runs = holding.phase == Phase::Running && holding.holder != self.view.me && !holding.yields;

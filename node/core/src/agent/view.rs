@@ -38,6 +38,8 @@ pub(crate) trait MemberQueries {
     fn has_recently_joined(&self, node: NodeId) -> bool;
     /// Returns whether a node's claims on slots are taken into account when scheduling.
     fn has_effective_claims(&self, node: NodeId) -> bool;
+    /// Returns whether this node has only just learned of a node, and has not had time to reach it.
+    fn is_awaited(&self, node: NodeId) -> bool;
     /// Returns whether `holder` still counts as serving its slots of a workload: it has not lost them, and no
     /// surrogate runs in its place.
     fn is_holder_serving_workload(&self, name: &WorkloadName, holder: NodeId) -> bool;

@@ -297,6 +297,10 @@ impl MemberQueries for Node {
         Node::counts(self, node)
     }
 
+    fn is_awaited(&self, node: NodeId) -> bool {
+        self.placer.is_awaiting_member(node) && !self.counts(node)
+    }
+
     fn is_holder_serving_workload(&self, name: &WorkloadName, holder: NodeId) -> bool {
         Node::is_holder_serving_slots(self, name, holder)
     }

@@ -65,6 +65,10 @@ impl MemberQueries for MockNode {
         true
     }
 
+    fn is_awaited(&self, _: NodeId) -> bool {
+        false
+    }
+
     fn is_holder_serving_workload(&self, _: &WorkloadName, _: NodeId) -> bool {
         true
     }
