@@ -121,10 +121,11 @@ impl PeerLinks for NodeStateForSync<'_> {
 
     fn linked_local_peers(&self) -> Vec<NodeId> {
         // The link to a peer that is seen only indirectly carries no traffic. While there is such a peer, the
-        // few working links are the only source of its records, so dead peers are skipped as well.
+        // few working links are the only source of its records, so dead and suspected peers are skipped too.
         let is_partial = self.membership.is_any_peer_seen_indirectly();
         let works = |peer: &NodeId| {
-            !self.membership.is_seen_indirectly(*peer) && self.membership.state(*peer) != MemberState::Down
+            !self.membership.is_seen_indirectly(*peer)
+                && !matches!(self.membership.state(*peer), MemberState::Down | MemberState::Suspect)
         };
         self.links.linked_local_peers().filter(|peer| !is_partial || works(peer)).collect()
     }
