@@ -41,7 +41,7 @@ use messages::MessageLog;
 use network::paths::PathNetwork;
 use network::{Packet, StreamId, SyncStream};
 use observe::{Checker, Violation};
-use orbweave_model::{Hash, Mono, NodeId};
+use orbweave_model::{Hash, Mono, NodeId, Resources};
 use record_reader::RecordCache;
 use stability::Calm;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,6 +129,8 @@ pub struct Cluster {
     pub(crate) job_shapes: BTreeMap<String, JobShape>,
     /// Blobs that belong to jobs.
     pub(crate) job_blobs: BTreeSet<Hash>,
+    /// The resources of one replica of each submitted workload generation.
+    pub(crate) replica_needs: BTreeMap<(String, u64), Resources>,
     pub(crate) exclusive_work_counters: ExclusiveWorkCounters,
     pub(crate) message_log: MessageLog,
     pub(crate) store_history: SharedStoreHistory,
@@ -197,6 +199,7 @@ impl Cluster {
             contact_transfers: ContactTransfers::default(),
             job_shapes: BTreeMap::new(),
             job_blobs: BTreeSet::new(),
+            replica_needs: BTreeMap::new(),
             exclusive_work_counters: ExclusiveWorkCounters::default(),
             message_log: MessageLog::default(),
             store_history: SharedStoreHistory::default(),

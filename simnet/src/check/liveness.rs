@@ -192,9 +192,10 @@ fn check_rollout_complete(
     };
     let slots = node.slots(name);
     let max_unavailable = spec.rollout.as_ref().map_or(usize::MAX, |r| r.max_unavailable.max(1) as usize);
-    let vacant = slots.iter().filter(|slot| slot.holding.is_none()).count().min(max_unavailable - 1);
+    let is_vacant = |slot: &&SlotReport| slot.holding.is_none() && slot.zone.is_none();
+    let vacant = slots.iter().filter(is_vacant).count().min(max_unavailable - 1);
     let is_stuck = |slot: &&SlotReport| {
-        slot.holding.is_some() && slot.generation != Some(spec.generation) && !is_outdated(slot)
+        !is_vacant(slot) && slot.generation != Some(spec.generation) && !is_outdated(slot)
     };
     let last_reachable =
         slots.iter().filter(is_stuck).nth(max_unavailable - 1 - vacant).map(|slot| slot.slot);
@@ -328,16 +329,12 @@ fn would_admit_replica(
 ) -> bool {
     let cluster = view.cluster;
     let Some(node) = host.up() else { return false };
-    let specs: BTreeMap<WorkloadName, WorkloadSpec> =
-        node.workloads().into_iter().map(|w| (w.name, w.spec)).collect();
     let with_instance = |need: Resources| Resources { instances: need.instances.max(1), ..need };
     let previous = |spec: &WorkloadSpec| spec.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
-    // A slot uses the resources of the revision that it runs, which are unknown beyond the previous one.
+    // A slot uses the resources of the revision that it runs.
     let need_of = |(name, slot): &(&WorkloadName, u32)| {
-        let spec = specs.get(*name)?;
         let generation = node.slots(name).into_iter().find(|report| report.slot == *slot)?.generation?;
-        let older = || previous(spec).filter(|old| old.generation == generation).map(|old| old.need);
-        (generation == spec.generation).then_some(spec.need).or_else(older).map(with_instance)
+        cluster.replica_needs.get(&(name.to_string(), generation)).copied().map(with_instance)
     };
     let slots: BTreeSet<(&WorkloadName, u32)> =
         host.instances.values().map(|instance| (&instance.workload, instance.slot)).collect();

@@ -263,6 +263,7 @@ impl Cluster {
         if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
             self.hosts[i].stored_blobs.insert(release.blake3);
         }
+        self.replica_needs.insert((name.to_owned(), spec.generation), spec.need);
         let record = self.world.record_with(name, &spec, options, self.wall());
         self.submit_record(i, record)
     }

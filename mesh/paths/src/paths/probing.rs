@@ -180,8 +180,12 @@ impl Paths {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         let Some(round) = &mut peer.current_probe_round else { return };
         let rtt = peer.link.as_ref().map_or(PROBE_BURST_INTERVAL_MIN, |link| link.rtt);
-        let (burst, is_confirmed, wants_probes) =
-            (round.bursts_sent, round.is_path_confirmed, !round.is_peer_triggered);
+        let (burst, is_confirmed) = (round.bursts_sent, round.is_path_confirmed);
+        // The peer may use the same failed relay, and this node's packets on a new path would hide that from it.
+        let is_relay_suspect =
+            |link: &Link| link.health == PathHealth::Suspect && matches!(link.path, Path::Relay(_));
+        let is_leaving_relay = peer.link.as_ref().is_some_and(is_relay_suspect);
+        let wants_probes = !round.is_peer_triggered || is_leaving_relay;
         round.bursts_sent += 1;
         round.next_burst_at =
             now + rtt.saturating_add(rtt / 2).clamp(PROBE_BURST_INTERVAL_MIN, PROBE_BURST_INTERVAL_MAX);
@@ -198,10 +202,9 @@ impl Paths {
             paths.retain(|path| *path != link.path);
             paths.insert(0, link.path);
             // Probe a direct path alone for one burst before trying relays.
-            let is_relay_suspect = link.health == PathHealth::Suspect && matches!(link.path, Path::Relay(_));
-            should_search &= burst > 0 || link.health == PathHealth::Lost || is_relay_suspect;
+            should_search &= burst > 0 || link.health == PathHealth::Lost || is_leaving_relay;
             should_search |= link.relay_count > 1 && burst == 0;
-            lacks_relay = is_relay_suspect && burst == 1;
+            lacks_relay = is_leaving_relay && burst == 1;
             current = Some(link.path);
             let is_on_tunnel = matches!(link.path, Path::Direct(address) if is_tunnel(address));
             if !is_confirmed && link.health == PathHealth::Suspect && (burst >= 2 || is_on_tunnel) {
