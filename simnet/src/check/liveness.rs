@@ -99,7 +99,7 @@ fn check_workload_converged(
     }
     check_instances_match_holders(cluster, island, zones, name, &holders)?;
     let Some(spec) = spec else { return Ok(()) };
-    check_rollout_complete(cluster, first, name, spec)?;
+    check_rollout_complete(cluster, first, name, spec, &holders)?;
     check_running_revisions(cluster, island, name, spec)?;
     // Placement rules between replicas are enforced per zone, using the records of that zone's nodes.
     let zones: Vec<ZoneSlots<'_>> =
@@ -179,6 +179,7 @@ fn check_rollout_complete(
     host: usize,
     name: &WorkloadName,
     spec: &WorkloadSpec,
+    holders: &BTreeMap<u32, NodeId>,
 ) -> Result<(), String> {
     let Some(node) = cluster.hosts[host].up() else { return Ok(()) };
     let failed = node.progress(name).is_some_and(|progress| progress.failed.is_some());
@@ -188,7 +189,7 @@ fn check_rollout_complete(
     }
     let is_outdated = |slot: &SlotReport| {
         slot.generation.is_some_and(|generation| generation != spec.generation)
-            && slot.holding.as_ref().is_some_and(|holding| cluster.has_required_labels(&holding.holder, spec))
+            && holders.get(&slot.slot).is_some_and(|holder| cluster.has_required_labels(holder, spec))
     };
     let slots = node.slots(name);
     let max_unavailable = spec.rollout.as_ref().map_or(usize::MAX, |r| r.max_unavailable.max(1) as usize);

@@ -29,8 +29,8 @@ type DuplicateReplica = (WorkloadName, u32, usize, usize);
 #[derive(Debug, Default)]
 pub(crate) struct SurplusReplicaChecker {
     leaving_hosts: BTreeSet<usize>,
-    /// The workloads of which each host has claimed a slot since it last started.
-    claimed_since_start: BTreeMap<usize, BTreeSet<WorkloadName>>,
+    /// The slots that each host has claimed since it last started.
+    claimed_since_start: BTreeMap<usize, BTreeSet<(WorkloadName, u32)>>,
     /// The time at which each slot was first seen running on two hosts.
     duplicate_first_seen_at: BTreeMap<DuplicateReplica, Mono>,
     next_check_at: Mono,
@@ -53,7 +53,10 @@ impl Checker for SurplusReplicaChecker {
                 self.claimed_since_start.remove(&host);
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::Claim => {
-                self.claimed_since_start.entry(host).or_default().extend(event.workload.clone());
+                self.claimed_since_start
+                    .entry(host)
+                    .or_default()
+                    .extend(event.workload.clone().zip(event.slot));
             }
             _ if !should_check_surplus_replicas(cluster) => self.duplicate_first_seen_at.clear(),
             _ if self.leaving_hosts.contains(&host) => {}
@@ -97,8 +100,8 @@ impl SurplusReplicaChecker {
     ) -> Result<(), String> {
         let (starter, Some(node)) = (&cluster.hosts[host], cluster.hosts[host].up()) else { return Ok(()) };
         // A restarted node resumes the slots that it had claimed before it has contacted any peer.
-        let was_held = starter.started.iter().any(|(_, n, s)| (n, *s) == (name, slot))
-            || self.claimed_since_start.get(&host).is_none_or(|claimed| !claimed.contains(name));
+        let claimed = self.claimed_since_start.get(&host);
+        let was_held = claimed.is_none_or(|claimed| !claimed.contains(&(name.clone(), slot)));
         let is_resumed = was_held && cluster.uptime(host) < RESTART_GRACE_PERIOD;
         // A claim that has not arrived yet is not disregarded. The limit on overlaps applies to that duplicate.
         let has_claim_of = |holder: NodeId| {

@@ -121,13 +121,19 @@ impl PeerLinks for NodeStateForSync<'_> {
 
     fn linked_local_peers(&self) -> Vec<NodeId> {
         // The link to a peer that is seen only indirectly carries no traffic. While there is such a peer, the
-        // few working links are the only source of its records, so dead and suspected peers are skipped too.
-        let is_partial = self.membership.is_any_peer_seen_indirectly();
-        let works = |peer: &NodeId| {
-            !self.membership.is_seen_indirectly(*peer)
-                && !matches!(self.membership.state(*peer), MemberState::Down | MemberState::Suspect)
-        };
-        self.links.linked_local_peers().filter(|peer| !is_partial || works(peer)).collect()
+        // few working links are the only source of its records, so dead peers are skipped too, and suspected
+        // ones unless no other remains.
+        let mut peers: Vec<NodeId> = self.links.linked_local_peers().collect();
+        if self.membership.is_any_peer_seen_indirectly() {
+            let state = |peer: &NodeId| self.membership.state(*peer);
+            peers.retain(|peer| {
+                !self.membership.is_seen_indirectly(*peer) && state(peer) != MemberState::Down
+            });
+            if peers.iter().any(|peer| state(peer) != MemberState::Suspect) {
+                peers.retain(|peer| state(peer) != MemberState::Suspect);
+            }
+        }
+        peers
     }
 
     fn linked_remote_peers(&self) -> Vec<NodeId> {
