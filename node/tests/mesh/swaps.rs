@@ -30,13 +30,21 @@ async fn increment_counter(at: SocketAddr) -> u64 {
     response.trim().parse().unwrap_or_else(|_| panic!("{response}"))
 }
 
-/// Sends requests to all nodes at a fixed rate, without waiting for responses, until `during` completes.
+const REQUESTS_PER_S: u32 = 100;
+const REQUESTS_PER_S_NIGHTLY: u32 = 1_000;
+
+fn target_rate() -> u32 {
+    if is_nightly() { REQUESTS_PER_S_NIGHTLY } else { REQUESTS_PER_S }
+}
+
+/// Sends `rate` requests per second to all nodes, without waiting for responses, until `during` completes.
 async fn under_load<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     mesh: &Mesh,
+    rate: u32,
     request: impl Fn(SocketAddr, usize) -> F,
     during: impl Future<Output = ()>,
 ) -> Vec<T> {
-    let mut ticks = tokio::time::interval(secs(1) / if is_nightly() { 1_000 } else { 100 });
+    let mut ticks = tokio::time::interval(secs(1) / rate);
     let (mut requests, started) = (JoinSet::new(), Instant::now());
     let load = async {
         for (number, node) in mesh.nodes.iter().cycle().enumerate() {
@@ -66,7 +74,12 @@ async fn a_store_moves_through_all_providers_and_no_write_fails_or_is_lost() {
         assert_eq!(response.status, 200, "{}", response.text());
     };
     let before = if is_nightly() { 10_000 } else { 1_200 };
+    let started = Instant::now();
     stream::iter(0..before).for_each_concurrent(32, |number| put(node.ingress(), number)).await;
+    // Beyond the machine's capacity, nodes reject requests even without a swap. The copy needs capacity too.
+    let capacity = (before as f64 / started.elapsed().as_secs_f64()) as u32;
+    let rate = (capacity / 2).clamp(REQUESTS_PER_S, target_rate());
+    println!("{rate} writes per second; this machine's capacity is {capacity}");
     let (redis, nats) =
         (format!("redis://127.0.0.1:{}", redis.port), format!("nats://127.0.0.1:{}/data", nats.port));
     let moves = async {
@@ -75,7 +88,7 @@ async fn a_store_moves_through_all_providers_and_no_write_fails_or_is_lost() {
         assert!(set_provider(node, "mesh", &["--copy"]).await.failed().contains("--overwrite"));
         print!("{}", set_provider(node, "mesh", &["--copy", "--overwrite"]).await.ok());
     };
-    let written = before + under_load(&mesh, |at, number| put(at, before + number), moves).await.len();
+    let written = before + under_load(&mesh, rate, |at, number| put(at, before + number), moves).await.len();
     let get = |number| async move {
         assert_eq!(
             http_request(node.ingress(), HOST, &format!("/{number}"), "").await.unwrap().text(),
@@ -110,9 +123,9 @@ async fn replicas_in_two_zones_keep_counting_while_their_store_moves() {
         node.deploy(&text).await;
         print!("{}", set_provider(node, &database(2), &["--copy"]).await.ok());
     };
-    let counts = under_load(&mesh, |at, _| increment_counter(at), moves).await;
+    let counts = under_load(&mesh, target_rate(), |at, _| increment_counter(at), moves).await;
     assert!((first..).take(counts.len()).eq(BTreeSet::from_iter(counts)), "a number came twice");
-    under_load(&mesh, |at, _| increment_counter(at), async {
+    under_load(&mesh, target_rate(), |at, _| increment_counter(at), async {
         print!("{}", set_provider(node, &database(3), &[]).await.ok())
     })
     .await;
