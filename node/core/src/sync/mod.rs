@@ -24,6 +24,8 @@ pub(crate) struct RecordSync {
     /// reconciliation with another zone.
     next_in_zone_sync_at: Mono,
     next_cross_zone_sync_at: Mono,
+    /// Whether `next_cross_zone_sync_at` was chosen with the long interval of a node that is not a gateway.
+    is_cross_zone_sync_fallback: bool,
     /// Number of new links that will still trigger an immediate reconciliation. Only the first few links
     /// after startup do.
     remaining_startup_sync_count: u32,
@@ -41,6 +43,7 @@ impl RecordSync {
             started_session_count: 0,
             next_in_zone_sync_at: now + Duration::from_secs(5),
             next_cross_zone_sync_at: now,
+            is_cross_zone_sync_fallback: false,
             remaining_startup_sync_count: INITIAL_SYNC_COUNT,
             reconnected_peers: BTreeSet::new(),
             peer_sync_cursors: Cursors::default(),

@@ -165,13 +165,17 @@ impl RecordSync {
         }
     }
 
-    /// Starts a reconciliation with a linked node of another zone, if one is due.
+    /// Starts a reconciliation with a linked node of another zone, if one is due. One is due at once when this
+    /// node becomes a gateway, because it has not announced the records that it received before.
     pub(crate) fn reconcile_across_zones_if_due(&mut self, ctx: &mut Context, view: &SyncView<'_>) {
-        if ctx.now.mono < self.next_cross_zone_sync_at {
+        // A non-gateway that has a link to another zone reconciles less often, as a fallback.
+        let is_fallback = !view.peers.handles_cross_zone_traffic();
+        let has_become_gateway = self.is_cross_zone_sync_fallback && !is_fallback;
+        if ctx.now.mono < self.next_cross_zone_sync_at && !has_become_gateway {
             return;
         }
-        // A non-gateway that has a link to another zone reconciles less often, as a fallback.
-        let interval_factor = if view.peers.handles_cross_zone_traffic() { 1 } else { 10 };
+        self.is_cross_zone_sync_fallback = is_fallback;
+        let interval_factor = if is_fallback { 10 } else { 1 };
         self.next_cross_zone_sync_at =
             ctx.now.mono + ctx.jitter(SYNC_INTERVAL.0 * interval_factor, SYNC_INTERVAL.1 * interval_factor);
         let peers: Vec<NodeId> = view.peers.linked_remote_peers();
