@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// Niceness of the pool's threads. Gives them about a tenth of the scheduling weight of a thread at niceness
@@ -167,10 +167,35 @@ impl Drop for FairThreadPool {
     }
 }
 
+/// Decides when a worker yields, so that a thread that woke up meanwhile can run. With lazy preemption that thread
+/// would otherwise wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
+#[derive(Default)]
+struct YieldTimer {
+    running_time: Duration,
+}
+
+impl YieldTimer {
+    /// On a busy machine a yield costs milliseconds. So short turns count as one slice: those of a guest that
+    /// often waits for a stream, and the calls of a batch whose results are held.
+    fn is_due(&mut self, turn: Duration, has_finished: bool, holds_results: bool) -> bool {
+        self.running_time += turn;
+        let slice = match (holds_results, has_finished) {
+            (true, _) => 2 * limit::EPOCH_STEP,
+            (false, false) => limit::EPOCH_STEP / 2,
+            (false, true) => Duration::ZERO,
+        };
+        let is_due = self.running_time >= slice;
+        if is_due {
+            self.running_time = Duration::ZERO;
+        }
+        is_due
+    }
+}
+
 impl PoolState {
     fn run_worker(&self) {
         let (mut results, mut last_service) = (HeldResults::default(), Weak::new());
-        let mut yielded_at = Instant::now();
+        let mut yields = YieldTimer::default();
         loop {
             let task = {
                 let mut queue = self.deliver_due_results(&mut results, &last_service);
@@ -189,16 +214,15 @@ impl PoolState {
                 }
             };
             last_service = Arc::downgrade(&task.service_cpu_usage);
-            if let Some(delivery) = GuestTask::run_time_slice(&task) {
+            let started = Instant::now();
+            let delivery = GuestTask::run_time_slice(&task);
+            let has_finished = delivery.is_some();
+            if let Some(delivery) = delivery {
                 results.push(Instant::now(), delivery);
                 drop(self.deliver_due_results(&mut results, &last_service));
             }
-            // Yield so that a thread that woke up meanwhile can run. With lazy preemption it would otherwise
-            // wait for the next scheduler tick, which would interrupt a guest in the middle of its slice.
-            // Within a batch, several short calls count as one slice.
-            if results.is_empty() || yielded_at.elapsed() >= 2 * limit::EPOCH_STEP {
+            if yields.is_due(started.elapsed(), has_finished, !results.is_empty()) {
                 thread::yield_now();
-                yielded_at = Instant::now();
             }
         }
     }

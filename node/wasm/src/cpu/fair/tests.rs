@@ -143,3 +143,13 @@ async fn caller_finds_a_held_result_at_its_deadline() {
     second_has_started.await.unwrap();
     assert_eq!(tokio::time::timeout(Duration::ZERO, first).await, Ok(Some(true)));
 }
+
+#[test]
+fn a_worker_yields_after_each_slice_or_delivery_but_not_after_each_short_wait() {
+    let mut timer = YieldTimer::default();
+    let yields = (0..100).filter(|_| timer.is_due(limit::EPOCH_STEP / 50, false, false)).count();
+    assert_eq!(yields, 4);
+    assert!(timer.is_due(limit::EPOCH_STEP, false, false));
+    assert!(timer.is_due(Duration::ZERO, true, false));
+    assert!(!timer.is_due(limit::EPOCH_STEP, true, true) && timer.is_due(limit::EPOCH_STEP, true, true));
+}
