@@ -42,6 +42,9 @@ pub struct Placement {
     /// not evicted when its needs grow; it restarts on the same host. The map is keyed by node id instead of
     /// host index, so a cloned host shares the entries of its original.
     admitted_resources_by_slot: BTreeMap<(NodeId, String, u32), Resources>,
+    /// Slots that were claimed in the same batch of writes as their workload's first record, which was therefore
+    /// not on the disk yet. Their resources are looked up once the node has emitted all its outputs.
+    slots_of_unwritten_workloads: Vec<(NodeId, String, u32)>,
 }
 
 impl Checker for Placement {
@@ -66,8 +69,13 @@ impl Checker for Placement {
             Observed::Killed => self.resources_by_instance.retain(|(i, _), _| *i != host),
             Observed::Settled
                 if !(self.unchecked_instance_starts.is_empty()
+                    && self.slots_of_unwritten_workloads.is_empty()
                     && self.workloads_being_claimed.is_empty()) =>
             {
+                for slot in std::mem::take(&mut self.slots_of_unwritten_workloads) {
+                    let need = min_requested_resources(cluster, host, &slot.1);
+                    self.admitted_resources_by_slot.extend(need.map(|need| (slot, need)));
+                }
                 for (name, held_count) in std::mem::take(&mut self.workloads_being_claimed) {
                     let refusal = |record_set| rejection_reason(cluster, host, record_set, &name, held_count);
                     if let (Some(why), Some(_)) =
@@ -113,10 +121,12 @@ impl Placement {
                 });
                 let slots = claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
                 for slot in slots.map(|slot| (id, key.1.clone(), slot)) {
-                    if !self.admitted_resources_by_slot.contains_key(&slot)
-                        && let Some(need) = min_requested_resources(cluster, host, &key.1)
-                    {
-                        self.admitted_resources_by_slot.insert(slot, need);
+                    if self.admitted_resources_by_slot.contains_key(&slot) {
+                        continue;
+                    }
+                    match min_requested_resources(cluster, host, &key.1) {
+                        Some(need) => drop(self.admitted_resources_by_slot.insert(slot, need)),
+                        None => self.slots_of_unwritten_workloads.push(slot),
                     }
                 }
             }
