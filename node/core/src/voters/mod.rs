@@ -250,7 +250,7 @@ impl VoterManager {
             peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
             peers.extend(group.proposed_voters());
         }
-        let missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
+        let mut missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
         let invitation = self.propose_voters(ctx, group);
         let state = self.groups.entry(group.workload.clone()).or_default();
         (state.peers, state.must_hold_data, state.is_replaced_as_voter) = (peers, is_involved, is_replaced);
@@ -295,6 +295,8 @@ impl VoterManager {
         let target = invitation.as_ref().filter(is_ready).map(|order| &*order.voters);
         roster.election =
             state.election_proposer.advance_election(ctx, group, roster.election.take(), target);
+        // Two voters that repeated each other's reports could swap them without end.
+        missing.retain(|voter| !group.nodes.node_status(*voter).is_only_reported_missing);
         (roster.proposed_voters, roster.unreachable_voters) = (invitation, missing);
         roster.lost_object_count = if is_voter { local.lost_object_count } else { 0 };
         // The data of exclusive work is small, and moves with the switch.

@@ -116,6 +116,7 @@ impl VoterNodeLookup for Fleet {
             } else {
                 Reachability::Alive
             },
+            is_only_reported_missing: false,
             zone: Some(self.zones[number]),
             labels: Some(&self.labels[number]),
             free_memory_bytes: None,

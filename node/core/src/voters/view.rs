@@ -60,6 +60,8 @@ pub(crate) trait VoterNodeLookup {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VoterNodeStatus<'a> {
     pub reachability: Reachability,
+    /// Whether the node counts as unreachable only because another voter says so.
+    pub is_only_reported_missing: bool,
     pub zone: Option<&'a str>,
     /// The node's labels. Known only for nodes in this zone.
     pub labels: Option<&'a Labels>,

@@ -135,29 +135,32 @@ impl<'a> WorkloadVoterView<'a> {
         zones.zone_of(node).or_else(|| Some(&self.voter_records.rosters.get(&node)?.zone))
     }
 
-    /// Returns whether a node in another zone is presumed alive, given that this node does not probe it. That
-    /// is the case if its zone is reachable and no live voter reports it missing.
-    fn is_presumed_alive(&self, node: NodeId) -> bool {
-        let is_alive = |node: NodeId| match self.selection_inputs.nodes.contains_key(&node) {
+    /// Returns whether another node is alive according to membership, or to its zone's summary.
+    fn may_be_alive(&self, node: NodeId) -> bool {
+        match self.selection_inputs.nodes.contains_key(&node) {
             true => node != self.selection_inputs.me && self.selection_inputs.membership.is_alive(node),
             false => {
                 self.zone_of(node).is_some_and(|zone| self.selection_inputs.zones.may_be_alive(zone, node))
             }
-        };
+        }
+    }
+
+    /// Returns whether a live voter reports that a node is missing.
+    fn is_reported_missing(&self, node: NodeId) -> bool {
         let voters = self
             .selection_inputs
             .leases
             .effective_voters_of(self.workload)
             .map_or(&[][..], |voters| voters.lenders());
         let reports_missing = |voter: NodeId, other: NodeId| {
-            is_alive(voter)
+            self.may_be_alive(voter)
                 && self
                     .voter_records
                     .rosters
                     .get(&voter)
                     .is_some_and(|roster| roster.unreachable_voters.contains(&other))
         };
-        is_alive(node) && !voters.iter().any(|voter| reports_missing(*voter, node))
+        voters.iter().any(|voter| reports_missing(*voter, node))
     }
 }
 
@@ -176,12 +179,17 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
             ..
         } = self.selection_inputs;
         let zone = self.zone_of(node);
-        let is_alive = match zone {
-            _ if node == me => true,
-            Some(zone) if zone != info.zone => {
-                remote.is_responsive(now, node).unwrap_or_else(|| self.is_presumed_alive(node))
-            }
-            _ => membership.is_alive(node) && !membership.is_alive_but_unreachable(node),
+        let (is_alive, is_only_reported_missing) = match zone {
+            _ if node == me => (true, false),
+            Some(zone) if zone != info.zone => match remote.is_responsive(now, node) {
+                Some(is_responsive) => (is_responsive, false),
+                None if self.may_be_alive(node) => {
+                    let is_missing = self.is_reported_missing(node);
+                    (!is_missing, is_missing && !authority.is_revoked(&node.into()))
+                }
+                None => (false, false),
+            },
+            _ => (membership.is_alive(node) && !membership.is_alive_but_unreachable(node), false),
         };
         let reach = match is_alive {
             _ if authority.is_revoked(&node.into()) => Reachability::Revoked,
@@ -193,6 +201,7 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
             reported_load(membership, node, now).map(|load| load.free).or(known.map(|info| info.capacity));
         VoterNodeStatus {
             reachability: reach,
+            is_only_reported_missing,
             zone,
             labels: known.map(|info| &info.labels),
             free_memory_bytes: free.map(|free| free.memory_bytes),
