@@ -62,17 +62,18 @@ impl WindowTracker {
                     None => (at, range),
                 };
                 let mut open = OpenContactWindow::new(edge);
-                open.add_sample((at, range));
+                open.add_sample((at, range), &mut range_at);
                 self.0 = Some(open);
                 None
             }
             (Some(open), Some(range)) => {
-                open.add_sample((at, range));
+                open.add_sample((at, range), &mut range_at);
                 None
             }
             (Some(open), None) => {
                 let visible = (open.last_visibility_sample.0, open.last_visibility_sample.1.sqrt());
-                open.add_sample(bisect_window_edge(at, visible, &mut range_at));
+                let edge = bisect_window_edge(at, visible, &mut range_at);
+                open.add_sample(edge, &mut range_at);
                 self.close()
             }
         }
@@ -106,16 +107,34 @@ impl OpenContactWindow {
         }
     }
 
-    fn add_sample(&mut self, (at, range): (u64, f64)) {
+    fn add_sample(&mut self, sample: (u64, f64), range_at: &mut impl FnMut(Wall) -> Option<f64>) {
+        let (last, at) = (self.last_visibility_sample.0, sample.0);
+        // A parabola needs three samples, and a short window may have only two.
+        if self.second_to_last_sample.is_none() && at > last + EDGE_MS {
+            let middle = last.midpoint(at);
+            if let Some(range) = range_at(Wall(middle)) {
+                self.push_sample((middle, range), range_at);
+            }
+        }
+        self.push_sample(sample, range_at);
+    }
+
+    fn push_sample(&mut self, (at, range): (u64, f64), range_at: &mut impl FnMut(Wall) -> Option<f64>) {
         if at <= self.last_visibility_sample.0 {
             return;
         }
         let next = (at, range * range);
         self.update_min_max_distance(next.1);
-        if let Some(extremum) = self
+        if let Some((extremum_at, extremum)) = self
             .second_to_last_sample
             .and_then(|before| parabola_extremum(before, self.last_visibility_sample, next))
         {
+            // In a close approach, a small error in the squared range is a large one in the range.
+            if extremum <= self.min_range_squared
+                && let Some(nearest) = range_at(extremum_at)
+            {
+                self.update_min_max_distance(nearest * nearest);
+            }
             self.update_min_max_distance(extremum);
         }
         self.second_to_last_sample = Some(self.last_visibility_sample);
@@ -128,16 +147,17 @@ impl OpenContactWindow {
     }
 }
 
-/// Returns the extreme value of the parabola through three samples, if it lies between them. The squared
-/// range is smooth, so at the step sizes used the parabola is accurate to metres.
-fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<f64> {
+/// Returns the time and the extreme value of the parabola through three samples, if it lies between them. The
+/// squared range is smooth, so at ranges of hundreds of kilometres the parabola is accurate to metres.
+fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<(Wall, f64)> {
     let (tb, tc) = ((b.0 - a.0) as f64, (c.0 - a.0) as f64);
     let slope_ab = (b.1 - a.1) / tb;
     let slope_bc = (c.1 - b.1) / (tc - tb);
     let curvature = (slope_bc - slope_ab) / tc;
     let vertex = 0.5 * tb - 0.5 * slope_ab / curvature;
     // With zero curvature, `vertex` is infinite or NaN and fails the range check.
-    (vertex > 0.0 && vertex < tc).then_some(a.1 + slope_ab * vertex + curvature * vertex * (vertex - tb))
+    let value = a.1 + slope_ab * vertex + curvature * vertex * (vertex - tb);
+    (vertex > 0.0 && vertex < tc).then(|| (Wall(a.0 + vertex as u64), value))
 }
 
 /// Bisects between a hidden and a visible time to find the edge of a window, to within `EDGE_MS`. Returns the
