@@ -161,7 +161,7 @@ mod tests {
             let owed = START.0 + NEWS_AFTER.as_millis() as u64;
             let upto = now.0.saturating_sub(TRAVEL.as_millis() as u64);
             // The sample instants shared by all nodes: 3 s before each multiple of 15 s.
-            let looks = (owed..=upto).filter(|at| (at + 3_000) % 15_000 == 0);
+            let looks = ((owed + 3_000).next_multiple_of(15_000) - 3_000..=upto).step_by(15_000);
             let reached = looks.filter(|at| within(&windows, Wall(*at))).count();
             let expected = match reached {
                 0..12 => Standing::Well,
