@@ -45,8 +45,8 @@ impl WindowTracker {
 
     /// Processes the visibility sample at time `at`, and returns the contact window if it has just closed.
     /// `range` is the distance between the two endpoints, or `None` if they cannot see each other. `previous`
-    /// is the time of the preceding sample, and `range_at` computes the range at any time between the two
-    /// samples.
+    /// is the time of the preceding sample, and `range_at` computes the range at any time since the window
+    /// opened, or since `previous` if that is earlier.
     pub(crate) fn process_sample(
         &mut self,
         previous: Option<u64>,
