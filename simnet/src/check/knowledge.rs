@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) enum RecordScope {
     Durable,
     DurableAndPending,
+    /// Like `DurableAndPending`, but pending records with the host's own key are in effect too, because they may
+    /// have come from its clone.
+    PendingFromClone,
 }
 
 impl Cluster {
@@ -34,7 +37,9 @@ impl Cluster {
     ) -> Vec<&[u8]> {
         match record_set {
             RecordScope::Durable => self.hosts[i].disk.durable_about(kind, key),
-            RecordScope::DurableAndPending => self.hosts[i].disk.about(kind, key),
+            RecordScope::DurableAndPending | RecordScope::PendingFromClone => {
+                self.hosts[i].disk.about(kind, key)
+            }
         }
     }
 
@@ -51,6 +56,9 @@ impl Cluster {
         let read =
             |bytes: Vec<&[u8]>| bytes.into_iter().filter_map(|bytes| self.read(bytes)).collect::<Vec<_>>();
         let mut records = read(self.records_on_host(i, record_set, kind, key));
+        if record_set == RecordScope::PendingFromClone {
+            return records;
+        }
         records.retain(|record| !mine(record));
         records
             .extend(read(self.records_on_host(i, RecordScope::Durable, kind, key)).into_iter().filter(mine));

@@ -101,7 +101,11 @@ impl WorkKept {
         mine: &ClaimRange,
     ) -> Result<(), String> {
         let any = |record_set| has_reason_to_release(cluster, host, record_set, name, (slot, mine));
-        if any(RecordScope::DurableAndPending) || any(RecordScope::Durable) {
+        let is_cloned = cluster.other_host_with_same_key(host).is_some();
+        if any(RecordScope::DurableAndPending)
+            || any(RecordScope::Durable)
+            || (is_cloned && any(RecordScope::PendingFromClone))
+        {
             return Ok(());
         }
         Err(format!("the node released its running slot {name}/{slot} (epoch {}) for no reason", mine.epoch))

@@ -81,7 +81,9 @@ impl HostView<'_> {
         let mut claims = self.cluster.peer_claims_on_host(self.host_index, self.record_scope, name);
         claims.retain(|(holder, _)| node.is_some_and(|node| node.counts(*holder)));
         let own = match self.record_scope {
-            RecordScope::DurableAndPending => self.cluster.latest_own_claim(self.host_index, name),
+            RecordScope::DurableAndPending | RecordScope::PendingFromClone => {
+                self.cluster.latest_own_claim(self.host_index, name)
+            }
             RecordScope::Durable => self.cluster.durable_claim(self.host_index, name),
         };
         claims.extend(own.map(|claim| (self.cluster.hosts[self.host_index].id, claim)));

@@ -11,7 +11,9 @@ pub fn run(seed: u64, mut tables: Scenario) -> Result<bool, String> {
     let mut schedule = tables.schedule.clone();
     let first = Run::from_scenario(tables.clone(), seed).execute();
     let (Some(failure), Some(symptom)) = (first.failure(), first.symptom()) else {
-        eprintln!("seed {seed} does not fail: there is nothing to shrink");
+        eprintln!(
+            "seed {seed} does not fail: there is nothing to shrink. If a swarm found it, give the same flags"
+        );
         return Ok(true);
     };
     if failure != "expectation" {

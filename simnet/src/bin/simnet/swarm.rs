@@ -109,12 +109,12 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
         );
     }
     let passed = results.violations.is_empty() && results.unconverged_seeds.is_empty() && rare.is_empty();
+    let mut failing: Vec<u64> = results.violations.iter().map(|violation| violation.seed).collect();
+    failing.extend(results.unconverged_seeds.iter().map(|run| run.seed));
+    failing.sort_unstable();
+    failing.dedup();
     if swarm.shrink_failures {
-        let mut failing: Vec<u64> = results.violations.iter().map(|violation| violation.seed).collect();
-        failing.extend(results.unconverged_seeds.iter().map(|run| run.seed));
-        failing.sort_unstable();
-        failing.dedup();
-        for seed in failing.into_iter().take(SHRUNK_SEEDS_MAX) {
+        for &seed in failing.iter().take(SHRUNK_SEEDS_MAX) {
             shrinking::run(seed, swarm.generator.generate(seed))?;
         }
     }
@@ -134,6 +134,11 @@ pub fn run(swarm: &SwarmOptions) -> Result<bool, String> {
         println!("{}", serde_json::to_string(&line).map_err(|e| e.to_string())?);
     } else {
         results.print_summary(count, wall_s);
+        if let Some(first) = failing.first() {
+            eprintln!(
+                "failing seeds: {failing:?}; reduce one with `simnet shrink --seed {first}` and the same flags"
+            );
+        }
     }
     Ok(passed)
 }
