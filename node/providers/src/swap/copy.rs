@@ -3,12 +3,15 @@
 use super::switch::remove_ledger_keys;
 use futures::{Stream, stream};
 use orbweave_wasm::Store;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
 
 /// Timeout for each store operation of a migration.
 pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of keys copied per store operation.
 pub(super) const BATCH_KEYS_MAX: usize = 128;
+/// Longest pause after one step of bulk work. Other nodes cancel a migration that makes no progress.
+const BULK_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The result of copying a set of keys.
 #[derive(Default)]
@@ -19,6 +22,17 @@ pub(super) struct CopyOutcome {
     /// Keys that changed during the copy. The copy may have overwritten a newer value written by another
     /// node.
     pub keys_changed_during_copy: Vec<String>,
+}
+
+/// Runs one step of copying or deleting a whole store, and then pauses for as long as the step took.
+///
+/// Without the pauses, bulk work saturates the slower provider or the CPUs, and requests queue until they
+/// time out. With them, requests have the full capacity for half of the time, whatever that capacity is.
+pub(super) async fn throttled<T>(step: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    let started = Instant::now();
+    let outcome = step.await?;
+    sleep(started.elapsed().min(BULK_PAUSE_MAX)).await;
+    Ok(outcome)
 }
 
 /// Copies `keys` from `from` to `to`, deleting those that are absent in `from`.

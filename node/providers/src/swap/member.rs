@@ -1,9 +1,10 @@
 //! Runs this node's part of a store migration: polls and updates the ledger, and copies keys concurrently.
 
-use super::copy::{BATCH_KEYS_MAX, OPERATION_TIMEOUT, copy_keys, key_pages};
+use super::copy::{BATCH_KEYS_MAX, OPERATION_TIMEOUT, copy_keys, key_pages, throttled};
 use super::{Peers, StoreProviderSwitch};
 use crate::connect::AbortOnDropTask;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
+use futures::future::try_join_all;
 use orbweave_core::migration::{Gate, Ledger, Local, Participant, Phase, Report};
 use orbweave_model::Mono;
 use orbweave_model::uses::{Migration, MigrationStage};
@@ -255,9 +256,8 @@ impl MigrationRun {
                         "the new provider already contains keys; use --overwrite to delete them".to_owned()
                     );
                 }
-                self.new_provider
-                    .data_store
-                    .set(batch.iter().map(|key| (key.clone(), None)).collect(), OPERATION_TIMEOUT)
+                let deletions = batch.iter().map(|key| (key.clone(), None)).collect();
+                throttled(async { self.new_provider.data_store.set(deletions, OPERATION_TIMEOUT).await })
                     .await?;
                 self.lock_state().local_status.progress.batches += 1;
             }
@@ -269,19 +269,21 @@ impl MigrationRun {
         let mut pages = pin!(key_pages(&*self.old_provider.data_store));
         while let Some(keys) = pages.try_next().await? {
             self.lock_state().local_status.progress.batches += 1;
-            let batches: Vec<_> = keys
-                .chunks(BATCH_KEYS_MAX)
-                .map(|batch| copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, batch))
-                .collect();
-            let mut batches = stream::iter(batches).buffer_unordered(CONCURRENT_COPY_BATCHES);
-            while let Some(copied) = batches.try_next().await? {
-                self.provider_switch.mark_dirty(self.migration.id, copied.keys_changed_during_copy);
-                let progress = &mut self.lock_state().local_status.progress;
-                progress.keys += copied.key_count;
-                progress.bytes += copied.value_bytes;
+            for step in keys.chunks(CONCURRENT_COPY_BATCHES * BATCH_KEYS_MAX) {
+                let batches: Vec<_> = step.chunks(BATCH_KEYS_MAX).map(|keys| self.copy_batch(keys)).collect();
+                throttled(try_join_all(batches)).await?;
             }
         }
         self.lock_state().local_status.has_copied_all = true;
+        Ok(())
+    }
+
+    async fn copy_batch(&self, keys: &[String]) -> Result<(), String> {
+        let copied = copy_keys(&*self.old_provider.data_store, &*self.new_provider.data_store, keys).await?;
+        self.provider_switch.mark_dirty(self.migration.id, copied.keys_changed_during_copy);
+        let progress = &mut self.lock_state().local_status.progress;
+        progress.keys += copied.key_count;
+        progress.bytes += copied.value_bytes;
         Ok(())
     }
 

@@ -8,8 +8,9 @@ use futures::future::{join_all, ready};
 use orbweave_core::migration::Phase;
 use orbweave_model::{Hash, NodeId};
 use orbweave_wasm::KeyPage;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const NODES: u8 = 3;
@@ -25,9 +26,23 @@ impl SeededRng {
     }
 }
 
-struct DelayedStore(Arc<MemoryStore>, Arc<SeededRng>);
+/// The start and end of each operation that has more keys than the nodes' counters.
+type BulkOperations = Arc<Mutex<Vec<(Instant, Instant)>>>;
+
+struct DelayedStore(Arc<MemoryStore>, Arc<SeededRng>, BulkOperations);
 
 impl DelayedStore {
+    fn record<T: Send + 'static>(&self, key_count: usize, operation: Later<T>) -> Later<T> {
+        let bulk_operations = Arc::clone(&self.2);
+        Box::pin(async move {
+            let (started, outcome) = (Instant::now(), operation.await);
+            if key_count as u64 > COUNTERS {
+                bulk_operations.lock().unwrap().push((started, Instant::now()));
+            }
+            outcome
+        })
+    }
+
     fn delay<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&MemoryStore) -> Later<T> + Send + 'static,
@@ -46,11 +61,11 @@ impl DelayedStore {
 
 impl Store for DelayedStore {
     fn get(&self, keys: Vec<String>, _: Duration) -> Later<Vec<Option<Vec<u8>>>> {
-        self.delay(|store| store.get(keys, TIMEOUT))
+        self.record(keys.len(), self.delay(|store| store.get(keys, TIMEOUT)))
     }
 
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Later<()> {
-        self.delay(|store| store.set(changes, TIMEOUT))
+        self.record(changes.len(), self.delay(|store| store.set(changes, TIMEOUT)))
     }
 
     fn add(&self, key: String, delta: i64, _: Duration) -> Later<i64> {
@@ -84,6 +99,7 @@ struct Fixture {
     old: Arc<MemoryStore>,
     new: Arc<MemoryStore>,
     rng: Arc<SeededRng>,
+    bulk_operations: BulkOperations,
     migration: Migration,
 }
 
@@ -97,7 +113,8 @@ impl Fixture {
         let (mut to, stage) = (StoreUse::default(), MigrationStage::Copy);
         to.url = Some("new".into());
         let migration = Migration { id: 1, store: "s".into(), to, copies: true, overwrites: true, stage };
-        Self { old, new, rng: Arc::new(SeededRng(AtomicU64::new(seed << 32))), migration }
+        let rng = Arc::new(SeededRng(AtomicU64::new(seed << 32)));
+        Self { old, new, rng, bulk_operations: Arc::default(), migration }
     }
 
     fn update_binding(
@@ -108,7 +125,9 @@ impl Fixture {
     ) -> StoreBinding {
         let open = |_: &str, provider: &StoreUse| {
             let store = if provider.url.is_some() { &self.new } else { &self.old };
-            Some(Arc::new(DelayedStore(Arc::clone(store), Arc::clone(&self.rng))) as Arc<dyn Store>)
+            let store =
+                DelayedStore(Arc::clone(store), Arc::clone(&self.rng), Arc::clone(&self.bulk_operations));
+            Some(Arc::new(store) as Arc<dyn Store>)
         };
         let peers: Arc<dyn Peers> = Arc::new(node);
         StoreBinding::create_or_update(
@@ -178,6 +197,31 @@ async fn no_write_fails_or_is_lost_while_a_store_moves_and_nodes_restart() {
         outcomes.contains(&Some(Phase::Moved)) && outcomes.contains(&Some(Phase::Cancelled)),
         "{outcomes:?}"
     );
+}
+
+#[tokio::test]
+async fn deleting_and_copying_all_keys_leave_the_providers_idle_for_half_of_the_time() {
+    for (old_keys, stale_keys) in [(20_000, 0), (0, 20_000)] {
+        let mut fixture = Fixture::new(1).await;
+        for (store, count) in [(&mut fixture.old, old_keys), (&mut fixture.new, stale_keys)] {
+            *store = Arc::new(MemoryStore::new(&Arc::new(MemoryBudget::new(64 << 20, None))));
+            for number in 0..count {
+                store.add(format!("zero-{number}"), 0, TIMEOUT).await.unwrap();
+            }
+        }
+        fixture.old.add("untouched".into(), 7, TIMEOUT).await.unwrap();
+        let report = fixture.run(None).await;
+        assert!(report.phase == Some(Phase::Moved) && report.progress.keys > old_keys, "{report:?}");
+        let mut operations = fixture.bulk_operations.lock().unwrap().clone();
+        operations.sort();
+        let (total, mut busy, mut busy_until) = (operations[0].0.elapsed(), Duration::ZERO, operations[0].0);
+        for (start, end) in operations {
+            busy += end.saturating_duration_since(start.max(busy_until));
+            busy_until = busy_until.max(end);
+        }
+        // A slow machine lengthens the pauses too.
+        assert!(busy <= total / 2, "{old_keys} keys to copy: busy for {busy:?} of {total:?}");
+    }
 }
 
 #[tokio::test]
