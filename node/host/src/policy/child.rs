@@ -28,19 +28,28 @@ const MESSAGE_CHARS_MAX: usize = 400;
 pub type Outcome = Result<Vec<(String, String)>, String>;
 
 #[derive(Serialize, Deserialize)]
-struct Request {
-    sources: Vec<String>,
-    input: Value,
+enum Request {
+    Evaluate { sources: Vec<String>, input: Value },
+    CheckCalls { source: String },
 }
 
 /// Evaluates policies in order. Returns at least one outcome: a process can end before the last policy.
 pub async fn evaluate(sources: Vec<String>, input: Value) -> std::io::Result<Vec<Outcome>> {
+    run_child(Request::Evaluate { sources, input }).await
+}
+
+/// Returns the first syntax error of a policy, or a call that cannot work, without evaluating the policy.
+pub async fn check_calls(source: String) -> std::io::Result<Option<String>> {
+    Ok(run_child(Request::CheckCalls { source }).await?.into_iter().find_map(Result::err))
+}
+
+async fn run_child(request: Request) -> std::io::Result<Vec<Outcome>> {
     let mut command = tokio::process::Command::new(orbweave_platform::own_program());
     command.arg(POLICY_ARGUMENT).env_clear().kill_on_drop(true);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let running = async {
         if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(&serde_json::to_vec(&Request { sources, input })?).await?;
+            stdin.write_all(&serde_json::to_vec(&request)?).await?;
         }
         child.wait_with_output().await
     };
@@ -60,36 +69,45 @@ pub fn policy_child_main() -> ExitCode {
         orbweave_platform::restrict_this_process(LIMITS)?;
         let mut request = Vec::new();
         std::io::stdin().read_to_end(&mut request)?;
-        let Request { sources, input } = serde_json::from_slice(&request)?;
-        for source in sources {
-            let outcome: Outcome = evaluate_one(source, &input).map_err(|error| shorten(&error.to_string()));
-            writeln!(std::io::stdout(), "{}", serde_json::to_string(&outcome)?)?;
+        let respond = |outcome: Result<_, Box<dyn Error>>| -> Result<(), Box<dyn Error>> {
+            let outcome: Outcome = outcome.map_err(|error| shorten(&error.to_string()));
+            Ok(writeln!(std::io::stdout(), "{}", serde_json::to_string(&outcome)?)?)
+        };
+        match serde_json::from_slice(&request)? {
+            Request::Evaluate { sources, input } => {
+                sources.into_iter().try_for_each(|source| respond(evaluate_one(source, &input)))
+            }
+            Request::CheckCalls { source } => respond(check_calls_of(source).map(|()| Vec::new())),
         }
-        Ok(())
     };
     run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-fn evaluate_one(source: String, input: &Value) -> Result<Vec<(String, String)>, Box<dyn Error>> {
-    const FORM: &str =
-        "write `deny contains MESSAGE if { … }`, or the same with a name that starts with `deny_`";
+pub(super) fn check_calls_of(source: String) -> Result<(), Box<dyn Error>> {
     let mut engine = regorus::Engine::new();
+    engine.add_policy("policy".to_owned(), source)?;
+    Ok(engine.get_modules().iter().try_for_each(|module| super::calls::check(module))?)
+}
+
+pub(super) fn evaluate_one(source: String, input: &Value) -> Result<Vec<(String, String)>, Box<dyn Error>> {
+    const FORM: &str = "write `deny contains MESSAGE if { … }`, or the same with `violation`, `deny_NAME` or `violation_NAME`";
+    let mut engine = regorus::Engine::new();
+    super::functions::register(&mut engine)?;
     let package = engine.add_policy("policy".to_owned(), source)?;
     engine.set_input_json(&input.to_string())?;
     let result = serde_json::to_value(engine.eval_query(package, false)?)?;
     let rules =
         result.pointer("/result/0/expressions/0/value").and_then(Value::as_object).into_iter().flatten();
-    let mut rules = rules.filter(|(name, _)| *name == "deny" || name.starts_with("deny_")).peekable();
+    let mut rules =
+        rules.filter(|(name, _)| matches!(name.split('_').next(), Some("deny" | "violation"))).peekable();
     rules.peek().ok_or(format!("it has no rule that denies anything: {FORM}"))?;
     let mut violated = Vec::new();
     for (rule, messages) in rules {
         for message in
             messages.as_array().ok_or(format!("the rule {rule} is not a set of messages: {FORM}"))?
         {
-            violated.push((
-                shorten(rule),
-                message.as_str().map_or_else(|| shorten(&message.to_string()), shorten),
-            ));
+            let text = message.get("msg").unwrap_or(message).as_str();
+            violated.push((shorten(rule), text.map_or_else(|| shorten(&message.to_string()), shorten)));
         }
     }
     violated.truncate(MESSAGES_MAX);

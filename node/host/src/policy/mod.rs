@@ -1,7 +1,12 @@
 //! Evaluates Rego policies: when a record is submitted, before anything starts, and for deployed workloads.
 
+mod calls;
 mod child;
+mod functions;
+mod glob;
 pub mod input;
+#[cfg(test)]
+mod tests;
 
 pub use child::{POLICY_ARGUMENT, policy_child_main};
 
@@ -121,8 +126,15 @@ impl Policies {
     /// Returns the violations that a policy would cause among the deployed workloads, or its first error.
     pub async fn try_out(&self, actor: &ActorHandle, policy: &Policy) -> Result<Vec<Violation>, String> {
         let authority = self.authority.load_full();
-        // This input finds most errors even if nothing is deployed.
         let namespace = policy.scope.0.iter().flatten().next().map_or(DEFAULT, Namespace::as_str);
+        let checked = {
+            let _guard = self.process_lock(namespace).lock_owned().await;
+            child::check_calls(policy.source.clone()).await
+        };
+        if let Some(why) = checked.map_err(interpreter_error)? {
+            return Err(format!("the policy {} is invalid: {why}", policy.name));
+        }
+        // This input finds most errors even if nothing is deployed.
         let name = orbweave_model::isolation::full_name(namespace, "example");
         let empty = WorkloadSpec { deleted: false, replicas: 1, ..WorkloadSpec::deletion(1) };
         let mut inputs = Vec::from_iter(input::of_service(&authority, &name, &empty, &[]));
@@ -181,7 +193,7 @@ impl Policies {
             policies.iter().map(|policy| (Hash::of(policy.source.as_bytes()), input_hash)).collect();
         let mut outcomes: Vec<Outcome> = keys.iter().map_while(|key| self.cached(key)).collect();
         while outcomes.len() < policies.len() {
-            let lock = Arc::clone(self.lock().locks.entry(input["namespace"].to_string()).or_default());
+            let lock = self.process_lock(input["namespace"].as_str().unwrap_or_default());
             let (_guard, next) = (lock.lock().await, outcomes.len());
             if let Some(outcome) = self.cached(&keys[next]) {
                 outcomes.push(outcome);
@@ -202,7 +214,7 @@ impl Policies {
                     );
                     outcomes.extend(more);
                 }
-                Err(error) => outcomes.push(Err(format!("the node cannot run the interpreter: {error}"))),
+                Err(error) => outcomes.push(Err(interpreter_error(error))),
             }
         }
         let workload = input["name"].as_str().unwrap_or_default();
@@ -213,6 +225,10 @@ impl Policies {
             .collect()
     }
 
+    fn process_lock(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(self.lock().locks.entry(namespace.to_owned()).or_default())
+    }
+
     fn cached(&self, key: &(Hash, Hash)) -> Option<Outcome> {
         let (outcome, at) = self.lock().outcomes.get(key)?.clone();
         (outcome.is_ok() || at.elapsed() < ERROR_TTL).then_some(outcome)
@@ -221,6 +237,10 @@ impl Policies {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn interpreter_error(error: std::io::Error) -> String {
+    format!("the node cannot run the interpreter: {error}")
 }
 
 fn applicable<'a>(authority: &'a Authority, name: &'a str) -> impl Iterator<Item = &'a Policy> {

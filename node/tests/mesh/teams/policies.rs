@@ -79,6 +79,7 @@ async fn a_policy_that_loops_grows_or_is_too_large_is_stopped_and_holds_up_no_ot
         (source(LOOP), "stopped at the limit"),
         (source("count(numbers.range(1, 999999999)) < 0"), "memory"),
         (source("opa.runtime().env.HOME"), "opa.runtime"),
+        (source("input.replicas > 9\nnet.cidr_is_valid(input.name)"), "net.cidr_is_valid does not exist"),
         (source("1 +"), "policy:4"),
         ("package p\nallow := false".to_owned(), "no rule that denies"),
         (source("false") + &"#\n".repeat(POLICY_BYTES_MAX / 2), "16"),
