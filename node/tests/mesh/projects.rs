@@ -253,6 +253,14 @@ async fn check_request_probes(dir: &Path, url: &str) {
         run(curl.arg(format!("{url}/a/../{path}"))).await.ok()
     };
     assert_eq!(get("cloned").await, "original");
+    fs::write(dir.join("bytes"), (0..=u8::MAX).cycle().take(300_000).collect::<Vec<_>>()).unwrap();
+    fs::write(dir.join("empty"), "").unwrap();
+    for reader in ["hono", "request", "response"] {
+        let mut curl = command(dir, "curl", &["-fsS", "--noproxy", "*", "-H", "Host: http.mesh"]);
+        curl.args(["-F", "a=é", "-F", "b=@bytes;filename=ü\"1;type=image/png", "-F", "c=@empty;type=a/b"]);
+        let fields = run(curl.arg(format!("{url}/form/{reader}"))).await.ok();
+        assert_eq!(fields, "a=é b=ü\"1,image/png,300000,true c=empty,a/b,0,true", "{reader}");
+    }
     for body in ["", "short", "longer-than-the-original"] {
         assert_eq!(get(&format!("replaced?with={body}")).await, body);
     }

@@ -129,6 +129,7 @@ fn javascript(template: Template, language: Language) -> Vec<File> {
         files.push(("src/streams.js", asset!("javascript/streams.js")));
     }
     if template == Template::Http {
+        files.push(("src/form.js", asset!("javascript/http/form.js")));
         files.push(("src/request.js", asset!("javascript/http/request.js")));
         files.push(("src/serve.js", asset!("javascript/http/serve.js")));
     }

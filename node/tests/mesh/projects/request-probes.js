@@ -42,5 +42,20 @@ export function addProbes(app) {
       return c.text(error.message);
     }
   });
+  const describe = async (form) => {
+    const fields = [];
+    for (const [name, value] of form) {
+      const isText = typeof value === 'string';
+      const bytes = isText ? [] : new Uint8Array(await value.arrayBuffer());
+      const isWhole = bytes.every((byte, index) => byte === index % 256);
+      fields.push(isText ? `${name}=${value}` : `${name}=${value.name},${value.type},${bytes.length},${isWhole}`);
+    }
+    return fields.join(' ');
+  };
+  app.post('/form/hono', async (c) => c.text(await describe(Object.entries(await c.req.parseBody()))));
+  app.post('/form/request', async (c) => c.text(await describe(await c.req.raw.formData())));
+  app.post('/form/response', async (c) => {
+    return c.text(await describe(await new Response(await c.req.raw.formData()).formData()));
+  });
   app.delete('*', (c) => c.text(`forwarded ${c.req.header('x-one')}`));
 }

@@ -1,6 +1,7 @@
 // Converts a `wasi:http` request to a `Request`. Copying every header into the engine's own `Request` is
 // slow. For GET and HEAD, the copy is deferred until the application needs more than
 // the method, the URL and single headers.
+import './form.js';
 import { readAll, withResource } from './streams.js';
 
 /** @typedef {import('wasi:http/types@0.2.12').IncomingRequest} IncomingRequest */
