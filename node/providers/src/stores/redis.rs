@@ -2,6 +2,7 @@
 //! cluster.
 
 mod cluster;
+mod cursor;
 mod dialer;
 mod node;
 mod reply;
@@ -15,6 +16,7 @@ use crate::limit;
 use crate::login::CredentialsRef;
 use crate::runtime_context::with_runtime_context;
 use crate::tls::TlsClient;
+use cursor::{GuestCursors, Position, ProcessTag};
 use dialer::{Connection, Dialer};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use orbweave_model::provider_url::RedisAddress;
@@ -52,6 +54,7 @@ struct RedisStoreInner {
     transaction_client: tokio::sync::Mutex<Arc<ReconnectingStoreClient<Dialer>>>,
     /// Whether the server has rejected `EVAL`.
     scripts_disabled: AtomicBool,
+    cursors: GuestCursors,
 }
 
 impl RedisStore {
@@ -68,6 +71,7 @@ impl RedisStore {
             client: ReconnectingStoreClient::new(dialer.clone(), names, egress),
             transaction_client: ReconnectingStoreClient::new(dialer, names, egress).into(),
             scripts_disabled: AtomicBool::new(false),
+            cursors: GuestCursors::default(),
         };
         Self { inner: Arc::new(shared), runtime: Handle::current() }
     }
@@ -262,19 +266,24 @@ impl Store for RedisStore {
 
     fn keys(&self, from: Option<u64>, timeout: Duration) -> Later<KeyPage> {
         self.run_operation((Ok(()), timeout), |shared, deadline| async move {
-            let cursor = from.unwrap_or(0);
+            let position = shared.cursors.decode(from.unwrap_or(0))?;
             let page = |connection: Arc<Connection>| async move {
                 match &*connection {
-                    Connection::SingleServer(node, _) => node.query(&scan_command(cursor)).await,
-                    Connection::Cluster(cluster) => cluster.scan(cursor).await,
+                    Connection::SingleServer(node, _) => {
+                        let (cursor, keys): (u64, _) = node.query(&scan_command(position.cursor)).await?;
+                        let process =
+                            ProcessTag::new(node.query(&ProcessTag::command()).await, node.address())?;
+                        position.check(process)?;
+                        Ok((Position { cursor, process: Some(process) }, keys))
+                    }
+                    Connection::Cluster(cluster) => cluster.scan(position).await,
                 }
             };
-            let (next, keys): (u64, Vec<Vec<u8>>) =
-                shared.client.request((AccessKind::Read, deadline), page).await?;
+            let (next, keys) = shared.client.request((AccessKind::Read, deadline), page).await?;
             // Skip keys that are not UTF-8. Other programs may create them, but components cannot address
             // them.
             let keys = keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect();
-            Ok((keys, (next != 0).then_some(next)))
+            Ok((keys, (next.cursor != 0).then(|| shared.cursors.encode(next))))
         })
     }
 }

@@ -269,6 +269,7 @@ async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed
     for server in &servers[1..] {
         wait_for_reply_containing(server, "CLUSTER NODES", "slave").await;
     }
+    let (_, cursor) = store.keys(None, OPERATION_TIMEOUT).await.unwrap();
     assert_survives_fault("cluster", &store, 3, async {
         servers[0].kill();
         wait_for_reply_containing(&replica, "INFO replication", "role:master").await;
@@ -277,6 +278,7 @@ async fn a_cluster_serves_all_operations_while_a_slot_moves_and_after_its_listed
         }
     })
     .await;
+    wait_for_listing_to_fail(&*store, cursor).await;
 }
 
 #[requires("redis-server")]
@@ -295,6 +297,48 @@ async fn announced_addresses_must_pass_the_policy() {
         let error = node.store(&url, None).add("b".into(), 1, OPERATION_TIMEOUT).await.unwrap_err();
         assert!(error.contains("127.0.0.2") && error.contains("--allow-network"), "{url}: {error}");
     }
+}
+
+/// Fills a store, and returns the cursor after its first page of keys.
+async fn start_listing(store: &dyn Store) -> Option<u64> {
+    let changes = (0..4_000).map(|n| (format!("k{n}"), Some(vec![1]))).collect();
+    store.set(changes, 3 * OPERATION_TIMEOUT).await.unwrap();
+    store.keys(None, OPERATION_TIMEOUT).await.unwrap().1
+}
+
+async fn wait_for_listing_to_fail(store: &dyn Store, cursor: Option<u64>) {
+    wait_until("the listing fails", async || {
+        store.keys(cursor, OPERATION_TIMEOUT).await.is_err_and(|error| error.contains("from the start"))
+    })
+    .await;
+}
+
+#[requires("redis-server")]
+#[tokio::test]
+async fn a_listing_continues_on_another_node_but_not_after_a_restart_of_the_server() {
+    let mut server = start_redis("appendonly yes\nappendfsync always").await;
+    let (nodes, url) = ([TestNode::new(), TestNode::new()], format!("redis://127.0.0.1:{}", server.port));
+    let store = nodes[0].store(&url, None);
+    let cursor = start_listing(&*store).await;
+    assert!(nodes[1].store(&url, None).keys(cursor, OPERATION_TIMEOUT).await.unwrap().1.is_some());
+    server.kill();
+    server.restart().await;
+    wait_for_listing_to_fail(&*store, cursor).await;
+    assert_eq!(all_keys(&*store).await.len(), 4_000);
+}
+
+#[requires("redis-server")]
+#[tokio::test]
+async fn a_listing_fails_after_a_failover_even_if_the_user_may_not_run_info() {
+    let (servers, node) = (primary_and_replica().await, TestNode::new());
+    run::<()>(&servers[0], "ACL SETUSER default -info").await.unwrap();
+    let store = node.store(&format!("redis://{}", hosts(&servers)), None);
+    let cursor = start_listing(&*store).await;
+    run::<()>(&servers[0], "FAILOVER").await.unwrap();
+    wait_for_reply_containing(&servers[1], "INFO replication", "role:master").await;
+    run::<()>(&servers[1], "ACL SETUSER default -info").await.unwrap();
+    wait_until("a write", async || store.add("n".into(), 1, OPERATION_TIMEOUT).await.is_ok()).await;
+    wait_for_listing_to_fail(&*store, cursor).await;
 }
 
 #[requires("redis-server")]

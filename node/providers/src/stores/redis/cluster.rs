@@ -3,6 +3,7 @@
 //! This module opens the client's connections itself, so that every announced address is checked against the
 //! address policy. The client's retries are disabled, because it would repeat writes whose response was lost.
 
+use super::cursor::{Position, ProcessTag};
 use super::node::{ServerConnection, classify_redis_error};
 use crate::stores::link::StoreRequestError;
 use crate::stores::servers::StoreServers;
@@ -29,7 +30,7 @@ const CLUSTER_NODE_CONNECT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const CONSECUTIVE_CONNECT_FAILURES_MAX: u64 = 32;
 /// Number of low bits of a scan cursor that hold the shard's own cursor. The top 14 bits hold a hash slot
 /// that identifies the shard.
-const SHARD_CURSOR_BITS: u32 = 50;
+pub(super) const SHARD_CURSOR_BITS: u32 = 50;
 
 /// The settings of each open Redis cluster, by a generated key. The `redis` crate's connection hook cannot
 /// carry state. The key is therefore passed to the hook as the password, and the hook looks the settings up
@@ -213,7 +214,8 @@ impl Cluster {
 
     /// Scans one page of the cluster's keys, and returns the next cursor and the keys. Shards are scanned one
     /// after another.
-    pub async fn scan(&self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), StoreRequestError> {
+    pub async fn scan(&self, position: Position) -> Result<(Position, Vec<Vec<u8>>), StoreRequestError> {
+        let cursor = position.cursor;
         let (slot, shard_cursor) = (cursor >> SHARD_CURSOR_BITS, cursor & ((1 << SHARD_CURSOR_BITS) - 1));
         let shards = parse_shards(
             self.query(&cluster_slots_command()).await,
@@ -227,19 +229,33 @@ impl Cluster {
                 "the cluster's slots have moved: list the keys from the start".into(),
             ));
         };
-        let Server { host, port, .. } = shard.primary.clone();
-        let route = RoutingInfo::SingleNode(SingleNodeRoutingInfo::ByAddress { host, port });
-        let page = self.connection.clone().route_command(super::scan_command(shard_cursor), route).await;
-        let page = page.and_then(Value::extract_error).and_then(|page| Ok(redis::from_redis_value(page)?));
-        let (next, keys): (u64, _) = page.map_err(|error| self.classify_error(error))?;
+        let (next, keys): (u64, _) = self.query_primary(shard, super::scan_command(shard_cursor)).await?;
+        let info = self.query_primary(shard, ProcessTag::command()).await;
+        let process = ProcessTag::new(info, &shard.primary.authority())?;
+        position.check(process)?;
         let start_of = |shard: &Shard| u64::from(shard.first_hash_slot) << SHARD_CURSOR_BITS;
         match next {
-            0 => Ok((rest.next().map_or(0, start_of), keys)),
-            _ if next >> SHARD_CURSOR_BITS == 0 => Ok((start_of(shard) | next, keys)),
+            0 => Ok((Position { cursor: rest.next().map_or(0, start_of), process: None }, keys)),
+            _ if next >> SHARD_CURSOR_BITS == 0 => {
+                Ok((Position { cursor: start_of(shard) | next, process: Some(process) }, keys))
+            }
             _ => Err(StoreRequestError::Rejected(
                 "the server's cursors are too large to list the keys of a cluster".into(),
             )),
         }
+    }
+
+    async fn query_primary<T: FromRedisValue>(
+        &self,
+        shard: &Shard,
+        command: Cmd,
+    ) -> Result<T, StoreRequestError> {
+        let Server { host, port, .. } = shard.primary.clone();
+        let route = RoutingInfo::SingleNode(SingleNodeRoutingInfo::ByAddress { host, port });
+        let reply = self.connection.clone().route_command(command, route).await;
+        let reply =
+            reply.and_then(Value::extract_error).and_then(|reply| Ok(redis::from_redis_value(reply)?));
+        reply.map_err(|error| self.classify_error(error))
     }
 
     /// Converts a client error to a `StoreRequestError`. An unreachable node surfaces as a redirect to that node, so the

@@ -29,6 +29,7 @@ pub(super) struct ServerConnection {
 }
 
 struct ConnectionState {
+    address: String,
     /// Whether the server turned out to be a read-only replica or redirected a command to another cluster
     /// node. Reconnecting may reach the right server.
     is_replica_or_redirecting: AtomicBool,
@@ -60,9 +61,9 @@ impl ServerConnection {
                         server.authority()
                     ))
                 };
-                Self::log_in(&info, stream.map_err(failed)?, permit).await
+                Self::log_in(server, &info, stream.map_err(failed)?, permit).await
             } else {
-                Self::log_in(&info, stream, permit).await
+                Self::log_in(server, &info, stream, permit).await
             };
             password = passwords.next();
             match opened {
@@ -86,6 +87,7 @@ impl ServerConnection {
     }
 
     async fn log_in(
+        server: &Server,
         info: &RedisConnectionInfo,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
         permit: ConnectionPermit,
@@ -100,11 +102,16 @@ impl ServerConnection {
             driver.await;
         });
         let state = ConnectionState {
+            address: server.authority(),
             is_replica_or_redirecting: AtomicBool::new(false),
             is_reply_too_long: too_long,
             driver_task: AbortOnDropTask(driver.abort_handle()),
         };
         Ok(Self { connection, state: Arc::new(state) })
+    }
+
+    pub fn address(&self) -> &str {
+        &self.state.address
     }
 
     pub fn is_open(&self) -> bool {
