@@ -348,8 +348,16 @@ fn failure_response(error: &DispatchError) -> Response<IngressBody> {
     response
 }
 
+/// Omits what only the service's log may show: the backtrace, and why a call over a link failed, which can name
+/// other workloads and namespaces.
 fn client_error_message(failure: &CallFailure) -> String {
-    without_backtrace(&failure.to_string()).to_owned()
+    match failure {
+        CallFailure::Trapped(why) if why.contains(orbweave_wasm::LINK_FAILURE_PREFIX) => {
+            "the guest stopped: a call to another component failed; the service's log has the reason"
+                .to_owned()
+        }
+        _ => without_backtrace(&failure.to_string()).to_owned(),
+    }
 }
 
 /// Returns a permanent redirect that preserves the request's method and body.

@@ -90,3 +90,7 @@ pub use stdio::output::{Input, Output, OutputError, Written};
 pub use stdio::streams::Program;
 #[doc(hidden)]
 pub use trace::{TraceContext, Traced, current_caller};
+
+/// The start of the error of a failed call to a linked workload or a plugin.
+#[doc(hidden)]
+pub const LINK_FAILURE_PREFIX: &str = "the call to ";

@@ -64,7 +64,9 @@ async fn links_secrets_stores_and_hosts_need_the_owners_permission() {
         expect_response(node, &format!("{caller}.mesh/"), &format!("200 {caller}\n")).await;
     }
     assert_has(&red.deploy(&api).await.stderr, "this removes blue--web from `allow.calls`");
-    expect_response(node, "blue--web.mesh/", "may not call red--api").await;
+    let response = expect_response(node, "blue--web.mesh/", "a call to another component failed").await;
+    assert!(!response.contains("red"), "{response}");
+    expect_output(node, "logs blue--web", "may not call red--api").await;
     assert_has(&blue.run("status").await.ok(), "blue--web");
 
     for (team, value) in [(&red, "red-value"), (&blue, "blue-value")] {

@@ -189,7 +189,7 @@ async fn call_linked_function(
         codec::decode(&bytes, &types).map_err(|error| format!("cannot decode the response: {error}"))
     };
     let values = response.and_then(decode).or_else(|reason| {
-        let reason = format!("the call to {} failed: {reason}", function.full_name());
+        let reason = format!("{}{} failed: {reason}", crate::LINK_FAILURE_PREFIX, function.full_name());
         failure_value(&types, &reason).map(|value| vec![value]).ok_or_else(|| Error::msg(reason))
     })?;
     results.iter_mut().zip(values).for_each(|(result, value)| *result = value);
