@@ -7,6 +7,7 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use orbweave_api::handshake::{JoinRequest, JoinResponse, is_temporary_refusal, mesh_of_hello};
+use orbweave_failure::Failure;
 use orbweave_host::driver::network::resolve_host_port;
 use orbweave_host::state_dir::admission_grants::AdmissionGrants;
 use orbweave_input::address::HostPort;
@@ -169,6 +170,24 @@ impl<'a> Applicant<'a> {
         }
         Ok(Credentials { genesis, certificate, grants, node_name: certified.name, contacted_member: relay })
     }
+}
+
+/// Returns the address and the mesh of the first of `peers` that responds. Sends no request.
+pub async fn find_mesh_of_peers(peers: &[PeerArg]) -> Result<Option<(SocketAddr, MeshId)>, Failure> {
+    let key = &SecretKey::from_bytes(orbweave_dir::random_bytes().map_err(Failure::new)?);
+    let addresses = join_all(peers.iter().map(|peer| resolve_or_warn(&peer.address))).await.concat();
+    let probe = |address| async move {
+        let mut mesh = None;
+        let read_hello = |hello: &[u8]| {
+            mesh = mesh_of_hello(hello).ok();
+            Err(String::new())
+        };
+        // The exchange always fails, because the check ends it.
+        traversal::join_at_any_node(key, address, read_hello, Vec::new()).await.ok();
+        mesh.map(|mesh| (address, mesh))
+    };
+    let probes: FuturesUnordered<_> = addresses.into_iter().map(probe).collect();
+    Ok(probes.filter_map(std::future::ready).next().await)
 }
 
 /// Resolves `hosts`, and returns the ticket with their addresses at the front of its address list.

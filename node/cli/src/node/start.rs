@@ -6,7 +6,7 @@
 
 use super::join::{self, EnrolError, TicketWithHosts};
 use super::signals::Signals;
-use super::{init, systemd, up};
+use super::{init, join_request, systemd, up};
 use crate::args::start::StartArgs;
 use crate::args::ticket::TICKET_VARIABLE;
 use crate::args::{NodeFlags, UpArgs};
@@ -53,7 +53,7 @@ async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> R
         has_seen_ticket |= !matches!(ticket, Ok(None));
         let attempt = match ticket {
             Ok(Some(ticket)) => try_to_join(dir, &ticket, args, flags).await?,
-            Ok(None) if !has_seen_ticket => found_or_wait(dir, args)?,
+            Ok(None) if !has_seen_ticket => found_or_wait(dir, args).await?,
             // A ticket shows that a mesh exists. This node must not create another while the file is being
             // replaced, and is missing, empty or half-written.
             Ok(None) => JoinAttemptOutcome::NoTicket(
@@ -104,7 +104,7 @@ async fn try_to_join(
 }
 
 /// Handles a first start without a ticket.
-fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome, Failure> {
+async fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome, Failure> {
     // The ID only provides a name if the host name is unusable, and such a name is not the founder's.
     let name = args.name.clone().unwrap_or_else(|| membership::node_name(NodeId([0; 32])));
     let other_founder = args.founder.as_ref().filter(|founder| **founder != name);
@@ -116,10 +116,27 @@ fn found_or_wait(dir: &StateDir, args: &StartArgs) -> Result<JoinAttemptOutcome,
             trace.display()
         ))
         .fix("restore the directory from a backup, or provide a ticket; to start a new mesh, empty the directory"),
-        (None, Some(mesh), None) => {
-            init::create_default_mesh(dir, mesh.clone(), args.name.clone())?;
-            return Ok(JoinAttemptOutcome::Succeeded);
-        }
+        (None, Some(mesh), None) => match join_request::find_mesh_of_peers(&args.node.peers).await? {
+            Some((address, existing)) => Failure::new(format!(
+                "the peer at {address} belongs to the mesh {}, so --found does not create another",
+                existing.short()
+            ))
+            .fix(format!(
+                "to join that mesh, run `orbweave ticket create` on a member, and {}; to create a separate \
+                 mesh, remove --peer",
+                where_to_put_ticket(args)
+            )),
+            None => {
+                if !args.node.peers.is_empty() {
+                    output::warn(
+                        "creating a mesh, because no peer responds; if the peers already have one, stop this \
+                         node, empty its state directory and provide a ticket",
+                    );
+                }
+                init::create_default_mesh(dir, mesh.clone(), args.name.clone())?;
+                return Ok(JoinAttemptOutcome::Succeeded);
+            }
+        },
         (None, Some(_), Some(founder)) => {
             Failure::new(format!("node {name} has no ticket to join a mesh, and cannot create one because it is not the \
                  founder: --founder names {founder}"))

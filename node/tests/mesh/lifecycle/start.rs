@@ -60,6 +60,23 @@ async fn start_founds_one_mesh_and_never_a_second() {
 }
 
 #[tokio::test]
+async fn a_founder_with_an_empty_disk_does_not_create_a_mesh_beside_that_of_its_peers() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &LOOPBACK)]);
+    mesh.init().await;
+    let ticket = mesh.ticket(1, secs(600)).await;
+    let [a, b] = &mut mesh.nodes[..] else { unreachable!() };
+    let first = a.wait_until_ready().await;
+    let peer = format!("{}@127.0.0.1:{}", first.node, a.port + 1);
+    let settings = [("ORBWEAVE_FOUND", "test"), ("ORBWEAVE_PEER", &peer)];
+    let refusal = format!("belongs to the mesh {}", first.mesh.short());
+    assert_start_fails(b, &settings, EXIT_CONFIGURATION, &refusal).await;
+
+    spawn_start(b, &[settings[0], settings[1], ("ORBWEAVE_TICKET", &ticket)]);
+    assert_eq!(b.wait_until_ready().await.mesh, first.mesh);
+}
+
+#[tokio::test]
 async fn start_recovers_from_a_half_created_blob_store() {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("a", &LOOPBACK)]);
