@@ -215,6 +215,15 @@ enum ExpiryCheck {
 }
 
 impl ReleaseStatement {
+    /// Returns the name and the publisher of each part that the entries after the exports list.
+    #[doc(hidden)]
+    pub fn part_publishers(&self) -> impl Iterator<Item = (&str, PublicKey)> {
+        self.exports.iter().filter_map(|entry| {
+            let (part, publisher) = entry.strip_prefix("part/")?.split_once("/publisher=")?;
+            Some((part, publisher.parse().ok()?))
+        })
+    }
+
     /// Signs the statement without validating it, and returns the encoded envelope. `publisher` must be the
     /// key that the statement names, or the result fails verification.
     pub fn sign(&self, publisher: &SecretKey) -> Vec<u8> {
@@ -299,6 +308,11 @@ impl Release {
         }
         if authority.is_revoked(&publisher) {
             return Err(ReleaseError::Revoked { name: name(), publisher });
+        }
+        if let Some((part, publisher)) =
+            statement.part_publishers().find(|(_, key)| authority.is_revoked(key))
+        {
+            return Err(ReleaseError::Revoked { name: format!("the part {part} of {}", name()), publisher });
         }
         let trusted = match expiry {
             ExpiryCheck::Enforced => authority.may_change(&publisher, Roles::PUBLISH, &statement.name, now),

@@ -380,7 +380,9 @@ async fn release_of_a_part_must_match_it_and_have_a_trusted_publisher() {
 
     let rows: Value = node.run(&["part", "ls", "-o", "json"]).await.json();
     assert_eq!(rows[0]["isPublisherTrusted"], true);
-    node.run(&["revoke", rows[0]["publisher"].as_str().unwrap()]).await.ok();
+    let revoked = node.run(&["revoke", rows[0]["publisher"].as_str().unwrap()]).await.ok();
+    assert!(revoked.lines().any(|line| line.contains("hello") && line.contains("stopped")), "{revoked}");
+    wait_for("hello stops", secs(60), async || node.holders("hello").await.is_empty().then_some(())).await;
     assert!(node.run(&["part", "ls"]).await.ok().contains("(not trusted)"));
     assert!(submit(node, &service(&fixed, "1")).await.failed().contains("is not trusted"));
     assert!(
@@ -389,4 +391,32 @@ async fn release_of_a_part_must_match_it_and_have_a_trusted_publisher() {
     update_guard(node, &fixed, "1", &["--wait"]).await.ok();
     wait_until_settled(node, "hello").await;
     assert!(!node.run(&["part", "ls"]).await.ok().contains("(not trusted)"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signing_again_takes_over_a_revoked_part_and_survives_the_update_of_another_part() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mesh.nodes[0];
+    let path = |name: &str| node.dir.path().join(name).display().to_string();
+    let (key, release, greeter) = (path("team.key"), path("greeter.release"), guest("greeter"));
+    node.run(&["grant", "--key-file", &key, "--role", "publish"]).await.ok();
+    node.run(&["sign", &greeter, "--name", "greeter", "--version", "1", "--key", &key, "--out", &release])
+        .await
+        .ok();
+    let guard = guest("hide-dotfiles");
+    let rest = format!(
+        "route: {{ host: front.mesh }}\ncompose: {{ middleware: [{{ name: guard, version: '1', component: {guard} }}], \
+         dependencies: [{{ name: greeter, version: '1', component: {{ file: {greeter}, release: {release} }} }}] }}"
+    );
+    submit(node, &manifest("front", "welcome", &rest)).await.ok();
+    let rows: Value = node.run(&["part", "ls", "greeter", "-o", "json"]).await.json();
+    let revoked = node.run(&["revoke", rows[0]["publisher"].as_str().unwrap(), "--resign"]).await.ok();
+    assert!(revoked.contains("front"), "{revoked}");
+    wait_until_settled(node, "front").await;
+    assert_eq!(status_of(node, "front", "/x").await, 200);
+
+    update_guard(node, &guard, "2", &["--wait"]).await.ok();
+    assert!(!node.run(&["part", "ls"]).await.ok().contains("(not trusted)"));
+    assert_eq!(status_of(node, "front", "/x").await, 200);
 }

@@ -39,13 +39,18 @@ impl Replacement {
         user: &User,
     ) -> Result<Option<(WorkloadSpec, Bytes)>, Failure> {
         let name = &user.name;
-        if user.spec.revoked_key_causing_stop().is_some() {
+        let base = match user.spec.original_before_revocation() {
+            Some(original) => original,
+            None => rollout::running_spec(&user.spec, user.rollout_state()),
+        };
+        let list = PartList::of_release(&base.release);
+        // Replacing a part removes the reason for a stop only if the revoked key had published that part.
+        let stopped_by = user.spec.revoked_key_causing_stop();
+        if stopped_by.is_some() && stopped_by != list.find(&self.part.name).map(|part| part.publisher) {
             return Err(
                 Failure::new("a revocation has stopped it").fix("deploy its manifest with the new part")
             );
         }
-        let base = rollout::running_spec(&user.spec, user.rollout_state());
-        let list = PartList::of_release(&base.release);
         let old = list.find(&self.part.name).filter(|old| **old != self.identity);
         if user.rollout_state() == Some(RolloutState::Paused)
             && user.parts.iter().any(|(part, _)| *part != self.identity)
@@ -75,7 +80,7 @@ impl Replacement {
         }
 
         let before = download(client, name, statement.blake3).await?;
-        let after = self.recompose(&before)?;
+        let after = self.recompose(&before, &list)?;
         let options = fetch_workload_options(client, name).await?;
         fit::check_replacement(name, (&base, &options), &before, &after).map_err(|failure| {
             failure.about("with the new part").fix("deploy a manifest whose settings fit the new part")
@@ -117,10 +122,18 @@ impl Replacement {
     }
 
     /// Replaces the part in a composed component. Fails if it does less than the old part.
-    fn recompose(&self, before: &Bytes) -> Result<Bytes, Failure> {
+    fn recompose(&self, before: &Bytes, listed: &PartList) -> Result<Bytes, Failure> {
         let mut assembly = Assembly::open(before)?;
-        for (_, part) in assembly.parts.iter_mut().filter(|(_, part)| part.name == self.part.name) {
-            *part = self.part.clone();
+        for (_, part) in &mut assembly.parts {
+            let signer = ListedPart::of_release(&part.name, &part.release)?.publisher;
+            if part.name == self.part.name {
+                *part = self.part.clone();
+            } else if listed.find(&part.name).is_some_and(|listed| listed.publisher != signer) {
+                // `revoke --resign` took this part over, but left its old release in the component.
+                let (name, mesh) = (part.name.as_str(), self.publishers.mesh);
+                part.release =
+                    signing::sign_part(&self.key, &part.bytes, name, &part.version, mesh, Path::new(name))?;
+            }
         }
         let after = assembly.compose()?;
         let connected = |bytes: &[u8]| {

@@ -1,7 +1,7 @@
 //! The entries with which a release lists the parts of its component.
 //!
-//! They follow the release's exports, which nodes do not interpret. They therefore reach every node with the
-//! workload's record, and follow the component through rollbacks and new signatures, also by earlier releases.
+//! They follow the release's exports. They therefore reach every node with the workload's record, and follow
+//! the component through rollbacks and new signatures, also by earlier releases. Nodes read only the publishers.
 
 use orbweave_failure::Failure;
 use orbweave_input::component::compose::Recipe;
@@ -85,9 +85,14 @@ impl PartList {
             [
                 format!("part/{name}/version={version}"),
                 format!("part/{name}/blake3={hash}"),
-                format!("part/{name}/publisher={publisher}"),
+                publisher_entry(name.as_str(), *publisher),
             ]
         });
         parts.chain(self.replaced.iter().map(|hash| format!("{REPLACED_PREFIX}{hash}")))
     }
+}
+
+/// Returns the entry that lists the publisher of a part.
+pub(crate) fn publisher_entry(part: &str, publisher: PublicKey) -> String {
+    format!("part/{part}/publisher={publisher}")
 }

@@ -112,7 +112,11 @@ impl Agent {
             revision_hash: run_key,
             generation,
             component: statement.blake3,
-            publisher: statement.publisher,
+            publishers: statement
+                .part_publishers()
+                .map(|(_, key)| key)
+                .chain([statement.publisher])
+                .collect(),
             required_resources: slot.required_resources,
             stage: StartupStage::Fetching,
             started_at: ctx.now.mono,

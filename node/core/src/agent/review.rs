@@ -132,7 +132,9 @@ impl Agent {
             return Some(format!("the workload's release is no longer accepted: {why}"));
         }
         // The running instance may belong to an older generation, which the check above does not cover.
-        if current.is_some_and(|instance| view.authority.is_revoked(&instance.publisher)) {
+        if current
+            .is_some_and(|instance| instance.publishers.iter().any(|key| view.authority.is_revoked(key)))
+        {
             return Some("the publisher of the running component was revoked".to_owned());
         }
         // A workload with a replica on each node has nowhere to move this replica.

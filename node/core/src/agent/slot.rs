@@ -20,7 +20,8 @@ pub(super) struct Instance {
     pub revision_hash: Hash,
     pub generation: u64,
     pub component: Hash,
-    pub publisher: PublicKey,
+    /// The publishers of the component and of its parts.
+    pub publishers: Vec<PublicKey>,
     pub required_resources: Resources,
     pub stage: StartupStage,
     /// When startup began or, once the instance is running, when it started to run.

@@ -6,6 +6,7 @@ use crate::args::trust::RevokeFlags;
 use crate::client::workloads::{
     fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
+use crate::signing::parts::publisher_entry;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
@@ -18,6 +19,7 @@ use orbweave_model::{Hlc, PublicKey, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, ReleaseStatement, Roles, SecretKey, Strict, TrustStatement};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Validity period of the delegation to a temporary signing key. Records signed with that key stay valid
@@ -258,11 +260,22 @@ impl<'a> RecordReplacer<'a> {
     }
 
     /// Returns the release in `bytes`, signed again with `publisher` for the same component and version.
-    /// Returns the release unchanged if its original publisher stays valid.
+    /// `publisher` also takes over the parts whose publishers do not stay valid. Returns the release unchanged
+    /// if all stay valid.
     fn re_sign_release(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
-        let statement = Release::read(bytes, &Strict).map_err(Failure::new)?;
-        if self.valid_publishers.contains(&statement.publisher) {
+        let mut statement = Release::read(bytes, &Strict).map_err(Failure::new)?;
+        let replacements: BTreeMap<String, String> = statement
+            .part_publishers()
+            .filter(|(_, key)| !self.valid_publishers.contains(key))
+            .map(|(part, key)| (publisher_entry(part, key), publisher_entry(part, publisher.public())))
+            .collect();
+        if replacements.is_empty() && self.valid_publishers.contains(&statement.publisher) {
             return Ok(bytes.to_vec());
+        }
+        for entry in &mut statement.exports {
+            if let Some(replacement) = replacements.get(entry) {
+                entry.clone_from(replacement);
+            }
         }
         let (sequence, expires) =
             (self.new_release_timestamp.0, self.new_release_timestamp + signing::DEPLOY_RELEASE_VALIDITY);

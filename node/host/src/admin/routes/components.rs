@@ -39,7 +39,11 @@ async fn get_component(
         return Err(unknown);
     };
     let previous = report.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-    let releases = [Some(&report.spec.release), previous.map(|previous| &previous.release)];
+    let original = report.spec.original_before_revocation();
+    let releases = [
+        Some(&original.as_ref().unwrap_or(&report.spec).release),
+        previous.map(|previous| &previous.release),
+    ];
     let mut statements = releases.into_iter().flatten().filter_map(|r| Release::read(r, &Strict).ok());
     let size = statements.find(|statement| statement.blake3 == hash).ok_or(unknown)?.size;
     let unavailable = |why: String| {

@@ -150,8 +150,13 @@ impl<'a> RevocationAnalysis<'a> {
             (true, false) => DependentKind::DeletedWorkload,
         };
         let is_lost = |release: &[u8]| {
-            Release::read(release, &Strict)
-                .is_ok_and(|stated| self.removes_role(&stated.publisher, Roles::PUBLISH, &stated.name))
+            Release::read(release, &Strict).is_ok_and(|stated| {
+                let loses = |key: &PublicKey, name: &str| self.removes_role(key, Roles::PUBLISH, name);
+                loses(&stated.publisher, &stated.name)
+                    || stated
+                        .part_publishers()
+                        .any(|(part, key)| loses(&key, part) && loses(&key, &stated.name))
+            })
         };
         // After a rollback the previous revision runs.
         let has_failed = self.node.progress(&name).is_some_and(|progress| progress.failed.is_some());
