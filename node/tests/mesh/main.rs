@@ -72,5 +72,6 @@ mod trust;
 mod tutorial;
 mod uses;
 mod why;
+mod wiped_voters;
 mod wire;
 mod zones;

@@ -69,6 +69,8 @@ pub(crate) struct Leases {
     voter_set_memberships: BTreeMap<WorkloadName, succession::VoterSetMembership>,
     /// The voter changes in progress that involve this node, by workload.
     voter_handovers: BTreeMap<WorkloadName, succession::VoterHandover>,
+    /// The workloads whose latest voter set another node has joined, so that it may have accepted writes.
+    voter_sets_joined_by_others: BTreeSet<WorkloadName>,
     state_loss_tracker: StateLossTracker,
     /// The open stores of the slots that this node holds.
     slot_stores: BTreeMap<SlotKey, store::SlotStore>,
@@ -89,6 +91,7 @@ impl Leases {
             granted_leases: BTreeMap::new(),
             voter_set_memberships: BTreeMap::new(),
             voter_handovers: BTreeMap::new(),
+            voter_sets_joined_by_others: BTreeSet::new(),
             state_loss_tracker: StateLossTracker::new(now, loss),
             slot_stores: BTreeMap::new(),
             slot_store_session_count: 0,

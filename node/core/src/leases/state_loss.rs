@@ -163,6 +163,7 @@ impl Leases {
     /// The workload's data stays valid, because another key may sign the specification again.
     pub fn remove_workload(&mut self, workload: &WorkloadName) {
         self.voter_sets.remove(workload);
+        self.voter_sets_joined_by_others.remove(workload);
     }
 
     /// Records that this node's replica of a slot store is complete again after a state loss. The slot's

@@ -48,7 +48,7 @@ impl Leases {
             && self.state_loss_tracker.has_all_acknowledged_writes(
                 &(name.clone(), SHARED_STORES_PSEUDO_SLOT),
                 now,
-                self.intact_state_required_since(name, voters, since),
+                self.intact_state_required_since(me, name, voters, since),
             );
         votes.then(|| voters.change())
     }
@@ -58,7 +58,7 @@ impl Leases {
         let slot = (name.clone(), SHARED_STORES_PSEUDO_SLOT);
         let since = self
             .shared_store_voters(name)
-            .map(|(_, since)| self.intact_state_required_since(name, voters, since));
+            .map(|(_, since)| self.intact_state_required_since(me, name, voters, since));
         VoterStatus {
             joined_voter_set: self.joined_voter_set(name),
             is_active_voter: self.is_active_voter(me, name, voters),
@@ -84,11 +84,24 @@ impl Leases {
 
     /// Returns the time from which this node's state must be complete for the node to vote. Returns the
     /// maximum time if this node is the only voter: it is exempt, because it has no other voter to copy from.
-    fn intact_state_required_since(&self, name: &WorkloadName, voters: &Exclusive, since: Wall) -> Wall {
+    ///
+    /// After a loss, this node also forgets that it joined the latest set. So it counts as the only voter of the
+    /// previous set only until another node has joined the latest one.
+    fn intact_state_required_since(
+        &self,
+        me: NodeId,
+        name: &WorkloadName,
+        voters: &Exclusive,
+        since: Wall,
+    ) -> Wall {
         let own_set = match &voters.next {
             Some(next) if next.after == self.joined_voter_set(name) => &voters.voters,
             _ => voters.lenders(),
         };
-        if own_set.len() == 1 { Wall(u64::MAX) } else { since }
+        if own_set == [me] && !self.voter_sets_joined_by_others.contains(name) {
+            Wall(u64::MAX)
+        } else {
+            since
+        }
     }
 }

@@ -145,11 +145,19 @@ impl Leases {
         name: &WorkloadName,
         specified: Option<(Exclusive, VoterRole)>,
     ) {
+        self.voter_sets_joined_by_others.remove(name);
         let Some((specified, duty)) = specified else {
             self.voter_sets.remove(name);
             return;
         };
-        let exclusive = effective_voters(specified, &view.queries.votes_of(name));
+        let votes = view.queries.votes_of(name);
+        let exclusive = effective_voters(specified, &votes);
+        let has_joined = |(voter, votes): &(NodeId, Votes)| {
+            *voter != ctx.me
+                && exclusive.lenders().contains(voter)
+                && votes.change == Some(exclusive.change())
+        };
+        self.voter_sets_joined_by_others.extend(votes.iter().any(has_joined).then(|| name.clone()));
         if exclusive.next.is_some() && exclusive.names(&ctx.me) {
             self.voter_handovers.entry(name.clone()).or_default();
         }

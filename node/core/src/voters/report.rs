@@ -71,12 +71,16 @@ impl VoterGroup<'_> {
     }
 
     /// Returns whether a decided change of voters is in progress and can finish, meaning that the nodes to
-    /// copy from and a majority of the new voters are alive.
+    /// copy from and a majority of the new voters are alive. A voter that restores lost state does not count,
+    /// because it needs a majority of the others itself.
     fn can_voter_change_finish(&self) -> bool {
         let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
         let has_source = Quorum(&self.voters.voters).has_majority(is_alive)
             || voters.iter().any(|voter| is_alive(voter) && self.has_joined_with_data(*voter));
-        !self.has_quorum_joined() && Quorum(voters).has_majority(is_alive) && has_source
+        // A voter that merely joins copies from the previous set.
+        let is_restoring = |node| self.copy_progress_of(node).is_some() && !self.has_joined_with_data(node);
+        let can_join = |node: &NodeId| is_alive(node) && !is_restoring(*node);
+        !self.has_quorum_joined() && Quorum(voters).has_majority(can_join) && has_source
     }
 }
 
