@@ -45,8 +45,12 @@ impl Replacement {
         };
         let list = PartList::of_release(&base.release);
         // Replacing a part removes the reason for a stop only if the revoked key had published that part.
+        // If the stop kept a previous revision, the latest one may never have worked.
         let stopped_by = user.spec.revoked_key_causing_stop();
-        if stopped_by.is_some() && stopped_by != list.find(&self.part.name).map(|part| part.publisher) {
+        let is_settled = base.rollout.as_ref().is_none_or(|rollout| rollout.previous.is_none());
+        if stopped_by.is_some()
+            && (stopped_by != list.find(&self.part.name).map(|part| part.publisher) || !is_settled)
+        {
             return Err(
                 Failure::new("a revocation has stopped it").fix("deploy its manifest with the new part")
             );

@@ -98,8 +98,12 @@ pub(super) fn evaluate_one(source: String, input: &Value) -> Result<Vec<(String,
     let result = serde_json::to_value(engine.eval_query(package, false)?)?;
     let rules =
         result.pointer("/result/0/expressions/0/value").and_then(Value::as_object).into_iter().flatten();
-    let mut rules =
-        rules.filter(|(name, _)| matches!(name.split('_').next(), Some("deny" | "violation"))).peekable();
+    // Policies of earlier releases may use a name like `violation_count` for a helper.
+    let denies = |(name, value): &(&String, &Value)| match name.split('_').next() {
+        Some("violation") => value.is_array(),
+        prefix => prefix == Some("deny"),
+    };
+    let mut rules = rules.filter(denies).peekable();
     rules.peek().ok_or(format!("it has no rule that denies anything: {FORM}"))?;
     let mut violated = Vec::new();
     for (rule, messages) in rules {

@@ -18,6 +18,7 @@ fn rules_deny_as_in_conftest() {
         r#"violation contains {"msg": "a", "details": 1} if input.replicas > 1
            deny_b contains "b"
            violation_c contains "c" if input.replicas > 2
+           violation_count := 3
            denying contains "d"
            warn contains "e""#,
     );

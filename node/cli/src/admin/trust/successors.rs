@@ -260,13 +260,13 @@ impl<'a> RecordReplacer<'a> {
     }
 
     /// Returns the release in `bytes`, signed again with `publisher` for the same component and version.
-    /// `publisher` also takes over the parts whose publishers do not stay valid. Returns the release unchanged
-    /// if all stay valid.
+    /// `publisher` also takes over the parts of the revoked key, but not those of a key that was revoked earlier.
+    /// Returns the release unchanged if it has no such part and its publisher stays valid.
     fn re_sign_release(&self, bytes: &[u8], publisher: &SecretKey) -> Result<Vec<u8>, Failure> {
         let mut statement = Release::read(bytes, &Strict).map_err(Failure::new)?;
         let replacements: BTreeMap<String, String> = statement
             .part_publishers()
-            .filter(|(_, key)| !self.valid_publishers.contains(key))
+            .filter(|(_, key)| *key == self.revoked_key)
             .map(|(part, key)| (publisher_entry(part, key), publisher_entry(part, publisher.public())))
             .collect();
         if replacements.is_empty() && self.valid_publishers.contains(&statement.publisher) {

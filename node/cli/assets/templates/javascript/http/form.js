@@ -4,6 +4,17 @@ import { getMultipartBoundary, parseMultipart } from '@remix-run/multipart-parse
 /** The body is in memory already, so the workload's memory is the limit. */
 const NO_LIMITS = { maxFileSize: Infinity, maxParts: Infinity, maxTotalSize: Infinity };
 
+// The parser searches with `Buffer` if there is one. Unlike that of Node.js, the bundled one rejects a plain
+// `Uint8Array` as the pattern.
+const bufferPrototype = /** @type {any} */ (globalThis).Buffer?.prototype;
+if (bufferPrototype) {
+  const bundledIndexOf = bufferPrototype.indexOf;
+  bufferPrototype.indexOf = function (/** @type {unknown} */ pattern, start = 0, /** @type {unknown} */ encoding) {
+    if (pattern instanceof Uint8Array && pattern.length > 0) return findBytes(this, pattern, start);
+    return bundledIndexOf.call(this, pattern, start, encoding);
+  };
+}
+
 for (const prototype of [Request.prototype, Response.prototype]) {
   const nativeFormData = prototype.formData;
   prototype.formData = async function () {
@@ -44,4 +55,16 @@ function parseForm(body, boundary) {
  */
 function unescapeName(name) {
   return name.replace(/%(22|0D|0A)/g, (escaped) => decodeURIComponent(escaped));
+}
+
+/**
+ * @param {Uint8Array} bytes
+ * @param {Uint8Array} pattern
+ * @param {number} start
+ */
+function findBytes(bytes, pattern, start) {
+  const findFirstByte = Uint8Array.prototype.indexOf.bind(bytes, pattern[0]);
+  let at = findFirstByte(start);
+  while (at >= 0 && !pattern.every((byte, index) => bytes[at + index] === byte)) at = findFirstByte(at + 1);
+  return at;
 }
