@@ -191,7 +191,8 @@ impl ActiveRun {
     }
 
     /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could
-    /// be on the host has three copies on the voters' disks.
+    /// be on the host has three copies on the voters' disks. The voters must also have received all earlier
+    /// revocations: they could otherwise replace the host with one whose revocation is still to arrive.
     fn is_safe_to_destroy(&self, i: usize) -> bool {
         let (cluster, ledger) = (&self.cluster, &self.operator_log);
         let is_safe = |name: &WorkloadName| {
@@ -202,8 +203,15 @@ impl ActiveRun {
                 |voter: &usize| cluster.hosts[*voter].options.zone != cluster.hosts[i].options.zone;
             let exists =
                 |voter: &usize| !ledger.lost_hosts.contains(voter) && !ledger.revoked_hosts.contains(voter);
+            let is_known = |revoked: &usize| {
+                let key = cluster.hosts[*revoked].key.public();
+                let mut running = voters.iter().filter_map(|voter| cluster.hosts[*voter].up());
+                running.any(|node| node.authority().is_revoked(&key))
+            };
             (is_exclusive && voters.iter().all(is_elsewhere))
-                || (voters.len() >= TARGET_COPY_COUNT && voters.iter().all(exists))
+                || (voters.len() >= TARGET_COPY_COUNT
+                    && voters.iter().all(exists)
+                    && ledger.revoked_hosts.iter().all(is_known))
         };
         cluster.storage_test_workloads().all(is_safe)
     }
