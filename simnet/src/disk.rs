@@ -60,7 +60,12 @@ pub struct Disk {
     is_full: bool,
     /// Whether the contents were restored from a backup.
     is_rolled_back: bool,
+    /// The new database that replaces this one once the given batch is durable.
+    replacement: Option<(BatchId, Box<Disk>)>,
 }
+
+/// Prefix of the keys of concurrent versions of a workload, which are stored beside their author's latest record.
+pub(crate) const DISPLACED_KEY_PREFIX: &[u8] = b"displaced ";
 
 impl Disk {
     /// Queues a batch of writes. The batch becomes durable in a later transaction.
@@ -97,6 +102,48 @@ impl Disk {
     pub(crate) fn sync_oldest_batch(&mut self) -> Option<(BatchId, Vec<Arc<[u8]>>)> {
         let (batch, entries) = self.pending_batches.pop_front()?;
         self.batches_in_transaction = self.batches_in_transaction.saturating_sub(1);
+        if let Some((_, new)) = &mut self.replacement {
+            new.apply(entries.clone());
+        }
+        let put = self.apply(entries);
+        if let Some((_, new)) = self.replacement.take_if(|(last, _)| *last == batch) {
+            (self.records, self.own_state) = (new.records, new.own_state);
+            (self.releases, self.key_value_entries) = (new.releases, new.key_value_entries);
+        }
+        Some((batch, put))
+    }
+
+    /// Makes the pending batches, up to `last`, replace all other contents.
+    pub(crate) fn replace_with_batches_until(&mut self, last: BatchId) {
+        self.replacement = Some((last, Box::default()));
+    }
+
+    /// Drops the rows for which `is_lost` returns `true`, as the salvage of a damaged database does.
+    pub(crate) fn lose_rows(&mut self, mut is_lost: impl FnMut() -> bool) {
+        self.records.retain(|_, _| !is_lost());
+        self.releases.retain(|_, _| !is_lost());
+        self.key_value_entries.retain(|_, _| !is_lost());
+        self.own_state.take_if(|_| is_lost());
+        if let Write::PutEntry { key, value } = orbweave_core::Node::damage_marker() {
+            self.key_value_entries.insert(key, value);
+        }
+        self.is_rolled_back = true;
+    }
+
+    pub(crate) fn overwrite_entry(&mut self, key: &[u8], value: &[u8]) {
+        self.key_value_entries.insert(key.to_vec(), value.to_vec());
+    }
+
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<&[u8]> {
+        self.key_value_entries.get(key).map(Vec::as_slice)
+    }
+
+    pub(crate) fn durable_entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.key_value_entries.iter().map(|(key, value)| (&key[..], &value[..]))
+    }
+
+    /// Applies writes, and returns the records among them.
+    fn apply(&mut self, entries: Vec<PendingWrite>) -> Vec<Arc<[u8]>> {
         let mut put = Vec::new();
         for entry in entries {
             match entry {
@@ -113,7 +160,7 @@ impl Disk {
                 PendingWrite::SetKeyValueEntry(key, None) => drop(self.key_value_entries.remove(&key)),
             }
         }
-        Some((batch, put))
+        put
     }
 
     /// Stores a record durably, as if a node of another version had written it.
@@ -129,6 +176,7 @@ impl Disk {
             batches_in_transaction: 0,
             is_full: false,
             is_rolled_back: true,
+            replacement: None,
             ..self.clone()
         }
     }
@@ -141,7 +189,7 @@ impl Disk {
     /// Simulates a power loss, which discards all writes that are not durable.
     pub(crate) fn simulate_power_loss(&mut self) {
         self.pending_batches.clear();
-        self.is_rolled_back = false;
+        (self.is_rolled_back, self.replacement) = (false, None);
         (self.batches_in_transaction, self.is_full) = (0, false);
     }
 
@@ -189,11 +237,14 @@ impl Disk {
     /// Returns the latest version of each record of a kind, including pending writes, optionally restricted
     /// to one key.
     pub fn about(&self, kind: RecordKind, key: Option<&str>) -> Vec<&[u8]> {
-        let prefix = key_prefix(kind, key);
-        let mut found: BTreeMap<&[u8], &[u8]> = self.records_with_key_prefix(&prefix).collect();
+        self.latest_with_key_prefix(&key_prefix(kind, key))
+    }
+
+    pub(crate) fn latest_with_key_prefix(&self, prefix: &[u8]) -> Vec<&[u8]> {
+        let mut found: BTreeMap<&[u8], &[u8]> = self.records_with_key_prefix(prefix).collect();
         for entry in self.pending_batches.iter().flat_map(|(_, entries)| entries) {
             match entry {
-                PendingWrite::PutRecord(key, value) if key.starts_with(&prefix) => {
+                PendingWrite::PutRecord(key, value) if key.starts_with(prefix) => {
                     found.insert(key, value);
                 }
                 PendingWrite::DropRecord(key) => drop(found.remove(&key[..])),
@@ -221,6 +272,7 @@ impl Disk {
                 | PendingWrite::SetKeyValueEntry(..) => {}
             }
         }
+        found.retain(|key, _| !key.starts_with(DISPLACED_KEY_PREFIX));
         found.into_values().collect()
     }
 

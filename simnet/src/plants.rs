@@ -9,10 +9,11 @@
 
 use crate::check::{self, Checker, Observed, Violation};
 use crate::cluster::Cluster;
+use crate::cluster::data::CHECKER_NAME as DATA_CHECKER_NAME;
 use crate::run::{Run, RunOptions};
 use crate::schedule::{Scenario, Schedule};
 use orbweave_core::messages::MessageOutput;
-use orbweave_model::plant::{self, HandoverDefect, Plant};
+use orbweave_model::plant::{self, DataDefect, Plant};
 use serde::Serialize;
 
 /// Number of independent searches for each injected defect, each of which starts at a different seed.
@@ -95,34 +96,43 @@ pub const fn sign_of(defect: Plant) -> Sign {
 pub enum Defect {
     /// A defect that ordinary random runs or a dedicated scenario expose.
     General(Plant),
-    /// A defect in the handover of stored data to new voters. Random runs with a `[data]` table expose it.
-    VoterHandover(HandoverDefect),
+    /// A defect in the handling of stored data. Random runs with a `[data]` table expose it.
+    StoredData(DataDefect),
 }
 
 impl Defect {
     /// Returns all defects.
     pub fn all() -> impl Iterator<Item = Self> {
-        Plant::ALL
-            .into_iter()
-            .map(Self::General)
-            .chain(HandoverDefect::ALL.iter().copied().map(Self::VoterHandover))
+        Plant::ALL.into_iter().map(Self::General).chain(DataDefect::ALL.iter().copied().map(Self::StoredData))
     }
 
     /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::General(plant) => plant.name(),
-            Self::VoterHandover(defect) => defect.name(),
+            Self::StoredData(defect) => defect.name(),
         }
     }
 
     const fn expected_violation(self) -> Sign {
+        let (checker, words) = match self {
+            Self::General(defect) => return sign_of(defect),
+            Self::StoredData(DataDefect::SkipsObjectCopy) => ("handover", "lacks the bytes"),
+            Self::StoredData(DataDefect::SkipsWritesAfterInitialCopy) => ("handover", "lacks the key"),
+            Self::StoredData(DataDefect::LaterSpecificationWins) => ("handover", "neither read nor exported"),
+            Self::StoredData(DataDefect::ValuesUnverified) => (DATA_CHECKER_NAME, "a read returned Some"),
+            Self::StoredData(DataDefect::WipedVoterCountsAsCopy) => ("liveness", "cannot reach its data"),
+            Self::StoredData(DataDefect::ExclusiveWorkNeedsNoQuorum) => ("one-at-a-time", "and so does"),
+            Self::StoredData(_) => (DATA_CHECKER_NAME, "a read returned None"),
+        };
+        Sign { checker, words }
+    }
+
+    /// Injects this defect into all later runs on this thread.
+    pub fn inject(self) {
         match self {
-            Self::General(defect) => sign_of(defect),
-            Self::VoterHandover(HandoverDefect::SkipsObjectCopy) => {
-                Sign { checker: "handover", words: "lacks the bytes" }
-            }
-            Self::VoterHandover(_) => Sign { checker: "handover", words: "lacks the key" },
+            Self::General(defect) => plant::sow(Some(defect)),
+            Self::StoredData(defect) => DataDefect::inject(Some(defect)),
         }
     }
 
@@ -135,14 +145,14 @@ impl Defect {
     ) -> Option<(u32, String)> {
         let defect = match self {
             Self::General(plant) => return search(plant, start, seeds_max, options),
-            Self::VoterHandover(defect) => defect,
+            Self::StoredData(defect) => defect,
         };
         let run = |seed| Run::from_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
-        HandoverDefect::inject(Some(defect));
+        DataDefect::inject(Some(defect));
         let found = run_seeds_until_detected(start, seeds_max, |seed| {
             find_violation(run(seed), self.expected_violation())
         });
-        HandoverDefect::inject(None);
+        DataDefect::inject(None);
         found
     }
 
@@ -302,8 +312,9 @@ mod tests {
         let known: Vec<&str> = check::with_an_end().iter().map(|checker| checker.name()).collect();
         for defect in Defect::all() {
             let Sign { checker, .. } = defect.expected_violation();
-            let is_known =
-                [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME].contains(&checker) || known.contains(&checker);
+            let is_known = [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME, DATA_CHECKER_NAME]
+                .contains(&checker)
+                || known.contains(&checker);
             assert!(is_known, "{}: {checker}", defect.name());
         }
     }

@@ -178,8 +178,11 @@ impl World {
         options: &WorkloadOptions,
         at: Wall,
     ) -> Vec<u8> {
-        let (hlc, body) = (Hlc { wall: at, count: 0 }, spec.encode_with(options));
-        Record::sign(&self.operator, self.mesh, RecordKind::WORKLOAD, name, hlc, body)
+        self.sign_workload(name, spec.encode_with(options), at)
+    }
+
+    pub(crate) fn sign_workload(&self, name: &str, body: Vec<u8>, at: Wall) -> Vec<u8> {
+        Record::sign(&self.operator, self.mesh, RecordKind::WORKLOAD, name, Hlc { wall: at, count: 0 }, body)
     }
 
     /// Returns the specification of a job that can run on any node, with the given batch size and

@@ -31,7 +31,7 @@ pub const PARTS: &[Part] = &[
     Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object"] },
     Part { name: "durability", state: None, uses: &["common", "object", "protocol"] },
     // Deliberately shared by all other parts.
-    Part { name: "context", state: None, uses: &["protocol"] },
+    Part { name: "context", state: None, uses: &["job", "protocol"] },
     Part { name: "catalogue", state: Some("Catalogue"), uses: &["protocol", "context", "messaging"] },
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
     Part { name: "links", state: Some("Links"), uses: &["common", "protocol", "context"] },
@@ -63,7 +63,12 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "registers",
         state: Some("Registers"),
-        uses: &["common", "object", "protocol", "context", "durability", "replica"],
+        uses: &["common", "object", "protocol", "context", "durability", "replica", "copying"],
+    },
+    Part {
+        name: "copying",
+        state: Some("StoreCopies"),
+        uses: &["common", "protocol", "context", "durability", "replica"],
     },
     Part {
         name: "replica",
@@ -75,7 +80,7 @@ pub const PARTS: &[Part] = &[
         state: Some("Voters"),
         uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
-    Part { name: "contacts", state: Some("Contacts"), uses: &["protocol", "links"] },
+    Part { name: "contacts", state: Some("Contacts"), uses: &["job", "protocol", "links"] },
     Part { name: "job_view", state: None, uses: &["job", "protocol", "context", "contacts", "links"] },
     Part {
         name: "submitter",

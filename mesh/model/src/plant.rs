@@ -97,7 +97,7 @@ pub enum Plant {
 }
 
 impl Plant {
-    /// All variants of this enum. The defects in [`HandoverDefect`] are not included.
+    /// All variants of this enum. The defects in [`DataDefect`] are not included.
     pub const ALL: [Self; 31] = [
         Self::SmallerReadingWins,
         Self::AnotherAuthorSupersedes,
@@ -170,28 +170,55 @@ impl Plant {
     }
 }
 
-/// A defect that the simulator can inject into the handover of stored data to new voters. It is a separate
-/// type because [`Plant`] is part of the released API and cannot gain variants.
+/// A defect that the simulator can inject into the handling of stored data. It is a separate type because
+/// [`Plant`] is part of the released API and cannot gain variants.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum HandoverDefect {
+pub enum DataDefect {
     /// Injected defect: a new voter does not wait for the writes made since its initial copy of the store.
     SkipsWritesAfterInitialCopy,
     /// Injected defect: a new voter does not wait until the contents of stored objects have been copied to
     /// it.
     SkipsObjectCopy,
+    /// Injected defect: of two concurrent specifications the later one wins, and the other's stores are deleted.
+    LaterSpecificationWins,
+    /// Injected defect: the copies of a value are compared only by their ballots.
+    ValuesUnverified,
+    /// Injected defect: a wiped voter joins its voter set again with the data of the previous set.
+    WipedVoterVotesEarly,
+    /// Injected defect: a node ignores the evidence that its disk went back in time.
+    RollbackUndetected,
+    /// Injected defect: a wiped voter of exclusive work counts as a copy, and does not restore the data.
+    WipedVoterCountsAsCopy,
+    /// Injected defect: new exclusive work is accepted however few nodes are reachable.
+    ExclusiveWorkNeedsNoQuorum,
 }
 
-impl HandoverDefect {
-    /// All handover defects.
-    pub const ALL: &[Self] = &[Self::SkipsWritesAfterInitialCopy, Self::SkipsObjectCopy];
+impl DataDefect {
+    /// All variants of this enum.
+    pub const ALL: &[Self] = &[
+        Self::SkipsWritesAfterInitialCopy,
+        Self::SkipsObjectCopy,
+        Self::LaterSpecificationWins,
+        Self::ValuesUnverified,
+        Self::WipedVoterVotesEarly,
+        Self::RollbackUndetected,
+        Self::WipedVoterCountsAsCopy,
+        Self::ExclusiveWorkNeedsNoQuorum,
+    ];
 
     /// Returns the defect's name, as shown in reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::SkipsWritesAfterInitialCopy => "handover-skips-delta",
             Self::SkipsObjectCopy => "handover-skips-objects",
+            Self::LaterSpecificationWins => "later-specification-wins",
+            Self::ValuesUnverified => "values-unverified",
+            Self::WipedVoterVotesEarly => "wiped-voter-votes-early",
+            Self::RollbackUndetected => "rollback-undetected",
+            Self::WipedVoterCountsAsCopy => "wiped-voter-counts-as-copy",
+            Self::ExclusiveWorkNeedsNoQuorum => "exclusive-work-needs-no-quorum",
         }
     }
 
@@ -204,23 +231,23 @@ impl HandoverDefect {
 
 #[cfg(feature = "plants")]
 mod enabled {
-    use super::{HandoverDefect, Plant};
+    use super::{DataDefect, Plant};
     use std::cell::Cell;
 
     thread_local! {
         static SOWN: Cell<Option<Plant>> = const { Cell::new(None) };
-        static HANDOVER: Cell<Option<HandoverDefect>> = const { Cell::new(None) };
+        static DATA_DEFECT: Cell<Option<DataDefect>> = const { Cell::new(None) };
     }
 
-    impl HandoverDefect {
-        /// Sets the handover defect that is injected on this thread, or clears it with `None`.
+    impl DataDefect {
+        /// Sets the data defect that is injected on this thread, or clears it with `None`.
         pub fn inject(defect: Option<Self>) {
-            HANDOVER.set(defect);
+            DATA_DEFECT.set(defect);
         }
 
         /// Returns whether this defect is injected on this thread.
         pub fn is_on(self) -> bool {
-            HANDOVER.get() == Some(self)
+            DATA_DEFECT.get() == Some(self)
         }
     }
 

@@ -13,6 +13,8 @@ pub mod activity;
 pub mod backend;
 pub mod client;
 #[doc(hidden)]
+pub mod conflicts;
+#[doc(hidden)]
 pub mod contacts;
 pub mod dashboard;
 #[doc(hidden)]

@@ -10,6 +10,8 @@
 //! | `POST /object` | `store`, `key` | the bytes of an object to write |
 //! | `POST /deletions` | `store`, `container` | a JSON list of keys to delete |
 //!
+//! With `setAside=ID`, the `GET` routes read data that was set aside.
+//!
 //! Every request is idempotent. After a 503 it can be retried; a write may or may not have been applied.
 
 use schemars::JsonSchema;

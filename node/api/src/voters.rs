@@ -55,6 +55,24 @@ pub struct GroupView {
     /// Number of lost objects. An object is lost if a container lists it, but no voter had its contents at
     /// the last change of voters.
     pub lost_objects: u64,
+    /// Whether `delete --data` deletes the data. Voters of earlier releases keep that of exclusive work.
+    #[serde(default)]
+    pub can_delete_data: bool,
+    /// Other data of the same workload, which is kept read-only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<SetAsideView>,
+}
+
+/// Data that was created concurrently with the data in use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SetAsideView {
+    /// The ID in `NAME@ID`.
+    pub id: u64,
+    /// The names of the nodes that hold the data.
+    pub holders: Vec<String>,
+    /// The size of each store and container.
+    pub stores: Vec<UsageView>,
 }
 
 /// The id of a voter set. It is serialised as a hexadecimal string, because a JSON number cannot reliably
@@ -133,6 +151,9 @@ pub struct VoterView {
     /// The percentage of the data that the voter has, while it is copying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u8>,
+    /// The reason why a running voter does not count as a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<VoterProblem>,
     /// Whether the node is drained.
     pub drained: bool,
     /// Whether the node runs a version of Orbweave that does not support the automatic replacement of voters.
@@ -143,6 +164,8 @@ impl VoterView {
     /// Formats the voter's state, such as `ready`, `copying 40 %` or `unreachable, drained`.
     pub fn format_state(&self) -> String {
         let state = match self.state {
+            _ if self.problem == Some(VoterProblem::CannotWrite) => "unable to write".to_owned(),
+            _ if self.problem == Some(VoterProblem::LostState) => "restoring lost data".to_owned(),
             VoterState::Ready => "ready".to_owned(),
             VoterState::Copying => format!("copying {} %", self.percent.unwrap_or(0)),
             VoterState::Unreachable => "unreachable".to_owned(),
@@ -151,6 +174,19 @@ impl VoterView {
         let drained = if self.drained { ", drained" } else { "" };
         format!("{state}{drained}{}", if self.too_old { ", old release" } else { "" })
     }
+}
+
+/// The reason why a running voter does not count as a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum VoterProblem {
+    /// Its disk is full or fails. Its state is `unreachable`.
+    CannotWrite,
+    /// Its database was wiped, damaged or rolled back. Its state is `copying`.
+    LostState,
+    /// A reason that this version does not know.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The state of a voter.
@@ -202,6 +238,8 @@ pub enum Obstacle {
     NoQuorum,
     /// The group's history of voter changes has reached its maximum length.
     HistoryFull,
+    /// The data was set aside, and so is never moved.
+    SetAside,
     /// A reason that this version does not know.
     #[serde(other)]
     Unknown,
@@ -216,6 +254,7 @@ impl fmt::Display for Obstacle {
             Self::VotersTooOld => "the voters run a release without automatic replacement",
             Self::NoQuorum => "choosing new voters needs a majority of the current ones",
             Self::HistoryFull => "the history of voter changes is full",
+            Self::SetAside => "data that was set aside is never moved",
             Self::Unknown => "the node reports a reason that this version does not know",
         })
     }
@@ -292,13 +331,6 @@ impl From<durability::VoterGroupReport> for GroupView {
             voters.sort_by(|a, b| a.name.cmp(&b.name));
             voters
         };
-        let stores = report.stores.into_iter().map(|store| UsageView {
-            name: store.name,
-            container: store.is_container,
-            keys: store.key_count,
-            bytes: store.size_bytes,
-            bytes_max: store.bytes_max,
-        });
         Self {
             name: SharedStoreName::format_workload_or_store_name(&report.workload),
             workload: report.workload,
@@ -326,9 +358,26 @@ impl From<durability::VoterGroupReport> for GroupView {
                 decided: change.is_decided,
             }),
             obstacle: report.obstacle.map(Obstacle::from),
-            stores: stores.collect(),
+            stores: report.stores.into_iter().map(UsageView::from).collect(),
             lost_objects: report.lost_object_count,
+            can_delete_data: report.can_delete_data,
+            set_aside: Vec::new(),
         }
+    }
+}
+
+impl From<durability::StoreUsage> for UsageView {
+    fn from(
+        durability::StoreUsage { name, is_container, key_count, size_bytes, bytes_max }: durability::StoreUsage,
+    ) -> Self {
+        Self { name, container: is_container, keys: key_count, bytes: size_bytes, bytes_max }
+    }
+}
+
+impl From<durability::SetAsideReport> for SetAsideView {
+    fn from(report: durability::SetAsideReport) -> Self {
+        let stores = report.stores.into_iter().map(UsageView::from).collect();
+        Self { id: report.created_at.0, holders: report.holders.into_values().collect(), stores }
     }
 }
 
@@ -340,8 +389,12 @@ impl From<durability::VoterReport> for VoterView {
             durability::VoterState::Unreachable => (VoterState::Unreachable, None),
             durability::VoterState::Revoked => (VoterState::Revoked, None),
         };
+        let problem = voter.problem.map(|problem| match problem {
+            durability::VoterProblem::CannotWrite => VoterProblem::CannotWrite,
+            durability::VoterProblem::LostState => VoterProblem::LostState,
+        });
         let (drained, too_old) = (voter.is_drained, voter.runs_outdated_release);
-        Self { id: voter.node, name: voter.name, zone: voter.zone, state, percent, drained, too_old }
+        Self { id: voter.node, name: voter.name, zone: voter.zone, state, percent, problem, drained, too_old }
     }
 }
 
@@ -354,6 +407,7 @@ impl From<durability::VoterChangeObstacle> for Obstacle {
             durability::VoterChangeObstacle::VotersTooOld => Self::VotersTooOld,
             durability::VoterChangeObstacle::NoQuorum => Self::NoQuorum,
             durability::VoterChangeObstacle::VoterHistoryFull => Self::HistoryFull,
+            durability::VoterChangeObstacle::DataSetAside => Self::SetAside,
         }
     }
 }

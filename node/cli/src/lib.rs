@@ -38,6 +38,7 @@ pub use orbweave_input::component::interfaces;
 pub use workload::changes;
 
 use admin::{contact_plan, cordon, quota, ticket, trust};
+use args::access::RolloutExtensionCommand;
 use args::contacts::ContactsCommand;
 use args::line::{self, CommandLine, ExtensionCommand, ParsedSubcommand};
 use args::parse;
@@ -97,7 +98,12 @@ async fn dispatch_subcommand(target: &Target, action: ParsedSubcommand) -> Resul
     let (command, flags) = match action {
         ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
         ParsedSubcommand::Extension(command) => return dispatch_extension(target, command).await,
-        ParsedSubcommand::Rollout(command) => return access::history::run(&client().await?, command).await,
+        ParsedSubcommand::Rollout(RolloutExtensionCommand::History { name, output }) => {
+            return access::history::run(&client().await?, &name, output.format).await;
+        }
+        ParsedSubcommand::Rollout(RolloutExtensionCommand::Resolve(args)) => {
+            return workload::conflicts::resolve(&client().await?, &target.dir()?, args).await;
+        }
         ParsedSubcommand::Join(args, flags) => {
             return join::run(target.dir()?, *args, &flags).await;
         }
@@ -132,7 +138,7 @@ async fn dispatch_subcommand(target: &Target, action: ParsedSubcommand) -> Resul
         Command::Up(args) => up::run_foreground_with_flags(dir, args, &flags.node_flags).await,
         Command::Join(args) => join::run(dir, args, &flags.node_flags).await,
         Command::Ticket(args) => ticket::run(&client().await?, args, flags.parse()?).await,
-        Command::Deploy(args) => deploy::run(&client().await?, &dir, args).await,
+        Command::Deploy(args) => deploy::run(&client().await?, &dir, args, flags.parse()?).await,
         Command::Sign(args) => signing::run(&dir, args).await,
         Command::Push(args) => push::run(args).await,
         Command::Delete(args) => deploy::delete(&client().await?, &dir, args).await,

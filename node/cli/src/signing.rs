@@ -123,14 +123,14 @@ pub fn sign_release(
     mesh: Option<MeshId>,
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
-    sign_workload_release(key, (bytes, &[]), (name, version), validity, mesh, path)
+    sign_workload_release(key, (bytes, &PartList::default()), (name, version), validity, mesh, path)
 }
 
-/// Like [`sign_release`], but the release also lists the hashes of the parts that were `replaced` in the
-/// workload.
+/// Like [`sign_release`], but the release also lists the replaced parts and the main component's publisher,
+/// from `known`.
 pub(crate) fn sign_workload_release(
     key: &SecretKey,
-    (bytes, replaced): (&[u8], &[Hash]),
+    (bytes, known): (&[u8], &PartList),
     (name, version): (&str, &str),
     validity: Duration,
     mesh: Option<MeshId>,
@@ -144,7 +144,7 @@ pub(crate) fn sign_workload_release(
         sequence: now.0,
         ..undated_statement(key, bytes, name, version, mesh, path)?
     };
-    let parts = PartList::of_component(bytes, replaced).map_err(|failure| failure.about(path.display()))?;
+    let parts = PartList::of_component(bytes, known).map_err(|failure| failure.about(path.display()))?;
     statement.exports.extend(parts.entries());
     sign_statement(&statement, key, path)
 }

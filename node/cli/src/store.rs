@@ -1,6 +1,7 @@
 //! The subcommands of `orbweave store`.
 
 pub(crate) mod data;
+mod discard;
 pub(crate) mod listing;
 pub(crate) mod recover;
 pub(crate) mod voters;
@@ -14,6 +15,7 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, command: StoreCommand) 
     match command {
         StoreCommand::Ls(args) => listing::run(client, args).await,
         StoreCommand::Data(command) => data::run(client, dir, command).await,
+        StoreCommand::Discard(args) => discard::run(client, dir, args).await,
         StoreCommand::Recover(args) => recover::run(client, dir, args).await,
     }
 }

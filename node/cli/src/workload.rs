@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 pub mod changes;
+pub(crate) mod conflicts;
 pub(crate) mod deploy;
 pub(crate) mod manifests;
 pub(crate) mod plan;

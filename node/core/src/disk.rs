@@ -9,7 +9,11 @@ impl Node {
     /// Handles the driver's report of whether the disk is writable. The driver repeats the report after every
     /// failed write.
     pub(crate) fn on_disk_status(&mut self, is_writable: bool) {
-        match self.ctx.disk.set_writable(is_writable, self.ctx.now.mono) {
+        let change = self.ctx.disk.set_writable(is_writable, self.ctx.now.mono);
+        if change.is_some() {
+            self.announce_disk_status();
+        }
+        match change {
             Some(DiskStateChange::Failed) => self.ctx.emit_event(Event::new(
                 EventKind::DiskFailed,
                 "the disk is not writable: this node keeps its running work, but accepts no new work",

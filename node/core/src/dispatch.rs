@@ -2,9 +2,9 @@
 
 use crate::durability::extension::DurabilityMessage;
 use crate::io::BatchId;
+use crate::job::assignment::AssignmentMessage;
 use crate::letter::Letter;
 use crate::node::Node;
-use crate::protocol::assignment::AssignmentMessage;
 use orbweave_model::NodeId;
 
 impl Node {
@@ -26,7 +26,11 @@ impl Node {
     /// A message that cannot be decoded is corrupt or from a newer version, and is ignored. A peer that needs
     /// a response retries.
     pub(crate) fn on_peer_message(&mut self, from: NodeId, bytes: &[u8]) -> bool {
-        match Letter::decode(bytes) {
+        let letter = Letter::decode_with_mark(bytes).map(|(letter, mark)| {
+            mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
+            letter
+        });
+        match letter {
             Ok(Letter::Registers(messages)) => {
                 self.with_registers(|registers, ctx, view| {
                     registers.handle_messages(ctx, view, from, messages);

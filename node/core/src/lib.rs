@@ -41,6 +41,7 @@
 //! | `leases` | grants and holds the leases of exclusive work |
 //! | `registers` | runs operations on shared stores |
 //! | `replica` | holds one voter's copy of those stores |
+//! | `copying` | copies those stores between voters |
 //! | `voters` | replaces voters |
 //! | [`object`] | describes the objects in containers |
 //! | [`migration`] | moves a store to another provider |
@@ -76,6 +77,7 @@ mod common;
 #[doc(hidden)]
 pub mod contacts;
 mod context;
+mod copying;
 mod cut_off;
 #[cfg(feature = "plants")]
 mod defects;
@@ -98,6 +100,7 @@ pub mod object;
 mod partition;
 mod placer;
 pub mod plan;
+mod progress;
 mod protocol;
 mod reconcile;
 mod records;
@@ -129,13 +132,14 @@ pub use links::{fleet, standing};
 pub use node::ContactProfileError;
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
-#[doc(hidden)]
-pub use protocol::scope;
 pub use protocol::{
     allotment, claim, cordon, entry, event, exclusive, io, letter, link_plan, message, node_info, quota,
     register, summary, vault, voting, workload,
 };
-pub use registers::{STORE_ENTRIES, StoreOutput};
+#[doc(hidden)]
+pub use protocol::{lineage, scope};
+pub use registers::StoreOutput;
+pub use replica::disk::STORE_ENTRIES;
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};
 

@@ -8,10 +8,13 @@ mod blobs;
 mod capacity;
 mod catalogue;
 mod config;
+mod conflicts;
 mod contact_plans;
 mod coordinates;
+mod exclusive_admission;
 mod holders;
 mod incarnations;
+mod integrity;
 mod jobs;
 mod leases;
 mod links;
@@ -54,6 +57,7 @@ use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
 use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
+use crate::progress::ProgressTracker;
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -91,6 +95,7 @@ pub struct Node {
 
     pub(crate) authority: Authority,
     pub(crate) identity_tracker: IdentityTracker,
+    pub(crate) progress: ProgressTracker,
     pub(crate) records: Records,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeInfo>>,
     pub(crate) certificates: BTreeMap<NodeId, Arc<Certificate>>,
@@ -104,6 +109,8 @@ pub struct Node {
 
     pub(crate) is_leaving: bool,
     pub(crate) catalogue: Catalogue,
+    displaced_version_push: conflicts::DisplacedVersionPush,
+    exclusive_admission: exclusive_admission::ExclusiveAdmission,
     pub(crate) replica_agent: Agent,
     pub(crate) record_sync: RecordSync,
     pub(crate) jobs: Jobs,
@@ -347,6 +354,10 @@ impl Node {
         self.contacts.expire(self.ctx.wall_time());
         self.voter_manager.tick(self.ctx.now.mono);
         self.maintain_links_to_remote_voters();
+        self.tick_integrity();
+        self.tick_displaced_versions();
+        self.tick_exclusive_admission();
+        self.with_leases(Leases::request_lost_slots);
         let load = self.current_load();
         self.membership.set_load(wire::encode(&load));
     }
@@ -362,11 +373,16 @@ impl Node {
                 started_instance_count: self.replica_agent.started_instance_count(),
                 legacy_rollback_guard: None,
                 state_loss: self.leases.state_loss(),
+                returned_stores: self.leases.returned_stores(),
                 recent_incarnation_numbers: Some(self.identity_tracker.incarnation_numbers())
                     .filter(|lives| !lives.is_empty()),
             };
             self.ctx.queue_write(Write::PutSelf { value: wire::encode(&own) });
         }
+        if self.ctx.advances_progress && self.wire_version == WireVersion::Current {
+            self.progress.advance(&mut self.ctx);
+        }
+        self.ctx.advances_progress = false;
         if self.ctx.has_pending_writes() || self.records.has_staged_records() {
             let batch = self.ctx.commit_batch();
             self.records.assign_staged_to_batch(batch);
@@ -378,6 +394,7 @@ impl Node {
     fn on_persisted(&mut self, batch: BatchId) -> bool {
         // The first batch contains this incarnation's generation, which is therefore durable now.
         self.leases.on_node_generation_durable(&self.ctx);
+        self.progress.on_persisted(&mut self.ctx, batch);
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
         let was_awaited = self.send_messages_awaiting_batch(batch)
             | self.messages.on_write_batch_persisted(&mut self.ctx, batch);
@@ -406,6 +423,7 @@ impl Node {
 
     pub(crate) fn on_leave(&mut self) {
         self.is_leaving = true;
+        self.progress.save_peer_marks(&mut self.ctx, true);
         let is_revoked = self.authority.is_revoked(&self.ctx.me.into());
         self.with_agent(|agent, ctx, catalogue| agent.drain_all_slots(ctx, catalogue, is_revoked));
         self.membership.leave(self.ctx.now.mono);

@@ -88,9 +88,9 @@ pub struct Files {
     root: PathBuf,
     check_space: SpaceCheck,
     containers: Mutex<BTreeMap<Place, ContainerFiles>>,
-    /// Whether any container's disk usage has exceeded its size limit. The cleanup task clears the flag when
-    /// reading it.
-    pub(crate) is_any_container_over_limit: AtomicBool,
+    /// Whether any container's disk usage has exceeded its size limit, or a damaged file was removed. The
+    /// cleanup task clears the flag when reading it.
+    pub(crate) needs_early_sweep: AtomicBool,
 }
 
 impl Files {
@@ -101,12 +101,7 @@ impl Files {
             tracing::warn!("the objects in {} cannot be read: {error}", root.display());
             BTreeMap::new()
         }));
-        Arc::new(Self {
-            root,
-            check_space,
-            containers: held,
-            is_any_container_over_limit: AtomicBool::new(false),
-        })
+        Arc::new(Self { root, check_space, containers: held, needs_early_sweep: AtomicBool::new(false) })
     }
 
     fn lock_containers(&self) -> MutexGuard<'_, BTreeMap<Place, ContainerFiles>> {
@@ -220,6 +215,8 @@ impl Files {
         let files = Arc::clone(self);
         run_blocking(move || match Reading::open(&files, &place, upload) {
             Ok(reader) => Ok(Some(Arc::new(reader))),
+            // A sweep has just removed it.
+            Err(_) if !files.has(&place, upload) => Ok(None),
             Err(error) if matches!(error.kind(), NotFound | InvalidData | UnexpectedEof) => {
                 files.remove_damaged_upload(&place, upload, &error);
                 Ok(None)
@@ -235,9 +232,17 @@ impl Files {
             "the local copy of an object of {workload} in {container} is damaged ({cause}) and will be copied \
              again"
         );
+        // This may be the only copy. `doctor` reports the directory.
+        let corrupt = self.root.with_added_extension("corrupt");
+        let _ = fs::create_dir(&corrupt);
+        let _ = fs::hard_link(
+            self.container_dir(place).join(upload.to_string()),
+            corrupt.join(format!("{workload}.{container}.{upload}")),
+        );
         if let Err(error) = self.remove_upload_blocking(place, upload, Instant::now()) {
             tracing::warn!("cannot remove the damaged object: {error}");
         }
+        self.needs_early_sweep.store(true, Relaxed);
     }
 
     /// Removes an upload's file, unless the upload was written or reported as present after `since`. Open
@@ -398,7 +403,7 @@ impl UploadWriter {
         self.written_bytes += length;
         let (used_bytes, files) = (self.reservation.reserve(length), &self.reservation.files);
         if used_bytes > self.container_bytes_max {
-            files.is_any_container_over_limit.store(true, Relaxed);
+            files.needs_early_sweep.store(true, Relaxed);
         }
         if used_bytes > self.container_bytes_max.saturating_mul(CONTAINER_DISK_USAGE_FACTOR_MAX) {
             return Err(
@@ -504,6 +509,11 @@ impl Reading {
     /// Returns the hash that identifies the upload's contents.
     pub fn content_hash(&self) -> Hash {
         Hash::of(&self.hashes)
+    }
+
+    /// Makes the next reads come from the disk, and not from the kernel's cache.
+    pub(crate) fn drop_cached_pages(&self) {
+        orbweave_platform::drop_cached_pages(&self.file);
     }
 
     /// Returns the number of chunks.

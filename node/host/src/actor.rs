@@ -191,7 +191,12 @@ impl Actor {
                 () = tokio::time::sleep_until(deadline) => {}
                 _ = measure.tick() => self.sample_rtts(),
             }
+            // The node must know of all durable batches before it writes its state again.
+            let needs_full_state = self.database_writer.take_full_state_request();
             self.report_write_progress_to_node();
+            if needs_full_state {
+                self.database_writer.expect_full_state_in(self.node.rewrite_persisted_state(self.now()));
+            }
             // Handle queued inputs before timeouts, because an unread response would look like an
             // unresponsive peer. The burst limit prevents a flood from starving timeouts.
             for _ in 0..INPUTS_PER_TIMER_CHECK_MAX {

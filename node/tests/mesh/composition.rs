@@ -394,6 +394,28 @@ async fn release_of_a_part_must_match_it_and_have_a_trusted_publisher() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_the_publisher_of_the_main_component_stops_the_service() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mesh.nodes[0];
+    let path = |name: &str| node.dir.path().join(name).display().to_string();
+    let (key, release, main) = (path("team.key"), path("hello.release"), guest("hello-http"));
+    node.run(&["grant", "--key-file", &key, "--role", "publish"]).await.ok();
+    node.run(&["sign", &main, "--name", "hello", "--version", "1.0.0", "--key", &key, "--out", &release])
+        .await
+        .ok();
+    let (guard, file) = (guest("hide-dotfiles"), path("hello.yaml"));
+    std::fs::write(&file, guarded("hello", "hello-http", (&guard, "1"), "")).unwrap();
+    node.run(&["deploy", "-f", &file, "--release", &release, "--wait"]).await.ok();
+    update_guard(node, &guard, "2", &["--wait"]).await.ok();
+
+    let statement = orbweave_trust::Release::read(&std::fs::read(&release).unwrap(), &orbweave_trust::Strict);
+    let revoked = node.run(&["revoke", &statement.unwrap().publisher.to_string()]).await.ok();
+    assert!(revoked.lines().any(|line| line.contains("hello") && line.contains("stopped")), "{revoked}");
+    wait_for("hello stops", secs(60), async || node.holders("hello").await.is_empty().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn signing_again_takes_over_a_revoked_part_and_survives_the_update_of_another_part() {
     let _permit = acquire_permit().await;
     let mesh = Mesh::start(&[("a", &[])]).await;

@@ -223,11 +223,9 @@ async fn founder_restarts_after_losing_files_that_can_be_recreated() {
     mesh.nodes[0].kill();
 
     std::fs::write(dir.blobs().join("blobs.db"), "no index").unwrap();
-    let output = run_on_loopback(&mesh.nodes[0], &["up", "-d"]).await.failed();
-    let blobs = dir.blobs().display().to_string();
-    assert!(output.contains(&format!("mv {blobs} {blobs}.damaged")), "{output}");
-    std::fs::rename(&blobs, format!("{blobs}.damaged")).unwrap();
     mesh.nodes[0].up().await;
+    let output = mesh.nodes[0].run(&["doctor"]).await.stdout;
+    assert!(output.contains(&format!("rm -r {}.corrupt", dir.blobs().display())), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

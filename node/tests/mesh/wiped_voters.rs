@@ -30,13 +30,14 @@ async fn restart_without_database(node: &mut Node) {
     node.wait_until_ready().await;
 }
 
-/// Waits until `node` reports that the store has no quorum, and that these voters have copied all they can.
+/// Waits until `node` reports that the store has no quorum, and that these voters wait for one.
 async fn wait_until_stuck(node: &Node, wiped: &[&str]) {
     wait_for("the wiped voters wait", CHANGE_TIMEOUT, async || {
         let report: Value = node.run(&["voters", "count", "-o", "json"]).await.json();
         let text = node.run(&["voters", "count"]).await.ok();
         let waits = |name: &&str| {
-            text.lines().any(|line| line.starts_with(&format!("{name} ")) && line.contains("copying 99"))
+            text.lines()
+                .any(|line| line.starts_with(&format!("{name} ")) && line.contains("restoring lost data"))
         };
         (report["group"]["health"] == "unavailable" && wiped.iter().all(waits)).then_some(())
     })
@@ -76,4 +77,19 @@ async fn a_store_is_recovered_from_its_third_copy_after_two_voters_are_wiped() {
     fleet.wait_for_three_copies("count").await;
     fleet.down("a").await;
     assert_eq!(read(&fleet["b"], "/now").await, acknowledged);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_voter_stops_after_a_loss_until_an_operator_accepts_it() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    let spec = "uses: { keyvalue: { default: mesh } }\nroute: { host: count.mesh }\n";
+    fleet["a"].deploy(&manifest("count", "counter", spec)).await;
+    fleet.join("b", &[]).await;
+    assert_eq!(read(&fleet["b"], "/").await, 1);
+    restart_without_database(&mut fleet["a"]).await;
+    wait_until_stuck(&fleet["b"], &["a"]).await;
+    assert!(fleet["b"].run(&["doctor"]).await.stdout.contains("store recover count --from a"));
+    fleet["b"].run(&["store", "recover", "count", "--from", "a", "--yes"]).await.ok();
+    assert_eq!(read(&fleet["b"], "/").await, 1);
 }

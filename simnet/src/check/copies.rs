@@ -52,7 +52,7 @@ impl Checker for VoterHandoverChecker {
             {
                 let earlier =
                     written.acknowledged_items.iter().filter(|(_, set_number)| **set_number < set.number());
-                check_disk_has_items(host, &name, earlier.map(|(item, _)| *item)).map_err(|why| {
+                check_disk_has_items(host, &name, earlier.map(|(item, _)| *item), false).map_err(|why| {
                     format!("the node joined voter set {} of {name}, but {why}", set.number())
                 })?;
             }
@@ -61,7 +61,9 @@ impl Checker for VoterHandoverChecker {
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {
-        cluster.storage_clients.as_ref().map_or(Ok(()), |data| data.check_objects_linearizable())
+        cluster.storage_clients.as_ref().map_or(Ok(()), |data| {
+            data.check_contested_data_read().and_then(|()| data.check_objects_linearizable())
+        })
     }
 }
 
@@ -73,7 +75,7 @@ fn parse_joined_voter_set(host: &Host, record: &Record) -> Option<(WorkloadName,
 }
 
 /// Returns the store name and key of each of a workload's registers that has a value on a host's disk.
-fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, String)> {
+fn stored_registers(host: &Host, workload: &WorkloadName, must_be_sound: bool) -> BTreeSet<(String, String)> {
     let register = |bytes| match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok()? {
         Entry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
             let value = entry.content.value?;
@@ -81,7 +83,8 @@ fn stored_registers(host: &Host, workload: &WorkloadName) -> BTreeSet<(String, S
                 ObjectEntry::decode(Some(&value)).is_ok_and(|object| object.current.is_none());
             // The suffix distinguishes incarnations of a store.
             let store = entry.store.split('@').next()?.to_owned();
-            (!is_unfinished).then_some((store, entry.key))
+            let is_wrong = entry.key.starts_with("once-") && value[..] != *entry.key.as_bytes();
+            (!is_unfinished && !(is_wrong && must_be_sound)).then_some((store, entry.key))
         }
         _ => None,
     };
@@ -93,8 +96,9 @@ fn check_disk_has_items(
     host: &Host,
     workload: &WorkloadName,
     items: impl Iterator<Item = StoredItem>,
+    must_be_sound: bool,
 ) -> Result<(), String> {
-    let registers = stored_registers(host, workload);
+    let registers = stored_registers(host, workload, must_be_sound);
     for item in items {
         if !registers.contains(&(item.store_name(), item.name())) {
             return Err(format!("lacks the key {}", item.name()));
@@ -165,6 +169,12 @@ pub(crate) fn check_data_fully_replicated(cluster: &Cluster) -> Result<(), Strin
         if let Some((_, host)) = cluster.up().find(is_behind) {
             return Err(format!("{} does not know the newest voters of {workload}", host.name));
         }
+        if let Some((_, host)) = cluster
+            .up()
+            .find(|(_, host)| host.up().is_some_and(|node| node.conflicts().contains_key(workload)))
+        {
+            return Err(format!("{} reports concurrent changes to {workload}", host.name));
+        }
         let written = data.written_by_workload.get(workload);
         let may_vote =
             |host: &Host| written.is_some() || voters.iter().all(|v| v.options.zone == host.options.zone);
@@ -188,7 +198,7 @@ pub(crate) fn check_data_fully_replicated(cluster: &Cluster) -> Result<(), Strin
 
 /// Checks that a host's disk has every write-once item and the last version of each reused object.
 fn check_has_all_data(host: &Host, workload: &WorkloadName, written: &WrittenData) -> Result<(), String> {
-    check_disk_has_items(host, workload, written.acknowledged_items.keys().copied())?;
+    check_disk_has_items(host, workload, written.acknowledged_items.keys().copied(), true)?;
     let missing =
         written.uploads_read_in_audit.iter().find(|(_, upload)| !host.disk.has_object(workload, **upload));
     missing.map_or(Ok(()), |(item, _)| Err(format!("lacks the bytes of {}", item.name())))

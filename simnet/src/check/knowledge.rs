@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::disk_key;
+use crate::disk::DISPLACED_KEY_PREFIX;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::Claim;
@@ -92,7 +93,8 @@ impl Cluster {
     }
 
     /// Returns the submitted specification of a workload and its timestamp. Among records by operator keys,
-    /// the highest generation wins, then the highest HLC timestamp, then the highest author.
+    /// the highest generation wins, then the highest HLC timestamp, then the highest author. Among concurrent
+    /// versions the node chooses, and the clients' data shows whether it chose well.
     pub(super) fn requested_spec_on_host(
         &self,
         i: usize,
@@ -100,6 +102,13 @@ impl Cluster {
         name: &str,
         authority: &Authority,
     ) -> Option<(WorkloadSpec, Wall)> {
+        let host = &self.hosts[i];
+        if !host.disk.latest_with_key_prefix(DISPLACED_KEY_PREFIX).is_empty()
+            && let Some((node, name)) = host.node.as_ref().zip(name.parse().ok())
+            && let Some(chosen) = node.conflicts().get(&name).and_then(|versions| versions.first())
+        {
+            return Some((WorkloadSpec::clone(&chosen.spec), chosen.record.hlc().wall));
+        }
         let records = self.records_on_host(i, record_set, RecordKind::WORKLOAD, Some(name)).into_iter();
         let entitled = records
             .filter_map(|bytes| self.read(bytes))

@@ -14,6 +14,7 @@ use super::knowledge::RecordScope;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::{disk_key, node_record_ttl, record_precedence};
+use crate::disk::DISPLACED_KEY_PREFIX;
 use crate::lookup::Lookup;
 use orbweave_core::Output;
 use orbweave_core::io::Write;
@@ -108,7 +109,7 @@ impl Records {
             return Ok(());
         }
         let record = cluster.read(value).ok_or("the node stored a record without a valid signature")?;
-        if wire::encode(record.id()) != key {
+        if wire::encode(record.id()) != key && !key.starts_with(DISPLACED_KEY_PREFIX) {
             return Err(format!("{record:?} replaces another author's record"));
         }
         self.check_authentic(cluster, host, &record)?;
@@ -170,7 +171,7 @@ impl Records {
 
 /// Checks that a record of a permanent kind is dropped only because of a revocation.
 fn check_record_drop(cluster: &Cluster, host: usize, key: &[u8], writes: &[Write]) -> Result<(), String> {
-    if cluster.is_controlled(host) {
+    if cluster.is_controlled(host) || key.starts_with(DISPLACED_KEY_PREFIX) {
         return Ok(());
     }
     let held = cluster.hosts[host].disk.newest(key).and_then(|bytes| cluster.read(bytes));

@@ -8,9 +8,10 @@ use crate::link::Weather;
 use orbweave_core::io::CommandId;
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::JobSpec;
+use orbweave_core::lineage::{ChangeIntent, with_lineage};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_core::{ExecutorEvent, Input, Node, NodeConfig, WireVersion, WorkloadSpec};
-use orbweave_model::Wall;
+use orbweave_model::{Wall, WorkloadName};
 use orbweave_state::membership::Timing;
 use orbweave_trust::Release;
 use std::collections::BTreeSet;
@@ -258,14 +259,51 @@ impl Cluster {
         spec: &WorkloadSpec,
         options: &WorkloadOptions,
     ) -> u64 {
+        let spec = self.with_origin(i, name, spec);
+        let record = self.world.record_with(name, &spec, options, self.wall());
+        self.submit_record(i, record)
+    }
+
+    /// Like [`Cluster::submit_with`], but as the current CLI does: the version names those that host `i` has.
+    #[doc(hidden)]
+    pub fn submit_change(
+        &mut self,
+        i: usize,
+        name: &WorkloadName,
+        (spec, options): (&WorkloadSpec, &WorkloadOptions),
+        intent: ChangeIntent,
+    ) -> u64 {
+        let node = self.hosts[i].node.as_ref();
+        let others = node.and_then(|node| node.conflicts().remove(name)).unwrap_or_default();
+        let generation =
+            others.iter().fold(spec.generation, |next, other| next.max(other.spec.generation + 1));
+        let lineage = node.and_then(|node| node.lineage_for(name, &spec.encode_with(options), intent).ok());
+        let body = self
+            .with_origin(i, name.as_str(), &WorkloadSpec { generation, ..spec.clone() })
+            .encode_with(options);
+        let body = lineage.and_then(|lineage| with_lineage(&body, &lineage)).unwrap_or(body);
+        let record = self.world.sign_workload(name.as_str(), body, self.wall());
+        self.submit_record(i, record)
+    }
+
+    /// Replaces a running host's database with the state in its memory, as after damage was found in it.
+    pub(crate) fn rewrite_disk_from_memory(&mut self, i: usize) {
+        let (now, host) = (self.hosts[i].now(self.time), &mut self.hosts[i]);
+        if let Some(node) = &mut host.node {
+            host.disk.replace_with_batches_until(node.rewrite_persisted_state(now));
+            self.drain_outputs(i);
+        }
+    }
+
+    /// Stores a workload's component on host `i`, and returns the specification with that host as its origin.
+    fn with_origin(&mut self, i: usize, name: &str, spec: &WorkloadSpec) -> WorkloadSpec {
         let mut spec = spec.clone();
         spec.origin = Some(self.hosts[i].id);
         if let Ok(release) = Release::read(&spec.release, &*self.signature_cache) {
             self.hosts[i].stored_blobs.insert(release.blake3);
         }
         self.replica_needs.insert((name.to_owned(), spec.generation), spec.need);
-        let record = self.world.record_with(name, &spec, options, self.wall());
-        self.submit_record(i, record)
+        spec
     }
 
     /// Returns a job specification with `tasks` tasks in batches of `batch_size`, and the given hosts as its

@@ -66,7 +66,10 @@ impl Cluster {
     /// Returns whether a workload uses a `mesh` store, according to host `i`.
     pub(crate) fn uses_shared_store(&self, i: usize, workload: &WorkloadName) -> bool {
         let uses = self.hosts[i].up().and_then(|node| node.uses_of(workload));
-        uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
+        // A workload that is deployed concurrently has no single history.
+        let is_contested =
+            self.storage_clients.as_ref().is_some_and(|data| data.contested_workloads.contains_key(workload));
+        !is_contested && uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
     }
 
     /// Checks that every running replica can reach its store, provided that a quorum of the store's voters is

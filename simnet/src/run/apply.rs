@@ -10,6 +10,7 @@ use crate::world::BEGIN;
 use orbweave_core::cordon::Cordon;
 use orbweave_core::exclusive::Exclusive;
 use orbweave_core::job::ticket::JobSpec;
+use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::quota::Quota;
 use orbweave_core::workload::{Revision, Rollout, WorkloadOptions};
 use orbweave_core::{Input, Node, WorkloadSpec};
@@ -387,10 +388,19 @@ impl ActiveRun {
         self.operator_log.submission_time_by_workload.insert(workload.to_owned(), now);
         spec.origin = Some(self.cluster.hosts[i].id);
         let options = self.operator_log.workload_options.get(workload).cloned().unwrap_or_default();
-        let command = self.cluster.submit_with(i, workload, &spec, &options);
+        let command = match self.name_with_lineage(workload) {
+            Some(name) => self.cluster.submit_change(i, &name, (&spec, &options), ChangeIntent::default()),
+            None => self.cluster.submit_with(i, workload, &spec, &options),
+        };
         self.log_submission(i, command);
         self.operator_log.workload_specs.insert(workload.to_owned(), spec);
         true
+    }
+
+    /// Returns a workload's name if its versions have lineages. Only runs with a `[data]` table resolve conflicts,
+    /// so the others submit as earlier releases do.
+    fn name_with_lineage(&self, workload: &str) -> Option<WorkloadName> {
+        self.cluster.storage_test_workloads().find(|name| name.as_str() == workload).cloned()
     }
 
     fn change_voters(&mut self, workload: &str, node: &str, voters: &[String]) -> bool {
@@ -438,7 +448,7 @@ impl ActiveRun {
         self.submit_workload(name.as_str(), known, node)
     }
 
-    fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
+    pub(super) fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted);
         let Some((known, i)) = known.zip(self.host_for_operator_command(node)) else { return false };
         let deletion = WorkloadSpec::deletion(known.generation + 1);
@@ -446,8 +456,14 @@ impl ActiveRun {
         let mut options = WorkloadOptions::default();
         options.stores =
             self.operator_log.workload_options.get(workload).and_then(|options| options.stores.clone());
-        let record = self.cluster.world.record_with(workload, &spec, &options, self.cluster.wall());
-        self.submit_and_log(i, record);
+        let command = match self.name_with_lineage(workload) {
+            Some(name) => self.cluster.submit_change(i, &name, (&spec, &options), ChangeIntent::default()),
+            None => self.cluster.submit_record(
+                i,
+                self.cluster.world.record_with(workload, &spec, &options, self.cluster.wall()),
+            ),
+        };
+        self.log_submission(i, command);
         self.operator_log.workload_specs.insert(workload.to_owned(), spec);
         true
     }

@@ -11,6 +11,8 @@
 
 mod apply;
 mod boot;
+mod concurrent;
+mod disk_faults;
 mod expect;
 mod failure_detection;
 mod fill_rate;
@@ -225,6 +227,7 @@ impl Run {
             stopwatch,
             failed_expectations: Vec::new(),
             pending_operator_actions: Vec::new(),
+            last_disk_fault: None,
         };
         boot::start_initial_hosts(&mut stage.cluster, &schedule);
         stage.run_fault_phase(&schedule, (paths.as_ref(), data.as_ref()), seed);
@@ -264,6 +267,7 @@ struct ActiveRun {
     failed_expectations: Vec<Violation>,
     /// Operator actions from the scenario's `[data]` table whose precondition does not hold yet.
     pending_operator_actions: Vec<DataAction>,
+    last_disk_fault: Option<disk_faults::InjectedDiskFault>,
 }
 
 impl ActiveRun {

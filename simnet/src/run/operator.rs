@@ -5,6 +5,7 @@ use super::ActiveRun;
 use crate::check;
 use crate::cluster::data::{CONTAINER_NAME, STORE_NAME};
 use crate::disk::Disk;
+use crate::host::Host;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
 use orbweave_core::cordon::Service;
 use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeRequest};
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 /// Interval at which the simulated operator checks whether a pending action can be performed.
 pub(super) const PENDING_ACTION_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const EXCLUSIVE_LEASE_MS: u64 = 5_000;
+pub(super) const EXCLUSIVE_LEASE_MS: u64 = 5_000;
 
 impl ActiveRun {
     /// Performs an operator action from the `[data]` table now, or as soon as its precondition holds.
@@ -33,6 +34,9 @@ impl ActiveRun {
     }
 
     pub(super) fn poll_pending_operator_actions(&mut self) {
+        if self.last_disk_fault.is_some() && self.is_last_disk_fault_repaired() {
+            self.last_disk_fault = None;
+        }
         for action in std::mem::take(&mut self.pending_operator_actions) {
             match self.try_perform_operator_action(&action) {
                 Some(name) => {
@@ -47,22 +51,26 @@ impl ActiveRun {
     /// Ends the fault phase for stored data: cancels pending operator actions other than deploys and drains,
     /// and starts reading all data back.
     pub(super) fn end_storage_fault_phase(&mut self) {
-        self.pending_operator_actions
-            .retain(|action| matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. }));
+        self.pending_operator_actions.retain(|action| {
+            matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. } | DataAction::Settle(_))
+        });
         self.cluster.storage_clients.iter_mut().for_each(|data| data.begin_audit());
     }
 
     /// Repeats the deploy commands that were rejected because of outdated voters, which match neither the
     /// last accepted deploy nor the current voters. A repeated command succeeds because it reads the current
-    /// voters.
+    /// voters. Also repeats the last command for a workload that has concurrent changes.
     pub(super) fn repeat_rejected_deploys(&mut self) {
         let refused = check::refused(&self.cluster, &self.operator_log.host_and_command_by_record);
         for name in self.cluster.storage_test_workloads().cloned().collect::<Vec<_>>() {
             let last =
                 self.operator_log.host_and_command_by_record.iter().find(|(id, _)| id.key == name.as_str());
-            let Some((_, (host, _))) = last.filter(|(_, submission)| refused.contains(submission)) else {
-                continue;
+            let reports = |(_, host): &(usize, &Host)| {
+                host.up().is_some_and(|node| node.conflicts().contains_key(&name))
             };
+            let rejecting =
+                last.filter(|(_, submission)| refused.contains(submission)).map(|(_, (host, _))| *host);
+            let Some(host) = self.cluster.up().find(reports).map(|(i, _)| i).or(rejecting) else { continue };
             let Some(spec) = self.operator_log.workload_specs.get(name.as_str()) else { continue };
             let across_zones = self
                 .operator_log
@@ -74,8 +82,12 @@ impl ActiveRun {
                 (None, Some(true)) => DataKind::StoresAcrossZones,
                 (None, _) => DataKind::Stores,
             };
-            let (replicas, at) = (spec.replicas, self.cluster.hosts[*host].name.clone());
-            self.deploy_stateful_workload(&name, kind, replicas, &at);
+            let (replicas, at) = (spec.replicas, self.cluster.hosts[host].name.clone());
+            let is_deleted = spec.deleted;
+            if self.deploy_stateful_workload(&name, kind, replicas, &at) && is_deleted {
+                self.cluster.run(PENDING_ACTION_POLL_INTERVAL);
+                self.delete_workload(name.as_str(), &at);
+            }
         }
     }
 
@@ -136,7 +148,11 @@ impl ActiveRun {
                 let blocks_stop = |node: &Node| {
                     node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
                 };
-                if !knows_all || blocks_stop(queried) || drained.is_some_and(blocks_stop) {
+                if !knows_all
+                    || self.has_contested_data()
+                    || blocks_stop(queried)
+                    || drained.is_some_and(blocks_stop)
+                {
                     return None;
                 }
                 // If that node does not respond, the command queries the voters instead.
@@ -155,6 +171,18 @@ impl ActiveRun {
                 }
                 self.destroy_host(i);
                 Some("retired")
+            }
+            DataAction::DamageDisk { node, fault } => self.try_disk_fault(self.find_host(node)?, *fault),
+            DataAction::Stale { workload, command, at } => {
+                let submitted =
+                    self.submit_stale_command(self.find_host(at)?, &workload.parse().ok()?, *command);
+                Some(submitted.map_or("stale-commands-failed", |()| "stale-commands"))
+            }
+            DataAction::Settle(workload) => {
+                let name = workload.parse().ok()?;
+                self.try_to_settle(&name).then_some(())?;
+                self.cluster.storage_clients.as_mut()?.contested_workloads.remove(&name);
+                Some("settled")
             }
             DataAction::Lose(node) => {
                 let i = self.find_host(node).filter(|i| self.is_safe_to_destroy(*i))?;
@@ -193,7 +221,7 @@ impl ActiveRun {
     /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could
     /// be on the host has three copies on the voters' disks. The voters must also have received all earlier
     /// revocations: they could otherwise replace the host with one whose revocation is still to arrive.
-    fn is_safe_to_destroy(&self, i: usize) -> bool {
+    pub(super) fn is_safe_to_destroy(&self, i: usize) -> bool {
         let (cluster, ledger) = (&self.cluster, &self.operator_log);
         let is_safe = |name: &WorkloadName| {
             let Ok(voters) = cluster.voter_hosts_if_converged(name) else { return false };
@@ -213,7 +241,14 @@ impl ActiveRun {
                     && voters.iter().all(exists)
                     && ledger.revoked_hosts.iter().all(is_known))
         };
-        cluster.storage_test_workloads().all(is_safe)
+        self.last_disk_fault.is_none()
+            && !self.has_contested_data()
+            && cluster.storage_test_workloads().all(is_safe)
+    }
+
+    /// Returns whether data may have to be set aside. It is not moved, so no disk is destroyed until it is exported.
+    fn has_contested_data(&self) -> bool {
+        self.cluster.storage_clients.as_ref().is_some_and(|data| !data.contested_workloads.is_empty())
     }
 
     /// Deploys a workload with stored data. Returns `false` if no host can receive the command.
@@ -268,7 +303,7 @@ impl ActiveRun {
 }
 
 /// Returns a declaration of one store and one container, both with the `mesh` provider.
-fn mesh_storage_declaration() -> Uses {
+pub(super) fn mesh_storage_declaration() -> Uses {
     let (mut uses, mut store, mut container) =
         (Uses::default(), StoreUse::default(), ContainerUse::default());
     (store.url, container.mesh) = (Some(MESH.to_owned()), Some(CONTAINER_BYTES_MAX));

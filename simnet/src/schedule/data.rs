@@ -81,6 +81,24 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
+    /// Damages a host's disk, as soon as the voters report all copies.
+    DamageDisk {
+        /// The host.
+        node: String,
+        /// What happens to its disk.
+        fault: DiskFault,
+    },
+    /// Changes a workload, knowing only what the receiving host knows. Does nothing if that host is down.
+    Stale {
+        /// The workload, which no other kind of action may name.
+        workload: String,
+        /// The change.
+        command: StaleCommand,
+        /// The host that receives the command.
+        at: String,
+    },
+    /// Reads back all data of a workload that `stale` actions have changed, and then deletes it.
+    Settle(String),
     /// Requests that a workload's voters be replaced by the given hosts.
     Order {
         /// The workload.
@@ -90,6 +108,38 @@ pub enum DataAction {
         /// The host that receives the command.
         at: String,
     },
+}
+
+/// A fault of a host's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskFault {
+    /// The host restarts with an empty disk.
+    Wipe,
+    /// The host restarts from a snapshot, while one other voter has missed the writes since.
+    RollBack,
+    /// Like `RollBack`, but with an empty disk.
+    WipeWhileOneLags,
+    /// The host restarts with a part of its database, and knows it.
+    LosePages,
+    /// The host restarts with wrong values under valid checksums.
+    FlipValues,
+    /// The running host replaces its database with the state in its memory.
+    Rewrite,
+}
+
+/// An operator's command at a host that may not know the latest changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StaleCommand {
+    /// Deploys the workload without data.
+    DeployStateless,
+    /// Deploys the workload with data.
+    Deploy(DataKind),
+    /// Changes the number of replicas.
+    Scale,
+    /// Deletes the workload, and keeps its data.
+    Delete,
 }
 
 /// The kind of data that a workload stores.
@@ -108,7 +158,11 @@ impl DataAction {
     /// Returns the names of the hosts that this action refers to.
     fn referenced_hosts(&self) -> Vec<&String> {
         match self {
-            Self::Deploy { at: node, .. } | Self::Lose(node) => vec![node],
+            Self::Deploy { at: node, .. }
+            | Self::Stale { at: node, .. }
+            | Self::DamageDisk { node, .. }
+            | Self::Lose(node) => vec![node],
+            Self::Settle(_) => Vec::new(),
             Self::Retire { node, at } | Self::Revoke { node, at } => vec![node, at],
             Self::Order { voters, at, .. } => voters.iter().chain([at]).collect(),
         }
@@ -118,7 +172,11 @@ impl DataAction {
         if let Some(unknown) = self.referenced_hosts().into_iter().find(|name| !hosts.contains(name)) {
             return Err(format!("there is no host {unknown:?}"));
         }
-        if let Self::Deploy { workload, .. } | Self::Order { workload, .. } = self {
+        if let Self::Deploy { workload, .. }
+        | Self::Order { workload, .. }
+        | Self::Stale { workload, .. }
+        | Self::Settle(workload) = self
+        {
             workload.parse::<WorkloadName>().map_err(|e| format!("{workload:?}: {e}"))?;
         }
         if let Self::Order { voters, .. } = self

@@ -3,6 +3,7 @@
 mod adversaries;
 mod checkers;
 mod clones;
+mod conflicts;
 mod contacts;
 mod convergence;
 mod coordinates;

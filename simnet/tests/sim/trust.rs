@@ -218,6 +218,6 @@ fn a_name_deployed_by_two_namespaces_during_a_partition_ends_with_one_namespace_
         let body = host.up().unwrap().spec_of(&"api".parse().unwrap()).unwrap();
         // A store's keys are qualified by `since`.
         let since = WorkloadOptions::decode(&body).unwrap().stores.unwrap().since;
-        assert_eq!((WorkloadSpec::decode(&body).unwrap().namespace, since), deployed[1], "{}", host.name);
+        assert_eq!((WorkloadSpec::decode(&body).unwrap().namespace, since), deployed[0], "{}", host.name);
     }
 }

@@ -111,6 +111,18 @@ impl RollbackGuard {
             .then(|| encode_entry(&statement.publisher, &statement.name, statement.sequence))
     }
 
+    /// Admits `release` even if it is older than one that was admitted, because an operator's concurrent change
+    /// has replaced that one. Returns the entry to persist if the guard changed.
+    #[doc(hidden)]
+    pub fn lower_to(&mut self, release: &Release) -> Option<Noted> {
+        let statement = release.statement();
+        let highest = self.0.get_mut(&(statement.publisher, statement.name.clone()))?;
+        (*highest > statement.sequence).then(|| {
+            *highest = statement.sequence;
+            encode_entry(&statement.publisher, &statement.name, statement.sequence)
+        })
+    }
+
     /// Returns all entries, to be persisted individually.
     pub fn entries(&self) -> impl Iterator<Item = Noted> {
         self.0.iter().map(|((publisher, name), sequence)| encode_entry(publisher, name, *sequence))

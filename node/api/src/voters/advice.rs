@@ -1,14 +1,24 @@
 //! Instructions that tell an operator how to restore the missing copies of a voter group's data.
 
-use super::{GroupKind, GroupView, Obstacle, VoterState, VoterView};
+use super::{GroupKind, GroupView, Obstacle, VoterProblem, VoterState, VoterView};
 use crate::finding::format_names;
 
 /// Returns instructions for removing an obstacle that prevents a change of the group's voters.
 pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
     let name = &group.name;
-    let unreachable = matching_voter_names(&group.voters, |voter| voter.state == VoterState::Unreachable);
-    let start = (!unreachable.is_empty())
-        .then(|| format!("start {} again (`orbweave up -d` there)", format_names(&unreachable)));
+    let with_problem = |problem| matching_voter_names(&group.voters, |voter| voter.problem == Some(problem));
+    let (read_only, lost_state) =
+        (with_problem(VoterProblem::CannotWrite), with_problem(VoterProblem::LostState));
+    let unreachable = matching_voter_names(&group.voters, |voter| {
+        voter.state == VoterState::Unreachable && voter.problem.is_none()
+    });
+    let steps = [
+        (!read_only.is_empty())
+            .then(|| format!("free up disk space on {} (`orbweave doctor` there)", format_names(&read_only))),
+        (!unreachable.is_empty())
+            .then(|| format!("start {} again (`orbweave up -d` there)", format_names(&unreachable))),
+    ];
+    let start = steps.into_iter().flatten().reduce(|first, second| format!("{first} and {second}"));
     let start_or = start.as_ref().map(|start| format!("{start}, or ")).unwrap_or_default();
     match obstacle {
         Obstacle::NoSpareNode => {
@@ -36,9 +46,13 @@ pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
                 upgrade_instructions(&matching_voter_names(&group.voters, |voter| voter.too_old))
             )
         }
+        Obstacle::NoQuorum if !read_only.is_empty() => start.unwrap_or_default(),
         Obstacle::NoQuorum => {
-            let lost = match group.copies {
-                0 => format!(
+            let lost = match (group.copies, lost_state.first()) {
+                (0, Some(node)) => format!(
+                    "accept the incomplete copy with `orbweave store recover {name} --from {node}`, and then import an export"
+                ),
+                (0, None) => format!(
                     "delete the data (`orbweave delete {name} --data`), deploy again and import an export"
                 ),
                 _ => format!("rebuild from the surviving copy: orbweave store recover {name}"),
@@ -49,6 +63,7 @@ pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
             }
         }
         Obstacle::HistoryFull => format!("deploy {} again", group.users.first().unwrap_or(&group.workload)),
+        Obstacle::SetAside => "export the data and discard it, as `orbweave doctor` describes".to_owned(),
         Obstacle::Unknown => "run this command with the node's own version of orbweave".to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 use super::{ListArgs, NODE_SELECTION_HEADING, OutputArg};
 use clap::{Args, Subcommand, ValueEnum};
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::uses::PluginInterface;
+use orbweave_model::uses::{PluginInterface, SharedStoreName};
 use orbweave_model::{Label, MeshId, Namespace, Selector, WorkloadName};
 use std::path::PathBuf;
 
@@ -220,10 +220,33 @@ pub(crate) enum RolloutExtensionCommand {
     /// List a workload's generations, with their authors and differences
     History {
         /// The workload
+        #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
         name: WorkloadName,
         #[command(flatten)]
         output: OutputArg,
     },
+    /// Keep one of a workload's concurrent changes
+    Resolve(ResolveArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ResolveArgs {
+    /// The workload, or shared:NAME
+    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
+    pub name: WorkloadName,
+    /// The version to keep, as `rollout history` lists it [default: the one in effect]
+    #[arg(long, value_name = "VERSION")]
+    pub keep: Option<String>,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeployFlags {
+    /// Accept new exclusive work although most nodes are unreachable; it runs twice if they have it too
+    #[arg(long)]
+    pub without_quorum: bool,
 }
 
 #[derive(Debug, Args)]

@@ -100,6 +100,7 @@ pub(crate) fn build_command() -> clap::Command {
             augment_preserving_description(job, JobExtensionCommand::augment_subcommands)
                 .mut_subcommand("run", with_extension_flags::<super::JobRunFlags>)
         })
+        .mut_subcommand("deploy", with_extension_flags::<access::DeployFlags>)
         .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
         .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
         .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);

@@ -20,6 +20,7 @@ pub(crate) fn qualify_command(command: &mut ParsedSubcommand, namespace: &Namesp
         ParsedSubcommand::Extension(command) => extension_names(command),
         ParsedSubcommand::Job(JobExtensionCommand::Files(args)) => vec![&mut args.name],
         ParsedSubcommand::Rollout(RolloutExtensionCommand::History { name, .. }) => vec![name],
+        ParsedSubcommand::Rollout(RolloutExtensionCommand::Resolve(args)) => vec![&mut args.name],
         ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) | ParsedSubcommand::Ticket(_) => Vec::new(),
     };
     names.into_iter().try_for_each(|name| qualify(namespace, name))
@@ -90,6 +91,7 @@ fn released_names(command: &mut Command) -> Vec<&mut WorkloadName> {
 fn extension_names(command: &mut ExtensionCommand) -> Vec<&mut WorkloadName> {
     match command {
         ExtensionCommand::Store(StoreCommand::Recover(args)) => vec![&mut args.name],
+        ExtensionCommand::Store(StoreCommand::Discard(args)) => vec![&mut args.name.owner_workload],
         ExtensionCommand::Store(StoreCommand::Data(command)) => vec![match command {
             DataCommand::Keys(args) => &mut args.store.name.owner_workload,
             DataCommand::Get(args) => &mut args.store.name.owner_workload,

@@ -18,6 +18,8 @@ pub(crate) enum StoreCommand {
     Data(DataCommand),
     /// Recover a store or exclusive workload from one surviving copy after a permanent loss of quorum
     Recover(RecoverArgs),
+    /// Delete data that was set aside after concurrent deployments
+    Discard(DiscardArgs),
 }
 
 /// The commands that read and write the contents of stores.
@@ -110,10 +112,11 @@ pub struct ImportArgs {
 }
 
 /// A store name on the command line, written `OWNER` or `OWNER/STORE`. The owner is a workload or a shared
-/// store.
+/// store, followed by `@ID` for data that was set aside.
 #[derive(Debug, Clone)]
 pub struct StoreName {
     pub owner_workload: WorkloadName,
+    pub set_aside_id: Option<u64>,
     pub store: Option<String>,
 }
 
@@ -122,7 +125,13 @@ impl FromStr for StoreName {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (owner, store) = text.split_once('/').map_or((text, None), |(owner, store)| (owner, Some(store)));
+        let (owner, id) = owner.split_once('@').map_or((owner, None), |(owner, id)| (owner, Some(id)));
+        let id = id
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| "the ID after @ is a number: see `orbweave store ls`")?;
         Ok(Self {
+            set_aside_id: id,
             owner_workload: SharedStoreName::parse_workload_or_store_name(owner)?,
             store: store.map(str::to_owned),
         })
@@ -132,6 +141,7 @@ impl FromStr for StoreName {
 impl fmt::Display for StoreName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&SharedStoreName::format_workload_or_store_name(&self.owner_workload))?;
+        self.set_aside_id.iter().try_for_each(|id| write!(f, "@{id}"))?;
         self.store.iter().try_for_each(|store| write!(f, "/{store}"))
     }
 }
@@ -158,6 +168,16 @@ pub(crate) struct RecoverArgs {
     /// Maximum time to wait for the store or workload to become available
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = Span::of_call)]
     pub timeout: Span,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DiscardArgs {
+    /// The data, as `store ls` shows it
+    #[arg(value_name = "NAME@ID")]
+    pub name: StoreName,
     /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,

@@ -3,14 +3,23 @@
 use crate::output;
 use bytes::Bytes;
 use http::StatusCode;
+use orbweave_api::conflicts::{LineageResponse, VersionView};
 use orbweave_api::types::Describe;
 use orbweave_api::{ApiError, Client, ClientError};
+use orbweave_core::lineage::{ChangeIntent, with_lineage};
 use orbweave_core::workload::{Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
 use orbweave_model::{Hlc, MeshId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use std::fmt::Display;
+
+/// Fetches the concurrent versions of a workload, the one in effect first. Usually there are none.
+pub async fn fetch_conflicts(client: &Client, name: &WorkloadName) -> Result<Vec<VersionView>, Failure> {
+    Ok(super::get_json_if_supported(client, &format!("/v1/workloads/{name}/conflicts"))
+        .await?
+        .unwrap_or_default())
+}
 
 /// Fetches a workload's details. Returns `None` if it was never deployed.
 pub async fn fetch_workload_details(
@@ -84,14 +93,15 @@ fn decode_spec_response<T, E: Display>(
     }
 }
 
-/// Submits a new generation of a workload, keeping its current options.
+/// Submits a new generation of a workload, keeping its current options. Returns the generation, which skips those
+/// of concurrent versions.
 pub async fn submit_workload(
     client: &Client,
     operator: &SecretKey,
     mesh: MeshId,
     name: &WorkloadName,
     spec: &WorkloadSpec,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     let options = fetch_workload_options(client, name).await?;
     submit_workload_with_options(client, operator, mesh, name, (spec, &options)).await
 }
@@ -101,19 +111,72 @@ pub async fn submit_workload_with_options(
     operator: &SecretKey,
     mesh: MeshId,
     name: &WorkloadName,
+    next: (&WorkloadSpec, &WorkloadOptions),
+) -> Result<u64, Failure> {
+    submit_change(client, operator, mesh, name, next, Change::default()).await
+}
+
+/// What a submission does, beyond what its specification shows.
+#[derive(Clone, Copy, Default)]
+pub struct Change<'a> {
+    pub intent: ChangeIntent,
+    /// The concurrent versions that the user knows of.
+    pub resolves: &'a [VersionView],
+}
+
+/// Asks the node which versions the one with `body` follows. Returns `None` if the node is too old to know.
+async fn fetch_lineage(
+    client: &Client,
+    name: &WorkloadName,
+    body: Vec<u8>,
+    ChangeIntent { discards, skips_quorum_check }: ChangeIntent,
+) -> Result<Option<LineageResponse>, Failure> {
+    let discard = discards.map(|id| format!("&discard={}", id.0)).unwrap_or_default();
+    let path = format!("/v1/workloads/{name}/lineage?withoutQuorum={skips_quorum_check}{discard}");
+    match client.post_bytes(&path, body.into()).await {
+        // The submission explains a missing role or an invalid specification better.
+        Err(ClientError::Refused(error)) if matches!(error.status.as_u16(), 400 | 403 | 404 | 413) => {
+            Ok(None)
+        }
+        response => {
+            Ok(serde_json::from_slice(&response?).map_err(|e| ClientError::Malformed(e.to_string()))?)
+        }
+    }
+}
+
+pub async fn submit_change(
+    client: &Client,
+    operator: &SecretKey,
+    mesh: MeshId,
+    name: &WorkloadName,
     (spec, options): (&WorkloadSpec, &WorkloadOptions),
-) -> Result<(), Failure> {
+    Change { intent, resolves }: Change<'_>,
+) -> Result<u64, Failure> {
+    let response = fetch_lineage(client, name, spec.encode_with(options), intent).await?;
+    let (lineage, conflicts) = response.map(|of| (Some(of.lineage), of.conflicts)).unwrap_or_default();
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let previous_time =
         fetch_workload_details(client, name).await?.map(|known| Wall(known.workload.created_ms));
-    let after = previous_time.map_or(0, |previous_time| previous_time.0 + 1);
-    let hlc = Hlc { wall: Wall(output::now_ms().max(after)), count: 0 };
+    let times =
+        previous_time.map(|time| time.0).into_iter().chain(conflicts.iter().map(|version| version.at_ms));
+    let hlc = Hlc {
+        wall: Wall(times.fold(output::now_ms(), |now, time| now.max(time.saturating_add(1)))),
+        count: 0,
+    };
     let before = fetch_spec(client, name).await?;
     let mut spec = spec.clone();
     spec.grow_from(before.as_ref().zip(previous_time), hlc.wall);
+    // A generation that is outdated anyway stays so, and the node refuses it.
+    if before.is_some_and(|before| before.generation < spec.generation) {
+        spec.generation = conflicts
+            .iter()
+            .fold(spec.generation, |next, other| next.max(other.generation.saturating_add(1)));
+    }
     let spec = &spec;
     let sign = |spec: &WorkloadSpec| {
-        Record::sign(operator, mesh, RecordKind::WORKLOAD, name.as_str(), hlc, spec.encode_with(options))
+        let body = spec.encode_with(options);
+        let body = lineage.as_ref().and_then(|lineage| with_lineage(&body, lineage)).unwrap_or(body);
+        Record::sign(operator, mesh, RecordKind::WORKLOAD, name.as_str(), hlc, body)
     };
     let mut record = sign(spec);
     if let (true, Some(rollout)) = (record.len() > limit::RECORD_BYTES_MAX, &spec.rollout)
@@ -134,5 +197,15 @@ pub async fn submit_workload_with_options(
         .fix("shorten `spec.env`"));
     }
     client.post_bytes("/v1/records", record.into()).await?;
-    Ok(())
+    for VersionView { generation, at_ms, key, .. } in
+        conflicts.iter().skip(1).filter(|of| !resolves.contains(of))
+    {
+        output::warn(&format!(
+            "this change also replaces a concurrent change to {name}, which was not in effect: generation \
+             {generation} of {} UTC, key {}",
+            Wall(*at_ms),
+            key.short()
+        ));
+    }
+    Ok(spec.generation)
 }

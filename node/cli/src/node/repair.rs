@@ -5,13 +5,11 @@ use crate::output;
 use orbweave_core::StartError;
 use orbweave_dir::{StateDir, io_error};
 use orbweave_failure::Failure;
-use orbweave_host::doctor::files::FRESH_STORE;
+use orbweave_host::doctor::files::{FRESH_STORE, is_database_damaged, is_database_in_use};
 use orbweave_host::driver::{DriverError, StorageError};
 use orbweave_net::NetError;
 use orbweave_trust::CertificateError;
-use redb::{Database, DatabaseError};
 use std::fs::{self, OpenOptions};
-use std::path::Path;
 
 /// Converts a driver error to a failure, with a fix if the state directory is the cause.
 pub fn explain_driver_error(dir: &StateDir, error: DriverError) -> Failure {
@@ -26,7 +24,7 @@ pub fn explain_driver_error(dir: &StateDir, error: DriverError) -> Failure {
         DriverError::Start(StartError::Certificate(CertificateError::Revoked { .. })) => failure.fix(
             "join as a new node with the same settings: `orbweave join TICKET --new-key --name NAME -d`",
         ),
-        DriverError::Net(NetError::Blobs(_)) if is_database_file_damaged(&dir.blobs().join("blobs.db")) => {
+        DriverError::Net(NetError::Blobs(why)) if why.contains("orrupted") => {
             let blobs = dir.blobs().display().to_string();
             failure.fix(format!(
                 "move the directory aside: mv {blobs} {blobs}.damaged; the node then fetches components \
@@ -43,8 +41,8 @@ pub fn explain_storage_error(dir: &StateDir, error: &StorageError) -> Failure {
     match OpenOptions::new().read(true).write(true).open(&path) {
         Err(e) if e.kind() == std::io::ErrorKind::PermissionDenied => io_error("open", &path)(e).into(),
         Err(_) => failure,
-        Ok(_) if is_open_in_other_process(&path) => failure.fix(DATABASE_IN_USE_HINT),
-        Ok(_) if is_database_file_damaged(&path) || is_corruption_error(error) => failure.fix(FRESH_STORE),
+        Ok(_) if is_database_in_use(&path) => failure.fix(DATABASE_IN_USE_HINT),
+        Ok(_) if is_database_damaged(&path) || is_corruption_error(error) => failure.fix(FRESH_STORE),
         Ok(_) => failure,
     }
 }
@@ -58,7 +56,7 @@ pub fn move_database_aside(dir: &StateDir) -> Result<(), Failure> {
     if !dir.has(&path)? {
         return Ok(());
     }
-    if is_open_in_other_process(&path) {
+    if is_database_in_use(&path) {
         return Err(Failure::new(format!("{} is in use", path.display())).fix(DATABASE_IN_USE_HINT));
     }
     let now = output::moment(output::now_ms()).replace(' ', "T").replace(':', "");
@@ -78,24 +76,10 @@ pub fn remove_unfinished_blob_index(dir: &StateDir) -> Result<(), Failure> {
     // Every successful start writes the backup of the settings, except in the first release.
     let has_run = dir.has(&dir.last_settings())?
         || fs::read_dir(dir.blobs().join("data")).is_ok_and(|mut blobs| blobs.next().is_some());
-    if !has_run && is_database_file_damaged(&index) {
+    if !has_run && is_database_damaged(&index) {
         fs::remove_file(&index).map_err(io_error("remove", &index))?;
     }
     Ok(())
-}
-
-fn is_open_in_other_process(path: &Path) -> bool {
-    matches!(Database::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
-}
-
-/// Returns whether the database file itself is damaged. Operating system errors, such as a full disk or a
-/// denied permission, do not count.
-fn is_database_file_damaged(path: &Path) -> bool {
-    match Database::open(path) {
-        Err(DatabaseError::Storage(redb::StorageError::Corrupted(_))) => true,
-        Err(DatabaseError::Storage(redb::StorageError::Io(error))) => error.raw_os_error().is_none(),
-        _ => false,
-    }
 }
 
 fn is_corruption_error(error: &StorageError) -> bool {

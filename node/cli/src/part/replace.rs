@@ -94,7 +94,7 @@ impl Replacement {
         replaced.retain(|hash| *hash != self.identity.hash);
         let release = signing::sign_workload_release(
             &self.key,
-            (&after, &replaced),
+            (&after, &PartList { replaced, main_publisher: list.main_publisher, ..PartList::default() }),
             (&statement.name, &statement.version),
             DEPLOY_RELEASE_VALIDITY,
             Some(self.publishers.mesh),

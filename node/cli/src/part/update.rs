@@ -180,8 +180,8 @@ async fn submit_all(client: &Client, operator: &SecretKey, mesh: MeshId, updates
             submit_workload(client, operator, mesh, name, &spec).await
         };
         match submitted.await {
-            Ok(()) => {
-                (update.outcome, update.generation) = (Outcome::Submitted, spec.generation);
+            Ok(generation) => {
+                (update.outcome, update.generation) = (Outcome::Submitted, generation);
                 update.is_in_effect = true;
             }
             Err(failure) => update.fail(Outcome::Failed, &failure),

@@ -12,6 +12,8 @@ use serde::Serialize;
 /// Maximum number of replaced parts that a release remembers.
 const REPLACED_MAX: usize = 16;
 const REPLACED_PREFIX: &str = "replaced-part=";
+/// The name under which the main component's publisher is listed. No part can have it.
+const MAIN_COMPONENT: &str = "(main component)";
 
 /// The parts that a release lists.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -20,6 +22,8 @@ pub struct PartList {
     pub parts: Vec<ListedPart>,
     /// The hashes of the parts that `part update` replaced in this workload, oldest first.
     pub replaced: Vec<Hash>,
+    /// The publisher of the main component, if that has a release of its own.
+    pub main_publisher: Option<PublicKey>,
 }
 
 /// The identity of a part.
@@ -46,12 +50,12 @@ impl ListedPart {
 }
 
 impl PartList {
-    /// Lists the parts of a component, which may have none.
-    pub fn of_component(bytes: &[u8], replaced: &[Hash]) -> Result<Self, Failure> {
+    /// Lists the parts of a component, which may have none. The other fields come from `known`.
+    pub fn of_component(bytes: &[u8], known: &Self) -> Result<Self, Failure> {
         let Some(recipe) = Recipe::of(bytes)? else { return Ok(Self::default()) };
         let parts = recipe.parts.iter().map(|part| ListedPart::of_release(&part.name, &part.release));
-        let replaced = replaced[replaced.len().saturating_sub(REPLACED_MAX)..].to_vec();
-        Ok(Self { parts: parts.collect::<Result<_, _>>()?, replaced })
+        let replaced = known.replaced[known.replaced.len().saturating_sub(REPLACED_MAX)..].to_vec();
+        Ok(Self { parts: parts.collect::<Result<_, _>>()?, replaced, main_publisher: known.main_publisher })
     }
 
     /// Reads the list from an encoded release. It is empty if the release is unreadable, as in a deletion.
@@ -71,7 +75,8 @@ impl PartList {
             })
         });
         let replaced = entries.iter().filter_map(|entry| entry.strip_prefix(REPLACED_PREFIX)?.parse().ok());
-        Self { parts: parts.collect(), replaced: replaced.collect() }
+        let main_publisher = value(MAIN_COMPONENT, "publisher").and_then(|key| key.parse().ok());
+        Self { parts: parts.collect(), replaced: replaced.collect(), main_publisher }
     }
 
     /// Returns the part with the given name.
@@ -88,7 +93,8 @@ impl PartList {
                 publisher_entry(name.as_str(), *publisher),
             ]
         });
-        parts.chain(self.replaced.iter().map(|hash| format!("{REPLACED_PREFIX}{hash}")))
+        let main = self.main_publisher.map(|key| publisher_entry(MAIN_COMPONENT, key));
+        parts.chain(main).chain(self.replaced.iter().map(|hash| format!("{REPLACED_PREFIX}{hash}")))
     }
 }
 

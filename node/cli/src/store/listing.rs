@@ -65,7 +65,21 @@ fn format_group_rows(group: &GroupView) -> Vec<Vec<Cell>> {
         ]);
         row
     };
-    if group.stores.is_empty() { vec![row(None)] } else { group.stores.iter().map(Some).map(row).collect() }
+    let mut rows: Vec<_> = group.stores.iter().map(Some).map(row).collect();
+    rows.extend(rows.is_empty().then(|| row(None)));
+    for (data, store) in
+        group.set_aside.iter().flat_map(|data| data.stores.iter().map(move |store| (data, store)))
+    {
+        let state = [
+            cell(data.holders.len().to_string(), None),
+            cell("set aside", Some(TextColour::Yellow)),
+            cell(sanitise_for_terminal(&data.holders.join(", ")), None),
+            cell("read-only: export or discard it", Some(TextColour::Dim)),
+        ];
+        let owner = cell(format!("{}@{}", group.name, data.id), None);
+        rows.push([owner].into_iter().chain(usage_cells(group, Some(store))).chain(state).collect());
+    }
+    rows
 }
 
 /// Returns the STORE, KIND, KEYS, SIZE and FILL cells of a row.
@@ -189,6 +203,7 @@ pub fn format_group_state(group: &GroupView) -> String {
         Some(health),
         group.change.as_ref().map(|change| format!("moving {} %", change.progress_percent())),
         fill.map(|fill| format!("{fill} % full")),
+        (!group.set_aside.is_empty()).then(|| "data set aside".to_owned()),
         (group.lost_objects > 0).then(|| format!("{} objects lost", group.lost_objects)),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

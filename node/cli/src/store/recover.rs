@@ -11,7 +11,7 @@ use crate::output::progress::Progress;
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::Status;
-use orbweave_api::voters::{GroupKind, GroupView, Health, VoterState, VoterView};
+use orbweave_api::voters::{GroupKind, GroupView, Health, VoterProblem, VoterState, VoterView};
 use orbweave_core::exclusive::Change;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
@@ -106,7 +106,8 @@ async fn live_previous_voters(client: &Client, group: &GroupView) -> Result<Vec<
     Ok(previous)
 }
 
-/// Selects the voter to recover from: a ready voter or, if there is none, the previous voter that `from` names.
+/// Selects the voter to recover from: a ready voter or, if there is none, the previous or incomplete voter that
+/// `from` names.
 fn select_recovery_source_voter<'a>(
     group: &'a GroupView,
     previous: &'a [VoterView],
@@ -114,10 +115,10 @@ fn select_recovery_source_voter<'a>(
 ) -> Result<&'a VoterView, Failure> {
     let mut ready: Vec<&VoterView> =
         group.voters.iter().filter(|voter| voter.state == VoterState::Ready).collect();
-    let only_previous = ready.is_empty() && !previous.is_empty();
-    if only_previous {
-        ready.extend(previous);
-    }
+    let incomplete = group.voters.iter().filter(|voter| voter.problem == Some(VoterProblem::LostState));
+    let fallbacks: Vec<&VoterView> = previous.iter().chain(incomplete).filter(|_| ready.is_empty()).collect();
+    let needs_choice = !fallbacks.is_empty();
+    ready.extend(fallbacks);
     let names = ready.iter().map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
     let is_named = |voter: &&VoterView| {
         from.is_none_or(|from| {
@@ -126,13 +127,13 @@ fn select_recovery_source_voter<'a>(
     };
     let (shown, matching) = (&group.name, ready.iter().copied().filter(is_named).collect::<Vec<_>>());
     match (&matching[..], from) {
-        (_, None) if only_previous => Err(Failure::new(format!(
-            "no current voter of {shown} with a complete copy is reachable; these previous voters are \
-             reachable: {names}"
+        (_, None) if needs_choice => Err(Failure::new(format!(
+            "no current voter of {shown} with a complete copy is reachable; these previous voters, or voters that \
+             lost data, are reachable: {names}"
         ))
         .fix(
-            "start a current voter if you can. If the current voters were lost before they had copied the \
-             data, name a previous voter with --from",
+            "start a current voter if you can. If those are lost, name one of these with --from, and accept the \
+             loss of the writes that it lacks",
         )),
         ([survivor], _) => Ok(survivor),
         _ if ready.is_empty() => {
@@ -153,6 +154,13 @@ fn select_recovery_source_voter<'a>(
 }
 
 fn format_recovery_warning(group: &GroupView, survivor: &VoterView) -> String {
+    if group.voters.len() == 1 && survivor.problem.is_some() {
+        return format!(
+            "the copy of {} on {} may lack acknowledged writes.\n  Values may be missing or older, and a counter may \
+             repeat numbers.",
+            group.name, survivor.name
+        );
+    }
     let others = group.voters.iter().filter(|voter| voter.id != survivor.id);
     let others = others.map(|voter| &*voter.name).collect::<Vec<_>>().join(", ");
     let (shown, survivor) = (&group.name, &survivor.name);

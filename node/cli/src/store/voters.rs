@@ -23,18 +23,19 @@ use orbweave_scheduler::rank;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-/// Returns the voters for an exclusive workload. An existing workload keeps its voters. A new one gets three
-/// live nodes of this zone by rendezvous hashing, or one if there are fewer than three.
+/// Returns the voters for an exclusive workload. An existing workload keeps its voters, unless it was deleted
+/// with its data. A new one gets three live nodes of this zone by rendezvous hashing, or one if there are fewer than three.
 pub async fn choose_exclusive_voters(
     client: &Client,
     name: &WorkloadName,
     lease_ms: u64,
-    existing: Option<&WorkloadSpec>,
+    (existing, options): (Option<&WorkloadSpec>, &WorkloadOptions),
 ) -> Result<Exclusive, Failure> {
-    if let Some(exclusive) = existing.and_then(|existing| existing.exclusive.as_ref()) {
+    let previous = existing.and_then(|existing| existing.exclusive.as_ref());
+    if let Some(exclusive) = previous.filter(|_| options.drops_stores != Some(true)) {
         return Ok(Exclusive { lease_ms, ..exclusive.clone() });
     }
-    if existing.is_some() {
+    if existing.is_some() && previous.is_none() {
         let why = format!(
             "{name} was deployed as non-exclusive, and its replicas may still be running, even if it was \
              deleted"
@@ -51,7 +52,10 @@ pub async fn choose_exclusive_voters(
         ));
     }
     let voters = rank::placers(name.as_str(), 0, all.into_iter(), count);
-    Ok(Exclusive { voters, lease_ms, next: None })
+    Ok(match previous {
+        Some(deleted) => Exclusive { lease_ms, ..deleted.with_forced_voters(voters) },
+        None => Exclusive { voters, lease_ms, next: None },
+    })
 }
 
 /// Returns the voters for a workload's stores. Existing voters are kept, even if the manifest no longer names
@@ -222,6 +226,7 @@ pub fn voter_view_from_node_list(id: NodeId, nodes: &[NodeView]) -> VoterView {
         zone: node.map(|node| node.zone.clone()),
         state: if is_alive { VoterState::Ready } else { VoterState::Unreachable },
         percent: None,
+        problem: None,
         drained: node.is_some_and(|node| node.service == Service::Drained),
         too_old: false,
     }

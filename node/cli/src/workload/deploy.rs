@@ -10,11 +10,13 @@ pub mod shared;
 pub use delete::delete;
 
 use super::{manifests, plan, provider, rollout, secret, uses, wait};
+use crate::args::access::DeployFlags;
 use crate::args::{DeployArgs, SourceArgs};
 use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
 use crate::client::workloads::{
-    fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
+    Change, fetch_spec, fetch_workload_details, fetch_workload_options, submit_change,
+    submit_workload_with_options,
 };
 use crate::output::{self, Format};
 use crate::signing::{self, parts::PartList};
@@ -22,6 +24,7 @@ use crate::store::voters;
 use bytes::Bytes;
 use orbweave_api::Client;
 use orbweave_api::types::{RolloutState, Status};
+use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::messages::TopicFilter;
 use orbweave_core::workload::{PartOf, Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
@@ -69,6 +72,7 @@ pub struct PreparedWorkload {
     pub rollout_state: Option<RolloutState>,
     /// The key that signed a new release for this deploy, or `None` if an existing release is used.
     new_release_publisher: Option<PublicKey>,
+    intent: ChangeIntent,
 }
 
 impl PreparedWorkload {
@@ -187,6 +191,7 @@ async fn prepare_workload(
     let (path, plain_http) = (file.component(), args.registries.plain());
     let mut component = Component::read(&path, &plain_http).await?;
     let mut presigned = args.release.clone().or_else(|| file.release());
+    let mut main_publisher = None;
     if parts::has_parts(&file) {
         let key = signing::load_publisher_key(dir, args.key.as_deref())?;
         // That release covers only the main component, so the composed one needs its own.
@@ -194,6 +199,10 @@ async fn prepare_workload(
         let about = format!("{}: spec.compose of {}", args.file.display(), file.manifest.metadata.name);
         let composed = parts::compose(client, &file, (component, main_release.as_deref()), &key, &plain_http);
         component = composed.await.map_err(|failure| failure.about(about))?;
+        if let Some(path) = &main_release {
+            let statement = orbweave_trust::Release::read(&read_release(path)?, &orbweave_trust::Strict);
+            main_publisher = Some(statement.map_err(Failure::new)?.publisher);
+        }
     }
     let (interfaces, extensions) = (&component.interfaces, file.extensions_mut());
     extensions.is_program = interfaces.is_command() && interfaces.exports.len() == 1;
@@ -219,7 +228,9 @@ async fn prepare_workload(
         &component,
         &file,
         &args.file,
-        current.as_ref().is_some_and(|current| current.exclusive.is_some()),
+        current
+            .as_ref()
+            .is_some_and(|current| current.exclusive.is_some() && current_options.drops_stores != Some(true)),
     )?;
     let component = component.with_files(&file.manifest.spec.uses.files, file.folder())?;
     component.tell();
@@ -243,11 +254,12 @@ async fn prepare_workload(
         None => {
             let key = signing::load_publisher_key(dir, args.key.as_deref())?;
             let version = &file.manifest.spec.version.0;
+            let known = PartList { main_publisher, ..running_parts };
             let sign = || {
                 let validity = signing::DEPLOY_RELEASE_VALIDITY;
                 signing::sign_workload_release(
                     &key,
-                    (&bytes, &running_parts.replaced),
+                    (&bytes, &known),
                     (name.as_str(), version),
                     validity,
                     Some(status.mesh),
@@ -257,6 +269,7 @@ async fn prepare_workload(
             match current
                 .as_ref()
                 .and_then(|current| find_reusable_release(current, &key.public(), &file, &bytes))
+                .filter(|release| PartList::of_release(release).main_publisher == main_publisher)
             {
                 Some(release) => (release, None),
                 None => (sign()?, Some(key.public())),
@@ -266,8 +279,13 @@ async fn prepare_workload(
     let generation = current.as_ref().map_or(1, |current| current.generation + 1);
     let mut spec = file.workload_spec(generation, release, status.node).map_err(fit::too_many_conditions)?;
     if let Some(exclusive) = &mut spec.exclusive {
-        *exclusive =
-            voters::choose_exclusive_voters(client, name, exclusive.lease_ms, current.as_ref()).await?;
+        *exclusive = voters::choose_exclusive_voters(
+            client,
+            name,
+            exclusive.lease_ms,
+            (current.as_ref(), &current_options),
+        )
+        .await?;
     }
     let run_key = spec.run_key();
     if let (Some(rollout), Some(current)) = (&mut spec.rollout, &current) {
@@ -286,6 +304,7 @@ async fn prepare_workload(
         current_options,
         desired_options: options,
         new_release_publisher: publisher,
+        intent: ChangeIntent::default(),
         manifest: file,
         rollout_state: state,
     })
@@ -301,8 +320,14 @@ struct DeployedApplication<'a> {
 }
 
 /// Signs the releases, uploads the components, and submits the workloads.
-pub async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<(), Failure> {
-    run_adjusted(client, dir, args, |_| {}).await
+pub(crate) async fn run(
+    client: &Client,
+    dir: &StateDir,
+    args: DeployArgs,
+    flags: DeployFlags,
+) -> Result<(), Failure> {
+    run_adjusted(client, dir, args, |prepared| prepared.intent.skips_quorum_check = flags.without_quorum)
+        .await
 }
 
 /// Like [`run`], but lets `adjust` change each workload before it is submitted.
@@ -397,17 +422,15 @@ async fn deploy_workload<'a>(
     let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, spec).await };
     let unchanged =
         prepared.current_spec.as_ref().filter(|_| prepared.is_unchanged()).map(|current| current.generation);
-    let generation = unchanged.unwrap_or(spec.generation);
-    if unchanged.is_none() {
-        submit_workload_with_options(
-            client,
-            operator,
-            prepared.node_status.mesh,
-            name,
-            (spec, &prepared.desired_options),
-        )
-        .await?;
-    }
+    let generation = match unchanged {
+        Some(generation) => generation,
+        None => {
+            delete::wait_for_leases_of_deleted_work(client, prepared).await?;
+            let (next, change) =
+                ((spec, &prepared.desired_options), Change { intent: prepared.intent, resolves: &[] });
+            submit_change(client, operator, prepared.node_status.mesh, name, next, change).await?
+        }
+    };
     if args.output.format == Format::Text {
         output::print(&match unchanged {
             Some(generation) => format!("{name} is unchanged, generation {generation}\n"),

@@ -401,7 +401,9 @@ impl<'a> ProviderSwap<'a> {
         options.stores = voters::choose_store_voters(client, name, &spec, (&current, &options)).await?;
         let spec = WorkloadSpec { generation: spec.generation + 1, ..spec };
         let status: Status = client.get("/v1/status").await?;
-        submit_workload_with_options(client, &self.operator_key, status.mesh, name, (&spec, &options)).await
+        submit_workload_with_options(client, &self.operator_key, status.mesh, name, (&spec, &options))
+            .await
+            .map(drop)
     }
 
     fn concurrent_change_error(&self) -> Failure {

@@ -204,7 +204,7 @@ async fn set_rollout_paused(
         let rollout = Some(Rollout { attempt, paused, ..rollout });
         let part_of = with_independent_rollback(current.part_of.clone());
         let spec = WorkloadSpec { generation, rollout, part_of, ..current };
-        submit_workload(client, &operator, status.mesh, name, &spec).await?;
+        let generation = submit_workload(client, &operator, status.mesh, name, &spec).await?;
         return output::print(&format!("Retrying the rollout of {name} as generation {generation}\n"));
     }
     if matches!(state, Some(RolloutState::RolledBack | RolloutState::Complete)) {
@@ -266,8 +266,7 @@ async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) 
         rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..rollout }),
         ..with_revision(current, Revision { release: statement.sign(&publisher), ..target })
     };
-    submit_workload(client, &operator, status.mesh, name, &spec).await?;
-    let generation = spec.generation;
+    let generation = submit_workload(client, &operator, status.mesh, name, &spec).await?;
     output::print(&format!(
         "Rolling {name} back to version {version} (generation {before}), as generation {generation}\n"
     ))

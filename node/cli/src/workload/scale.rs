@@ -40,10 +40,10 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
     let spec = if unchanged { current } else { scaled_spec(client, name, current, args.replicas).await? };
     // With `--wait`, placement problems are reported during the wait.
     let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, &spec).await };
-    if !unchanged {
-        submit_workload(client, &operator, status.mesh, name, &spec).await?;
-    }
-    let generation = spec.generation;
+    let generation = match unchanged {
+        true => spec.generation,
+        false => submit_workload(client, &operator, status.mesh, name, &spec).await?,
+    };
     if args.output.format == Format::Text {
         output::print(&match unchanged {
             true => format!("{name} already has {}\n", format_replica_count(before)),

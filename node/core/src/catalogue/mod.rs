@@ -4,14 +4,18 @@
 
 mod claims;
 mod cordons;
+mod heads;
 mod permissions;
 mod quotas;
 mod revoked;
 mod topics;
+mod versions;
 pub(crate) mod view;
 mod workloads;
 
+pub(crate) use heads::Submitter;
 pub(crate) use quotas::format_quota_shortfall;
+pub(crate) use versions::SpecVersion;
 pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
 use crate::claim::Claim;
@@ -30,6 +34,8 @@ pub(crate) struct Catalogue {
     /// Rejects releases that are older than one already accepted.
     rollback_guard: RollbackGuard,
     desired_workloads: BTreeMap<WorkloadName, DesiredWorkload>,
+    /// The versions of each workload from which no other descends, the one in effect first.
+    heads: BTreeMap<WorkloadName, Vec<SpecVersion>>,
     /// Workloads whose release this node does not accept.
     workloads_with_refused_release: BTreeSet<WorkloadName>,
     /// Workloads with rules that restrict which replicas may be co-located.
@@ -90,6 +96,8 @@ pub(crate) struct CatalogueChanges {
     pub partition_contracts_changed: bool,
     /// Whether the `stopAfter` time of any workload changed.
     pub stop_after_setting_changed: bool,
+    /// Whether there is a new concurrent version that the record store lacks.
+    pub has_new_displaced_record: bool,
 }
 
 impl Catalogue {
@@ -97,6 +105,7 @@ impl Catalogue {
         Self {
             rollback_guard: guard,
             desired_workloads: BTreeMap::new(),
+            heads: BTreeMap::new(),
             workloads_with_refused_release: BTreeSet::new(),
             workloads_with_colocation_rules: BTreeSet::new(),
             partition_contracts: BTreeMap::new(),

@@ -145,6 +145,10 @@ impl Catalogue {
         self.records_of_revoked_authors.contains_key(name)
     }
 
+    pub fn records_of_revoked_authors(&self) -> impl Iterator<Item = &Record> {
+        self.records_of_revoked_authors.values()
+    }
+
     /// Returns the workload's orphaned record, whose author has lost its permissions. If the best valid
     /// record, `valid`, supersedes the orphan by generation or timestamp, removes the orphan and returns
     /// `None`.

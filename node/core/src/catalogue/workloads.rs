@@ -9,7 +9,6 @@ use crate::io::Output;
 use crate::messaging::Topics;
 use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::register::StoreVoters;
-use crate::protocol::scope::is_author_trusted;
 use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
 use orbweave_model::uses::{SharedStoreName, Uses};
 use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, Wall, WorkloadName};
@@ -18,8 +17,8 @@ use orbweave_scheduler::contract::Contract;
 use orbweave_scheduler::lots;
 use orbweave_scheduler::quota::Covered;
 use orbweave_scheduler::rivals::Reconcile;
-use orbweave_state::record::{Record, RecordKind};
-use orbweave_trust::{Release, ReleaseError, RollbackGuard};
+use orbweave_state::record::Record;
+use orbweave_trust::{Release, ReleaseError, RollbackGuard, Strict};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -43,7 +42,11 @@ pub(crate) struct DesiredWorkload {
     pub uses: Arc<Uses>,
     /// The voters of the stores that the workload's replicas share.
     pub store_voters: Option<Arc<StoreVoters>>,
-    /// Whether the stores are deleted together with the workload.
+    /// The creation time that identifies the stores or the exclusive data, if the record states it.
+    pub data_id: Option<Wall>,
+    /// The time at which concurrent versions were last replaced by one.
+    last_merged_at: Option<Wall>,
+    /// Whether the data is deleted together with the workload.
     pub deletes_stores_with_workload: bool,
     /// Whether the voters of the stores should be in different zones.
     pub spreads_voters_across_zones: bool,
@@ -100,10 +103,14 @@ impl DesiredWorkload {
         self.spec.namespace.clone().filter(|_| self.has_data())
     }
 
-    /// Returns whether the mesh keeps data for the workload: stores, or the data of exclusive work, which is
-    /// never deleted.
+    /// Returns whether the mesh keeps data for the workload: stores, or the data of exclusive work.
     pub fn has_data(&self) -> bool {
-        self.spec.exclusive.is_some() || (self.store_voters.is_some() && !self.deletes_stores_with_workload)
+        (self.spec.exclusive.is_some() || self.store_voters.is_some()) && !self.deletes_stores_with_workload
+    }
+
+    /// Returns whether this is exclusive work that was deleted with its data, so that any work may take its name.
+    pub fn is_exclusive_name_free(&self) -> bool {
+        self.spec.exclusive.is_some() && self.deletes_stores_with_workload
     }
 
     pub fn is_on_each_node(&self) -> bool {
@@ -169,7 +176,11 @@ impl Catalogue {
     pub fn components(&self) -> BTreeSet<Hash> {
         let releases = self.desired_workloads.values().flat_map(DesiredWorkload::releases);
         let retained = self.desired_workloads.values().filter_map(|desired| desired.retained_component);
-        releases.map(|release| release.statement().blake3).chain(retained).collect()
+        // An operator may yet choose a concurrent version.
+        let rivals = self.conflicts().flat_map(|(_, heads)| heads);
+        let rivals =
+            rivals.filter_map(|head| Some(Release::read(&head.body.spec.release, &Strict).ok()?.blake3));
+        releases.map(|release| release.statement().blake3).chain(retained).chain(rivals).collect()
     }
 
     /// Returns the resources that one replica of a workload requires, or zero if the workload is unknown.
@@ -187,7 +198,7 @@ impl Catalogue {
         }
     }
 
-    /// Selects the winning specification of a workload: by highest generation, then HLC, then author.
+    /// Puts the first of a workload's [heads](super::versions) into effect.
     pub fn resolve_effective_spec(
         &mut self,
         ctx: &mut Context,
@@ -195,16 +206,12 @@ impl Catalogue {
         name: &WorkloadName,
     ) {
         let wall = ctx.wall_time();
-        let valid = view
-            .record_store
-            .rivals(RecordKind::WORKLOAD, name.as_str())
-            .filter(|r| is_author_trusted(view.authority, r))
-            .filter_map(|r| Some((WorkloadRecordBody::from_record(r).ok()?, r)))
-            .max_by_key(|(body, r)| (body.spec.generation, r.hlc(), r.id().author));
-        let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, *record));
+        self.update_heads(ctx, view, name);
+        let valid = self.heads(name).first().map(|head| (head.body.clone(), head.record.clone()));
+        let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, record));
         let best = match self.effective_record_of_revoked_author(ctx, view.authority, name, newest) {
             Some(orphan) => WorkloadRecordBody::from_record(&orphan).ok().map(|body| (body, orphan)),
-            None => valid.map(|(body, record)| (body, record.clone())),
+            None => valid,
         };
         self.changes.workloads_to_evaluate.insert(name.clone());
         // Re-evaluate the workloads in the old `apartFrom` list: the restriction may be lifted.
@@ -242,6 +249,12 @@ impl Catalogue {
         let verify = |release: &[u8], guard: &RollbackGuard| {
             Release::verify_for_resume(release, view.authority, guard, wall, &*ctx.signature_verifier)
         };
+        let last_merged_at = body.lineage.as_ref().and_then(|lineage| lineage.last_merged_at);
+        // This node may have admitted the newer release of a version that lost.
+        let overrides_rival =
+            self.heads(name).len() > 1 || known.is_some_and(|d| d.last_merged_at < last_merged_at);
+        let unguarded = overrides_rival.then(|| verify(&spec.release, &RollbackGuard::new()).ok()).flatten();
+        let lowered = unguarded.and_then(|release| self.rollback_guard.lower_to(&release));
         let marker = RevocationMarker::decode_from_spec(&spec);
         let (release, revoked) = match &marker {
             _ if spec.deleted => (Err("the workload is deleted".to_owned()), None),
@@ -265,7 +278,9 @@ impl Catalogue {
                 release: release.map_err(|e| e.to_string()),
             }
         });
-        if let Some(noted) = release.as_ref().ok().and_then(|release| self.rollback_guard.note(release)) {
+        if let Some(noted) =
+            release.as_ref().ok().and_then(|release| self.rollback_guard.note(release)).or(lowered)
+        {
             ctx.queue_write(noted.into());
         }
         let (deleted, generation, replicas) = (spec.deleted, spec.generation, spec.replicas);
@@ -294,7 +309,7 @@ impl Catalogue {
             .filter(|_| is_same_namespace);
         let (topics, uses, stores) =
             (body.topics.clone(), body.external_resources.clone(), body.store_voters.clone());
-        let (run_key, drops_stores) = (body.instance_settings_hash, body.deletes_stores && spec.deleted);
+        let (run_key, drops_stores) = (body.instance_settings_hash, body.deletes_data());
         let desired = DesiredWorkload {
             revision_hash: run_key,
             spec,
@@ -306,6 +321,8 @@ impl Catalogue {
             topics,
             uses,
             store_voters: stores,
+            data_id: body.stated_data_id(),
+            last_merged_at,
             deletes_stores_with_workload: drops_stores,
             spreads_voters_across_zones: body.stores_span_zones,
             record,

@@ -12,7 +12,7 @@ mod schedule;
 mod tests;
 mod timeline;
 
-pub use crate::protocol::assignment::{Assignment, BatchRef, Demand, Itinerary, Leg, PartialOutput, Stage};
+pub use crate::job::assignment::{Assignment, BatchRef, Demand, Itinerary, Leg, PartialOutput, Stage};
 pub use crate::protocol::contact_profile::{
     BYTES_PER_S_DEFAULT, ContactProfile, ContactSettings, LinkCapacity,
 };

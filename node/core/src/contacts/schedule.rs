@@ -2,7 +2,7 @@
 //! of components. Leaders announce both. They are kept in memory, and only inform predictions.
 
 use super::{Assignment, BatchRef, Contacts, Demand, HORIZON, Stage};
-use crate::protocol::assignment::{LEGS_MAX, TaskCost};
+use crate::job::assignment::{LEGS_MAX, TaskCost};
 use orbweave_model::{Hash, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! are finished. Each transfer is routed by the earliest-arrival search, and may span several passes.
 
 use super::{BatchRef, Demand, Direction, Itinerary, Leg, Pass, Stage};
-use crate::protocol::assignment::LEGS_MAX;
+use crate::job::assignment::LEGS_MAX;
 use orbweave_contact::{Contact, ContactPlan, DelayRange, Shipment, Window};
 use orbweave_model::{Hash, Resources, Wall};
 use orbweave_scheduler::zones::room;

@@ -9,6 +9,7 @@ mod outbox;
 
 pub(crate) use outbox::{AfterCommitAction, RecordDraft};
 
+use crate::protocol::progress::ProgressMark;
 use clock::{Clock, PERSISTED_TIME_AHEAD_MAX};
 use disk::DiskState;
 use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Signature, Wall, limit};
@@ -44,6 +45,10 @@ pub(crate) struct Context {
     pub started_at: Mono,
     /// Whether the database entry that holds this node's own state has changed and must be written again.
     pub is_node_state_entry_dirty: bool,
+    /// Whether the next batch of writes holds data or votes, and so advances this node's progress mark.
+    pub advances_progress: bool,
+    /// The progress mark of the last such batch that is durable. Messages carry it.
+    pub durable_progress: Option<ProgressMark>,
     key: SecretKey,
     outbox: Outbox,
 }
@@ -67,6 +72,8 @@ impl Context {
             disk,
             started_at: now.mono,
             is_node_state_entry_dirty: true,
+            advances_progress: false,
+            durable_progress: None,
             key,
             outbox,
         }

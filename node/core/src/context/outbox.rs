@@ -4,9 +4,9 @@
 use super::Context;
 use crate::event::Event;
 use crate::io::{BatchId, CommandId, Output, Write};
+use crate::job::assignment::AssignmentMessage;
 use crate::letter::Letter;
 use crate::message::LeaseRequest;
-use crate::protocol::assignment::AssignmentMessage;
 use crate::voting::Vote;
 use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
@@ -110,7 +110,7 @@ impl Context {
         if to == self.me {
             self.outbox.loopback_messages.push_back(message);
         } else {
-            self.emit(Output::Letter { to, bytes: message.encode() });
+            self.emit(Output::Letter { to, bytes: message.encode_with_mark(self.durable_progress) });
         }
     }
 
@@ -152,6 +152,7 @@ impl Context {
         body: Vec<u8>,
         after: Vec<AfterCommitAction>,
     ) {
+        self.advances_progress |= matches!(kind, RecordKind::VOTE | RecordKind::ROSTER);
         self.outbox.record_drafts.push_back(RecordDraft {
             kind,
             key: key.to_owned(),
@@ -180,6 +181,12 @@ impl Context {
 
     /// Adds a write to the next batch of disk writes.
     pub fn queue_write(&mut self, write: Write) {
+        self.advances_progress |= matches!(write, Write::PutEntry { .. });
+        self.queue_uncounted_write(write);
+    }
+
+    /// Like [`Context::queue_write`], for a write whose loss would not make this node's disk untrustworthy.
+    pub fn queue_uncounted_write(&mut self, write: Write) {
         self.outbox.pending_writes.push(write);
     }
 

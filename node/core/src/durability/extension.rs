@@ -2,6 +2,7 @@
 //! released. They use the same transport, with variant numbers that older nodes ignore.
 
 use crate::exclusive::Change;
+use crate::protocol::progress::ProgressMark;
 use crate::register::{Ballot, RegisterEntry};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -23,9 +24,25 @@ pub(crate) enum DurabilityMessage {
     #[n(19)]
     Pong,
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
-    /// the workload, the voter set and the digest. The digest is the sum of the registers' ballots.
+    /// the workload, the voter set, the sum of the registers' ballots, the sum of the checksums of their
+    /// contents, and the sender's progress mark.
     #[n(20)]
-    StoreDigest(#[n(0)] WorkloadName, #[n(1)] Change, #[n(2)] u64),
+    StoreDigest(
+        #[n(0)] WorkloadName,
+        #[n(1)] Change,
+        #[n(2)] u64,
+        #[n(3)] Option<u64>,
+        #[n(4)] Option<ProgressMark>,
+    ),
+    /// The sender's progress mark.
+    #[n(21)]
+    Progress(#[n(0)] ProgressMark),
+    /// The latest progress marks of the receiver that the sender has seen.
+    #[n(22)]
+    SeenProgress(#[n(0)] Vec<ProgressMark>),
+    /// Whether the sender can write to its disk. It is repeated while the sender cannot.
+    #[n(23)]
+    DiskStatus(#[n(0)] bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -84,6 +101,9 @@ pub(crate) struct KeyListingPage {
     /// The total size of the source's stores and containers.
     #[n(6)]
     pub total_bytes: u64,
+    /// The checksum of each listed register's contents. Earlier releases send none.
+    #[n(7)]
+    pub checksums: Option<Vec<u32>>,
 }
 
 /// The persisted voter state of the node from which stores are being copied.
@@ -129,7 +149,10 @@ mod tests {
             }),
             highest_ballot: Ballot(5, 6),
             total_bytes: 66,
+            checksums: None,
         };
+        let mark = ProgressMark { run: 1, batch_count: 2, tag: 3 };
+        let checked_page = KeyListingPage { checksums: Some(vec![8]), ..page.clone() };
         let copy = |message| DurabilityMessage::Copy(workload.clone(), 9, message);
         for (name, message) in [
             (
@@ -145,7 +168,15 @@ mod tests {
             ("copy-entries", copy(CopyMessage::Registers(vec![entry]))),
             ("copy-restart", copy(CopyMessage::RestartSession)),
             ("copy-close", copy(CopyMessage::CloseSession)),
-            ("digest", DurabilityMessage::StoreDigest(workload.clone(), Change::default(), 7)),
+            ("digest", DurabilityMessage::StoreDigest(workload.clone(), Change::default(), 7, None, None)),
+            (
+                "digest-with-contents",
+                DurabilityMessage::StoreDigest(workload.clone(), Change::default(), 7, Some(8), Some(mark)),
+            ),
+            ("copy-page-with-checksums", copy(CopyMessage::KeyPage(Box::new(checked_page)))),
+            ("progress", DurabilityMessage::Progress(mark)),
+            ("seen-progress", DurabilityMessage::SeenProgress(vec![mark])),
+            ("disk-status", DurabilityMessage::DiskStatus(false)),
             ("record", DurabilityMessage::SignedRecord(vec![1, 2].into())),
             ("ping", DurabilityMessage::Ping),
             ("pong", DurabilityMessage::Pong),

@@ -10,8 +10,9 @@ pub(crate) mod roster;
 pub use error::StoreError;
 pub use objects::{FetchOutcome, ObjectFetch, UploadQuorum};
 pub use report::{
-    NodeStopRisk, NodeStopRiskKind, StoreUsage, VoterChangeObstacle, VoterChangeReport, VoterGroupHealth,
-    VoterGroupKind, VoterGroupReport, VoterReport, VoterState,
+    ConcurrentVersion, NodeStopRisk, NodeStopRiskKind, SetAsideReport, StoreUsage, ValueDamageReport,
+    VoterChangeObstacle, VoterChangeReport, VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterProblem,
+    VoterReport, VoterState,
 };
 pub use roster::VoterChangeRequest;
 

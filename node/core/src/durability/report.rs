@@ -1,7 +1,11 @@
 //! Reports on the state of replicated data, from one node's point of view.
 
 use crate::exclusive::Change;
-use orbweave_model::{Namespace, NodeId, WorkloadName};
+use crate::workload::WorkloadSpec;
+use orbweave_model::{Namespace, NodeId, Wall, WorkloadName};
+use orbweave_state::record::Record;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// A report on one workload's voters and the data that they hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +40,43 @@ pub struct VoterGroupReport {
     /// Number of lost objects. An object is lost if a container's index lists it, but no voter had its
     /// contents when the data was last copied.
     pub lost_object_count: u64,
+    /// Whether all voters would delete the data with the workload. Earlier releases keep that of exclusive work.
+    pub can_delete_data: bool,
+}
+
+/// One of several versions of a workload whose authors had not seen each other's.
+#[derive(Debug, Clone)]
+pub struct ConcurrentVersion {
+    /// The signed record.
+    pub record: Record,
+    /// The specification in the record.
+    pub spec: Arc<WorkloadSpec>,
+    /// The number of nodes that were reachable when it was submitted, if known.
+    pub reachable_nodes: Option<u32>,
+}
+
+/// Data that is kept read-only, because other data of the same workload is in use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SetAsideReport {
+    /// The workload that wrote the data.
+    pub workload: WorkloadName,
+    /// The creation time, which identifies the data.
+    pub created_at: Wall,
+    /// The nodes that hold it, with their names.
+    pub holders: BTreeMap<NodeId, String>,
+    /// Its stores and containers.
+    pub stores: Vec<StoreUsage>,
+}
+
+/// The values of a workload's stores whose copies were found to differ under the same version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ValueDamageReport {
+    /// The workload that owns the stores.
+    pub workload: WorkloadName,
+    /// The keys that are not repaired yet.
+    pub disputed_keys: Vec<String>,
+    /// The number of repaired values, and the time of the last repair.
+    pub repaired: Option<(u64, Wall)>,
 }
 
 /// The kind of data that a group of voters holds.
@@ -71,10 +112,21 @@ pub struct VoterReport {
     pub zone: Option<String>,
     /// The voter's state.
     pub state: VoterState,
+    /// The reason why a running voter is no copy, if it is not simply joining.
+    pub problem: Option<VoterProblem>,
     /// Whether the node is drained.
     pub is_drained: bool,
     /// Whether the node runs an Orbweave release that is too old to take part in automatic voter replacement.
     pub runs_outdated_release: bool,
+}
+
+/// The reason why a running voter does not count as a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VoterProblem {
+    /// Its disk is full or fails. Its state is [`VoterState::Unreachable`].
+    CannotWrite,
+    /// Its database was wiped, damaged or rolled back. Its state is [`VoterState::Copying`].
+    LostState,
 }
 
 /// The state of a voter.
@@ -117,6 +169,8 @@ pub enum VoterChangeObstacle {
     /// The history of voter changes has reached its size limit. The next deployment of the workload resets
     /// the history.
     VoterHistoryFull,
+    /// The data was set aside, and so is never moved.
+    DataSetAside,
 }
 
 /// The size of one store or container.

@@ -1,11 +1,11 @@
 //! The records through which voters choose their successors.
 
-use crate::exclusive::{Change, Successors, VOTERS_MAX};
+use crate::exclusive::{Change, EXCLUSIVE_REPLICAS_MAX, Successors, VOTERS_MAX};
 use crate::node_info::Life;
 use minicbor::{Decode, Encode};
 use orbweave_model::uses::STORES_MAX;
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{NodeId, Signature, limit};
+use orbweave_model::{NodeId, Signature, Wall, limit};
 
 /// Maximum number of voter changes that can be recorded since the voter set named in a workload's
 /// specification.
@@ -15,6 +15,8 @@ pub(crate) const VOTER_HISTORY_MAX: usize = 112;
 pub(crate) const OLD_VOTER_CHANGES_KEPT_MAX: usize = 8;
 /// Maximum number of stores and containers whose size a roster reports.
 pub(crate) const STORE_USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
+/// Maximum number of set-aside stores that a roster reports. Exclusive work has one for each replica.
+pub(crate) const SET_ASIDE_ENTRIES_MAX: usize = EXCLUSIVE_REPLICAS_MAX as usize + STORE_USAGE_ENTRIES_MAX;
 
 /// One node's state as a voter of one workload: the body of a `ROSTER` record, whose key is the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -64,6 +66,15 @@ pub(crate) struct Roster {
     /// has lost its disk.
     #[n(14)]
     pub incarnation: Option<(Life, u64)>,
+    /// The creation time of the data that the roster and the author's votes are about. Earlier releases omit it.
+    #[n(15)]
+    pub data_id: Option<Wall>,
+    /// The other stores of the workload that the author has set aside, under their full IDs.
+    #[n(16)]
+    pub set_aside_stores: Option<Vec<RosterStoreUsage>>,
+    /// Set while the author may lack writes that it acknowledged.
+    #[n(17)]
+    pub has_lost_state: Option<bool>,
 }
 
 /// A Paxos ballot: a counter, and the position of its proposer among the voters.
@@ -136,6 +147,12 @@ pub(crate) struct RosterStoreUsage {
 }
 
 impl Roster {
+    /// Returns a roster that says only who its author is, for a workload whose data has been replaced.
+    pub fn restarted(self) -> Self {
+        let Self { certificate, zone, addresses, incarnation, .. } = self;
+        Self { certificate, zone, addresses, incarnation, ..Self::default() }
+    }
+
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let roster: Self = wire::decode_open("a roster", body, limit::RECORD_BYTES_MAX)?;
         let accepted = roster.election.iter().flat_map(|election| &election.accepted_proposal);
@@ -149,6 +166,7 @@ impl Roster {
             && roster.zone.len() <= limit::NAME_BYTES_MAX
             && roster.addresses.len() <= limit::ADDRESSES_MAX
             && roster.store_usage.len() <= STORE_USAGE_ENTRIES_MAX
+            && roster.set_aside_stores.as_ref().map_or(0, Vec::len) <= SET_ASIDE_ENTRIES_MAX
             && roster.unreachable_voters.len() <= VOTERS_MAX;
         if !is_bounded {
             return Err(WireError::Malformed { what: "a roster", why: "it exceeds a limit".to_owned() });
@@ -238,8 +256,13 @@ mod tests {
             }],
             unreachable_voters: voters,
             lost_object_count: 1,
-            incarnation: Some((Life { number: 5, began: orbweave_model::Wall(6) }, 2)),
+            incarnation: Some((Life { number: 5, began: Wall(6) }, 2)),
+            ..Roster::default()
         };
+        let set_aside_stores = Some(roster.store_usage.clone());
+        let extended =
+            Roster { data_id: Some(Wall(7)), set_aside_stores, has_lost_state: Some(true), ..roster.clone() };
+        assert_eq!(Roster::decode(&pinned!("roster-with-data-id", &wire::encode(&extended))), Ok(extended));
         assert_eq!(Roster::decode(&pinned!("roster", &wire::encode(&roster))).as_ref(), Ok(&roster));
         assert_eq!(VoterChangeRequest::decode(&pinned!("voter-order", &order.encode())), Ok(order));
         let twice = VoterChangeRequest { replaced_voter_set: after, voters: vec![NodeId([1; 32]); 2] };

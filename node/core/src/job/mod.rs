@@ -11,6 +11,7 @@
 //! majority recorded under one ballot is the batch's conclusion, under all later leaders. A batch may run
 //! more than once, but has only one conclusion.
 
+pub(crate) mod assignment;
 pub mod message;
 pub mod outcome;
 pub mod pack;

@@ -10,8 +10,8 @@ pub(crate) use tickets::TicketError;
 
 use crate::context::Context;
 use crate::cordon::Service;
+use crate::job::assignment::AssignmentMessage;
 use crate::node_info::NodeInfo;
-use crate::protocol::assignment::AssignmentMessage;
 use crate::standing::Standing;
 use orbweave_model::isolation::Isolation;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall};

@@ -1,12 +1,12 @@
 //! Validates job tickets and their releases.
 
 use crate::context::Context;
+use crate::job::assignment::{BatchOrder, BatchRef};
 use crate::job::source::exceeds_input_limit;
 use crate::job::ticket::JobOptions;
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
 use crate::job_view::JOB_RETENTION;
 use crate::job_view::JobsView;
-use crate::protocol::assignment::{BatchOrder, BatchRef};
 use crate::protocol::calendar::Calendar;
 use crate::protocol::job_schedule::{Tick, open_ticket};
 use crate::protocol::scope::{self, ScopeCheck, ScopeError};

@@ -153,6 +153,15 @@ impl Leases {
         lease.majority_ballot(self.exclusive_voters(&key.0)?, ctx.now.mono)
     }
 
+    /// Returns whether a slot's lease is valid although no majority grants it under one ballot. That happens when
+    /// the voters change, and the next renewal ends it.
+    pub(super) fn is_ballot_unsettled(&self, ctx: &Context, key: &(WorkloadName, u32)) -> bool {
+        let keeps_data = |grant: &ReceivedGrant| grant.ballot > 0;
+        self.held_leases
+            .get(key)
+            .is_some_and(|lease| lease.expires_at > ctx.now.mono && lease.grants.values().all(keeps_data))
+    }
+
     /// Returns the expiry time of each slot's lease.
     pub fn lease_expiries(&self) -> impl Iterator<Item = (&(WorkloadName, u32), Mono)> {
         self.held_leases.iter().map(|(key, lease)| (key, lease.expires_at))

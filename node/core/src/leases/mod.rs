@@ -14,6 +14,7 @@
 
 mod holder;
 mod replica;
+mod restoring;
 mod state_loss;
 mod store;
 mod stores;
@@ -27,8 +28,8 @@ pub(crate) use stores::VoterStatus;
 pub(crate) use succession::{VoterChangeError, effective_voters, successors_sealed_by_majority};
 
 use crate::context::Context;
-use crate::exclusive::Exclusive;
-use crate::vault::message::{VaultMessage, Words};
+use crate::exclusive::{Exclusive, Voter};
+use crate::vault::message::{Copy, VaultMessage, Words};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use state_loss::StateLossTracker;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +72,11 @@ pub(crate) struct Leases {
     voter_handovers: BTreeMap<WorkloadName, succession::VoterHandover>,
     /// The workloads whose latest voter set another node has joined, so that it may have accepted writes.
     voter_sets_joined_by_others: BTreeSet<WorkloadName>,
+    /// The creation time of each workload's data, if its specification states it.
+    data_ids: BTreeMap<WorkloadName, Wall>,
     state_loss_tracker: StateLossTracker,
+    /// The other voters' copies of the slots that this node is restoring.
+    restored_copies_by_slot: BTreeMap<SlotKey, BTreeMap<Voter, Copy>>,
     /// The open stores of the slots that this node holds.
     slot_stores: BTreeMap<SlotKey, store::SlotStore>,
     /// Number of times that this process has opened a slot store.
@@ -93,6 +98,8 @@ impl Leases {
             voter_handovers: BTreeMap::new(),
             voter_sets_joined_by_others: BTreeSet::new(),
             state_loss_tracker: StateLossTracker::new(now, loss),
+            restored_copies_by_slot: BTreeMap::new(),
+            data_ids: BTreeMap::new(),
             slot_stores: BTreeMap::new(),
             slot_store_session_count: 0,
             slot_store_replicas: BTreeMap::new(),
@@ -119,6 +126,10 @@ impl Leases {
             }
             Words::Opened(_) | Words::Durable(_) | Words::Behind | Words::Fenced => {
                 self.on_replica_response(ctx, (change.unwrap_or_default(), from), &key, opening, body);
+            }
+            Words::Inherit if opening != NO_SESSION => self.on_restore_request(ctx, from, &key, opening),
+            Words::Inherited(copy) if opening != NO_SESSION => {
+                self.on_restore_response(ctx, (change.unwrap_or_default(), from), (&key, opening), copy)
             }
             Words::Inherit => self.on_slot_data_request(ctx, from, &key),
             Words::Inherited(copy) => self.on_slot_data_response(ctx, view, from, &key, copy),

@@ -3,6 +3,7 @@
 
 use super::Leases;
 use super::{SlotKey, SlotStoreSessionId, slot_store_message};
+use crate::common::agreed_value;
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::io::Write;
@@ -10,7 +11,7 @@ use crate::vault::message::{Changes, Copy, VaultMessage, Version, Words};
 use crate::vault::{KEY_BYTES_MAX, KEYS_MAX, VAULT_BYTES_MAX, VaultEntry};
 use minicbor::bytes::ByteVec;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Branch, NodeId, wire};
+use orbweave_model::{Branch, NodeId, WorkloadName, wire};
 use std::collections::BTreeMap;
 
 /// A voter's copy of one slot's data.
@@ -31,6 +32,12 @@ pub(super) fn fits_store_limits<'a>(entries: impl Iterator<Item = (&'a String, u
         }
     }
     keys <= KEYS_MAX && bytes <= VAULT_BYTES_MAX
+}
+
+/// Returns the copy with the highest version. If such copies differ, one is damaged, and two must agree.
+pub(super) fn newest_agreed_copy<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> Option<&'a Copy> {
+    let version = copies.clone().map(|copy| copy.version).max()?;
+    agreed_value(copies.filter(move |copy| copy.version == version))
 }
 
 impl Replica {
@@ -74,6 +81,7 @@ impl Leases {
         if matches!(body, Words::Open) && !self.is_replica_complete(ctx, key) {
             return;
         }
+        let is_lost = self.has_lost_slot(key);
         let replica = self.slot_store_replicas.entry(key.clone()).or_default();
         if (replica.version.0, replica.version.1) > session && !plant::on(Plant::FenceUnchecked) {
             // The request belongs to a session that the holder has abandoned.
@@ -87,6 +95,10 @@ impl Leases {
                 ctx.send(from, self.build_replica_message(key, session, opened));
             }
             Words::Replace(copy) => self.replace_replica(ctx, from, key, session, copy),
+            // Entries may be missing, whatever the version says.
+            Words::Change(..) if is_lost => {
+                ctx.send(from, self.build_replica_message(key, session, Words::Behind))
+            }
             Words::Change(number, changes) => {
                 self.apply_replica_changes(ctx, from, key, session, number, changes)
             }
@@ -108,7 +120,7 @@ impl Leases {
         if (ballot, number) != session || !new.is_within_limits() {
             return;
         }
-        if new.version > replica.version {
+        if new.version > replica.version || self.has_lost_slot(key) {
             self.replace_all_entries(ctx, key, new);
         }
         self.on_replica_copied_after_loss(ctx, key);
@@ -119,9 +131,10 @@ impl Leases {
     /// Replaces all entries of a slot store replica. The replica's version is persisted separately, by
     /// `persist_replica_version`.
     fn replace_all_entries(&mut self, ctx: &mut Context, key: &SlotKey, new: Replica) {
+        let is_lost = self.has_lost_slot(key);
         let replica = self.slot_store_replicas.entry(key.clone()).or_default();
         let before = std::mem::replace(replica, new);
-        debug_assert!(replica.version > before.version, "older data replaced a slot's replica");
+        debug_assert!(replica.version > before.version || is_lost, "older data replaced a slot's replica");
         debug_assert!(replica.is_within_limits());
         let gone = before.entries.keys().filter(|name| !replica.entries.contains_key(*name));
         let gone: Vec<Write> =
@@ -141,14 +154,61 @@ impl Leases {
     pub(super) fn replace_replica_if_newer(&mut self, ctx: &mut Context, key: &SlotKey, copy: Copy) -> bool {
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
         let fits = new.is_within_limits();
-        if fits
-            && self.slot_store_replicas.get(key).map_or(Version::default(), |replica| replica.version)
-                < new.version
-        {
+        if fits && self.replica_version(key) < new.version {
             self.replace_all_entries(ctx, key, new);
             self.persist_replica_version(ctx, key);
         }
         fits
+    }
+
+    /// Replaces a replica that this node distrusts. Returns `false` if `copy` exceeds the limits.
+    pub(super) fn overwrite_replica(&mut self, ctx: &mut Context, key: &SlotKey, copy: Copy) -> bool {
+        let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
+        let fits = new.is_within_limits();
+        if fits {
+            self.replace_all_entries(ctx, key, new);
+            self.persist_replica_version(ctx, key);
+        }
+        fits
+    }
+
+    pub(super) fn replica_version(&self, key: &SlotKey) -> Version {
+        self.slot_store_replicas.get(key).map_or(Version::default(), |replica| replica.version)
+    }
+
+    pub(super) fn slots_with_data(&self, name: &WorkloadName) -> Vec<SlotKey> {
+        self.slot_store_replicas
+            .range((name.clone(), 0)..=(name.clone(), u32::MAX))
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    /// Removes and returns the data of all of a workload's slots. Their holders can write no more.
+    pub fn take_slot_data(&mut self, ctx: &mut Context, name: &WorkloadName) -> Vec<(u32, Copy)> {
+        self.granted_leases.retain(|(workload, _), _| workload != name);
+        let mut slots = Vec::new();
+        for (key, replica) in
+            self.slot_store_replicas.extract_if((name.clone(), 0)..=(name.clone(), u32::MAX), |_, _| true)
+        {
+            ctx.queue_write(Write::DropEntry { key: version_storage_key(&key) });
+            replica
+                .entries
+                .keys()
+                .for_each(|name| ctx.queue_write(Write::DropEntry { key: value_storage_key(&key, name) }));
+            slots.push((key.1, replica.snapshot()));
+        }
+        slots
+    }
+
+    /// Queues writes for the data of all slots.
+    pub fn rewrite_slot_data(&self, ctx: &mut Context) {
+        for (key, replica) in &self.slot_store_replicas {
+            replica
+                .entries
+                .iter()
+                .for_each(|(name, value)| ctx.queue_write(build_value_disk_write(key, name, value)));
+            self.persist_replica_version(ctx, key);
+        }
     }
 
     fn apply_replica_changes(
@@ -201,11 +261,11 @@ impl Leases {
         VaultMessage { change: Some(self.joined_voter_set(&key.0)), ..slot_store_message(key, session, body) }
     }
 
-    fn persist_replica_version(&mut self, ctx: &mut Context, key: &SlotKey) {
+    fn persist_replica_version(&self, ctx: &mut Context, key: &SlotKey) {
         let Some(replica) = self.slot_store_replicas.get(key) else { return };
         let head = VaultEntry::Head(key.0.clone(), key.1, replica.version);
         let value = wire::encode(&Entry::Vault(head));
-        ctx.queue_write(Write::PutEntry { key: format!("vault {}/{}", key.0, key.1).into_bytes(), value });
+        ctx.queue_write(Write::PutEntry { key: version_storage_key(key), value });
     }
 
     /// Restores one persisted entry of a replica.
@@ -219,6 +279,10 @@ impl Leases {
             }
         }
     }
+}
+
+fn version_storage_key(slot: &SlotKey) -> Vec<u8> {
+    format!("vault {}/{}", slot.0, slot.1).into_bytes()
 }
 
 fn value_storage_key(slot: &SlotKey, name: &str) -> Vec<u8> {

@@ -1,10 +1,10 @@
 //! Tracks which of a voter's state is trustworthy after its database was lost, cloned or restored from a
 //! backup. For job coordinators, see `jobs/coordinator/recovery.rs`.
 //!
-//! The node detects the loss when peers report an incarnation that is missing from its database. From then on
-//! it must assume that it has lost promises. It grants no lease for the maximum duration of a lease, and its
-//! replica of a slot's data does not count towards a majority until a holder has replaced it with the data of
-//! a majority.
+//! The node detects the loss when peers report an incarnation or a progress mark that is missing from its
+//! database, or when the driver found the database damaged. From then on it must assume that it has lost
+//! promises. It grants no lease for the maximum duration of a lease, and its replica of a slot's data does not
+//! count towards a majority until it has been [restored](super::restoring) or a holder has replaced it.
 
 use super::succession::UNKNOWN_HOLDER;
 use super::{Leases, SlotKey};
@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::context::STATE_LOSS_DETECTION_TIME;
 use crate::exclusive::{Exclusive, LEASE, voter_lease_duration};
 use minicbor::{Decode, Encode};
+use orbweave_model::plant::DataDefect;
 use orbweave_model::{Branch, Mono, Wall, WorkloadName};
 use std::collections::BTreeSet;
 
@@ -29,7 +30,14 @@ pub(crate) struct VoterStateLoss {
     /// Workloads that were first submitted after the loss.
     #[n(2)]
     workloads_created_after_loss: Option<BTreeSet<WorkloadName>>,
+    /// Whether the loss also affects the stores that have no other voter. Earlier releases went on to serve
+    /// those, so an upgrade must not stop them.
+    #[n(3)]
+    affects_sole_voter: Option<bool>,
 }
+
+/// A placeholder slot number for all of a workload's data: its shared stores, or all its slots.
+const ALL_SLOTS: u32 = u32::MAX;
 
 /// Tracks whether this node has lost voter state, and which of its grants and replicas are complete.
 #[derive(Debug)]
@@ -38,12 +46,19 @@ pub(crate) struct StateLossTracker {
     /// The time since which the recorded grants are complete. Earlier grants may have been lost.
     grants_complete_since: Mono,
     loss: Option<VoterStateLoss>,
+    /// Workloads whose stores are in use again after they were set aside, and have not been copied since.
+    returned_stores: BTreeSet<WorkloadName>,
 }
 
 impl StateLossTracker {
     /// Creates the tracker for a node that starts at `now`, with its persisted loss record, if any.
     pub fn new(now: Mono, loss: Option<VoterStateLoss>) -> Self {
-        Self { loss_detection_started_at: now, grants_complete_since: now, loss }
+        Self {
+            loss_detection_started_at: now,
+            grants_complete_since: now,
+            loss,
+            returned_stores: BTreeSet::new(),
+        }
     }
 
     /// Returns the details of this node's state loss, if any, so that they can be persisted.
@@ -67,6 +82,7 @@ impl StateLossTracker {
             detected_at: wall,
             slots_copied_since_loss: BTreeSet::new(),
             workloads_created_after_loss: None,
+            affects_sole_voter: Some(true),
         });
     }
 
@@ -81,29 +97,36 @@ impl StateLossTracker {
 
     /// Returns whether this node's replica of a slot's data contains every write that it acknowledged.
     fn is_replica_complete(&self, slot: &SlotKey, now: Mono) -> bool {
-        let is_newer = |loss: &VoterStateLoss| {
-            loss.workloads_created_after_loss.as_ref().is_some_and(|younger| younger.contains(&slot.0))
-        };
-        let is_unaffected =
-            |loss: &VoterStateLoss| loss.slots_copied_since_loss.contains(slot) || is_newer(loss);
-        now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
-            && self.loss.as_ref().is_none_or(is_unaffected)
+        self.is_detection_over(now) && !self.has_lost_slot(slot)
     }
 
-    /// Returns whether this node's replica of a slot's data contains every write that this node acknowledged.
-    /// `since` is the time at which the data was created.
-    pub fn has_all_acknowledged_writes(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
+    /// Returns whether peers have had time to reveal a loss.
+    pub fn is_detection_over(&self, now: Mono) -> bool {
         now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
-            && !self.has_lost_writes_since(slot, now, since)
     }
 
-    /// Returns whether this node's replica of a slot's data may lack writes that this node acknowledged.
-    /// `since` is the time at which the data was created.
-    pub fn has_lost_writes_since(&self, slot: &SlotKey, now: Mono, since: Wall) -> bool {
-        let is_lost =
-            |loss: &VoterStateLoss| since <= loss.detected_at && !loss.slots_copied_since_loss.contains(slot);
-        now >= self.loss_detection_started_at + STATE_LOSS_DETECTION_TIME
-            && self.loss.as_ref().is_some_and(is_lost)
+    /// Returns whether the loss was detected by an earlier release.
+    pub fn is_legacy_loss(&self) -> bool {
+        self.loss.as_ref().is_some_and(|loss| loss.affects_sole_voter.is_none())
+    }
+
+    fn has_lost_slot(&self, slot: &SlotKey) -> bool {
+        self.loss.as_ref().is_some_and(|loss| {
+            let is_newer =
+                loss.workloads_created_after_loss.as_ref().is_some_and(|newer| newer.contains(&slot.0));
+            let is_copied = |slot: &SlotKey| loss.slots_copied_since_loss.contains(slot);
+            !is_newer && !is_copied(slot) && !is_copied(&(slot.0.clone(), ALL_SLOTS))
+        })
+    }
+
+    /// Returns whether this node's replica of a workload's stores may lack writes that this node acknowledged.
+    /// `since` is the time at which the stores were created.
+    pub fn has_lost_stores(&self, name: &WorkloadName, since: Wall) -> bool {
+        self.returned_stores.contains(name)
+            || self.loss.as_ref().is_some_and(|loss| {
+                since <= loss.detected_at
+                    && !loss.slots_copied_since_loss.contains(&(name.clone(), ALL_SLOTS))
+            })
     }
 
     /// Records that a slot's data was copied after a loss. Returns whether the loss record changed.
@@ -113,11 +136,11 @@ impl StateLossTracker {
 }
 
 impl Leases {
-    /// Handles the detection that this node lost state: a peer reported an incarnation that is missing from
-    /// this node's database.
+    /// Handles the detection that this node lost state.
     pub fn on_state_lost(&mut self, ctx: &mut Context) {
         Branch::VoterStateLost.mark();
         self.state_loss_tracker.record_loss(ctx.now.mono, ctx.wall_time());
+        self.restored_copies_by_slot.clear();
         ctx.is_node_state_entry_dirty = true;
         let now = ctx.now.mono;
         for key in self.granted_leases.keys().cloned().collect::<Vec<_>>() {
@@ -128,6 +151,20 @@ impl Leases {
                 (grant.vote.holder, grant.expires_at) = (UNKNOWN_HOLDER, until);
             }
         }
+    }
+
+    /// Distrusts this node's copy of a workload's stores, which are in use again after they were set aside.
+    pub fn on_stores_returned(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        ctx.is_node_state_entry_dirty |= self.state_loss_tracker.returned_stores.insert(name.clone());
+    }
+
+    pub fn returned_stores(&self) -> Option<BTreeSet<WorkloadName>> {
+        Some(self.state_loss_tracker.returned_stores.clone()).filter(|names| !names.is_empty())
+    }
+
+    pub fn with_returned_stores(mut self, names: Option<BTreeSet<WorkloadName>>) -> Self {
+        self.state_loss_tracker.returned_stores = names.unwrap_or_default();
+        self
     }
 
     /// Restarts the period in which peers can reveal that this node lost state. Called when peers had no
@@ -149,6 +186,21 @@ impl Leases {
     /// Returns whether this node's replica of a slot's data is complete, and so counts towards a majority.
     pub(super) fn is_replica_complete(&self, ctx: &Context, slot: &SlotKey) -> bool {
         self.state_loss_tracker.is_replica_complete(slot, ctx.now.mono)
+    }
+
+    /// Returns whether this node's replica of a slot's data may lack writes that this node acknowledged.
+    pub(super) fn has_lost_slot(&self, slot: &SlotKey) -> bool {
+        self.state_loss_tracker.has_lost_slot(slot)
+    }
+
+    /// Returns whether this node has yet to restore any of a workload's data.
+    pub(super) fn has_lost_slots(&self, name: &WorkloadName) -> bool {
+        self.has_lost_slot(&(name.clone(), ALL_SLOTS)) && !DataDefect::WipedVoterCountsAsCopy.is_on()
+    }
+
+    pub(super) fn on_workload_restored(&mut self, ctx: &mut Context, name: &WorkloadName) {
+        ctx.is_node_state_entry_dirty |= self.state_loss_tracker.returned_stores.remove(name);
+        self.on_replica_copied_after_loss(ctx, &(name.clone(), ALL_SLOTS));
     }
 
     /// Records when the first specification of an exclusive workload was submitted. All the workload's data

@@ -1,7 +1,7 @@
 //! The holder's side of a slot store. Only the node that holds a slot reads and writes the slot's data.
 
 use super::Leases;
-use super::replica::fits_store_limits;
+use super::replica::{fits_store_limits, newest_agreed_copy};
 use super::view::LeasesView;
 use super::{SlotKey, SlotStoreSessionId, slot_store_message};
 use crate::context::Context;
@@ -253,7 +253,11 @@ impl Leases {
         key: SlotKey,
         operation: Operation,
     ) {
-        let Some(ballot) = self.granted_ballot(ctx, &key) else {
+        // The store waits under its last ballot, or under none, while the voters settle on one.
+        let last_ballot = || self.slot_stores.get(&key).map_or(0, |store| store.session.0);
+        let ballot =
+            self.granted_ballot(ctx, &key).or_else(|| self.is_ballot_unsettled(ctx, &key).then(last_ballot));
+        let Some(ballot) = ballot else {
             return self.complete_operation(ctx, id, Err(SlotStoreOperationError::SlotNotHeld));
         };
         self.open_store(ctx, view, &key, ballot);
@@ -325,10 +329,13 @@ impl Leases {
                 store.session,
             );
             match self.granted_ballot(ctx, &key) {
-                None => self.close_store(ctx, &key),
+                None if !self.is_ballot_unsettled(ctx, &key) => self.close_store(ctx, &key),
+                None if is_due => {
+                    self.slot_stores.get_mut(&key).into_iter().for_each(|store| store.last_request_at = now)
+                }
                 Some(ballot) if ballot != opening.0 => self.open_store(ctx, view, &key, ballot),
                 Some(_) if is_due => self.send_to_replicas(ctx, &key),
-                Some(_) => {}
+                _ => {}
             }
         }
     }
@@ -394,8 +401,9 @@ impl Leases {
                 }
                 // Every committed write is on a majority of the replicas, so one of these copies has it. A
                 // malicious voter can forge a newer copy.
-                let newest = std::mem::take(copies).into_values().max_by_key(|copy| copy.version);
-                let Copy { version, entries } = newest.unwrap_or_default();
+                let Some(Copy { version, entries }) = newest_agreed_copy(copies.values()).cloned() else {
+                    return;
+                };
                 store.version_at_open = version;
                 store.entries = entries.into_iter().map(|(key, value)| (key, value.into())).collect();
                 store.stage = SlotStoreOpeningStage::WritingBackNewestCopy;

@@ -4,11 +4,8 @@
 use super::{Leases, VoterRole};
 use crate::context::Context;
 use crate::exclusive::{Change, Exclusive};
+use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
-
-/// A placeholder slot number that represents a workload's shared stores. It is needed because the state loss
-/// tracker records recopied data per slot.
-const SHARED_STORES_PSEUDO_SLOT: u32 = u32::MAX;
 
 /// This node's status as a voter of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -45,27 +42,23 @@ impl Leases {
     pub fn active_store_voter_set(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> Option<Change> {
         let (voters, since) = self.shared_store_voters(name)?;
         let votes = self.is_active_voter(me, name, voters)
-            && self.state_loss_tracker.has_all_acknowledged_writes(
-                &(name.clone(), SHARED_STORES_PSEUDO_SLOT),
-                now,
-                self.intact_state_required_since(me, name, voters, since),
-            );
+            && self.state_loss_tracker.is_detection_over(now)
+            && !self.has_lost_stores(me, name, voters, since);
         votes.then(|| voters.change())
     }
 
     pub fn voter_status(&self, (me, now): (NodeId, Mono), name: &WorkloadName) -> VoterStatus {
         let Some(voters) = self.effective_voters_of(name) else { return VoterStatus::default() };
-        let slot = (name.clone(), SHARED_STORES_PSEUDO_SLOT);
-        let since = self
-            .shared_store_voters(name)
-            .map(|(_, since)| self.intact_state_required_since(me, name, voters, since));
+        let has_lost_state = match self.shared_store_voters(name) {
+            Some((_, since)) => self.has_lost_stores(me, name, voters, since),
+            // Work that never opens its store ran on after such a loss, which may be beyond repair.
+            None => self.has_lost_slots(name) && !self.state_loss_tracker.is_legacy_loss(),
+        };
         VoterStatus {
             joined_voter_set: self.joined_voter_set(name),
             is_active_voter: self.is_active_voter(me, name, voters),
-            has_lost_state: since
-                .is_some_and(|since| self.state_loss_tracker.has_lost_writes_since(&slot, now, since)),
-            has_intact_state: since
-                .is_none_or(|since| self.state_loss_tracker.has_all_acknowledged_writes(&slot, now, since)),
+            has_lost_state,
+            has_intact_state: !has_lost_state && self.state_loss_tracker.is_detection_over(now),
             has_copied_stores: self
                 .voter_handovers
                 .get(name)
@@ -76,32 +69,25 @@ impl Leases {
     /// Records that this node has copied a workload's stores. `change` is the voter set for which it copied
     /// them, or `None` if it copied them in advance of joining a set.
     pub fn on_stores_copied(&mut self, ctx: &mut Context, name: &WorkloadName, change: Option<Change>) {
-        self.on_replica_copied_after_loss(ctx, &(name.clone(), SHARED_STORES_PSEUDO_SLOT));
+        self.on_workload_restored(ctx, name);
         if let Some(succession) = self.voter_handovers.get_mut(name) {
             succession.mark_stores_copied(change);
         }
     }
 
-    /// Returns the time from which this node's state must be complete for the node to vote. Returns the
-    /// maximum time if this node is the only voter: it is exempt, because it has no other voter to copy from.
-    ///
-    /// After a loss, this node also forgets that it joined the latest set. So it counts as the only voter of the
-    /// previous set only until another node has joined the latest one.
-    fn intact_state_required_since(
-        &self,
-        me: NodeId,
-        name: &WorkloadName,
-        voters: &Exclusive,
-        since: Wall,
-    ) -> Wall {
+    /// Returns whether this node may lack writes to the stores created at `since`. Even the only voter then stops,
+    /// until an operator accepts the loss with `store recover`.
+    fn has_lost_stores(&self, me: NodeId, name: &WorkloadName, voters: &Exclusive, since: Wall) -> bool {
         let own_set = match &voters.next {
             Some(next) if next.after == self.joined_voter_set(name) => &voters.voters,
             _ => voters.lenders(),
         };
-        if own_set == [me] && !self.voter_sets_joined_by_others.contains(name) {
-            Wall(u64::MAX)
-        } else {
-            since
+        if DataDefect::WipedVoterVotesEarly.is_on() && own_set.len() == 1 {
+            return false;
         }
+        // After a loss, this node has forgotten that it joined the latest set.
+        let is_exempt =
+            || self.state_loss_tracker.is_legacy_loss() && !self.voter_sets_joined_by_others.contains(name);
+        self.state_loss_tracker.has_lost_stores(name, since) && !(own_set == [me] && is_exempt())
     }
 }

@@ -151,7 +151,8 @@ impl Leases {
             change: (change > Change::default()).then_some(change),
             seals: (!seals.is_empty()).then_some(seals),
         };
-        ctx.publish_record(RecordKind::VOTE, name.as_str(), votes.encode(), after);
+        let body = votes.encode_with_data_id(self.data_ids.get(name).copied());
+        ctx.publish_record(RecordKind::VOTE, name.as_str(), body, after);
     }
 
     fn votes_for_workload(&self, name: &WorkloadName) -> Vec<Vote> {

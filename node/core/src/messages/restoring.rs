@@ -14,6 +14,11 @@ use std::time::Duration;
 const UNTRUSTED_CLOCK_EXPIRY_RECHECK_DELAY: Duration = Duration::from_secs(10);
 
 impl Messages {
+    /// Queues writes for all entries that [`Messages::restore`] reads.
+    pub fn rewrite(&mut self, ctx: &mut Context) {
+        self.queue.persist_all(ctx);
+    }
+
     /// Restores the messages that an earlier incarnation persisted. Incomplete or corrupt entries are
     /// skipped.
     pub fn restore(&mut self, ctx: &mut Context, entries: Vec<CustodyEntry>) {

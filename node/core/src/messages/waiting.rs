@@ -275,6 +275,12 @@ impl MessageQueue {
         Some(queued)
     }
 
+    pub fn persist_all(&mut self, ctx: &mut Context) {
+        for number in self.messages_by_queue_number.keys().copied().collect::<Vec<_>>() {
+            self.persist(ctx, number);
+        }
+    }
+
     /// Persists a new message and its custody entry.
     pub fn persist(&mut self, ctx: &mut Context, number: u64) {
         let Some(queued) = self.messages_by_queue_number.get(&number) else { return };

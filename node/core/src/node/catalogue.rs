@@ -41,7 +41,13 @@ impl Node {
             may_have_unused_components: components,
             partition_contracts_changed: contracts,
             stop_after_setting_changed: stops,
+            has_new_displaced_record,
         } = changes;
+        if has_new_displaced_record {
+            let linked: Vec<NodeId> =
+                self.links.linked_local_peers().chain(self.links.linked_remote_peers()).collect();
+            self.push_displaced_versions_to(linked);
+        }
         self.reconcile_queue.enqueue_many(touched);
         self.zones.mark_assignments_stale(unassigned);
         for name in forgotten {
@@ -53,6 +59,7 @@ impl Node {
         }
         for name in specified {
             self.record_exclusive_workload_creation_time(&name);
+            self.align_data_with_spec(&name);
             self.update_voters(&name);
         }
         for node in services {
@@ -74,8 +81,11 @@ impl Node {
     /// loss cannot have affected the workload's data.
     fn record_exclusive_workload_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
-        if desired.spec.exclusive.is_some() && desired.spec.generation == 1 {
-            self.leases.record_workload_creation(&mut self.ctx, name, desired.record_hlc.wall);
+        let first_record_time = (desired.spec.generation == 1).then_some(desired.record_hlc.wall);
+        if let Some(created_at) =
+            desired.data_id.or(first_record_time).filter(|_| desired.spec.exclusive.is_some())
+        {
+            self.leases.record_workload_creation(&mut self.ctx, name, created_at);
         }
     }
 

@@ -111,4 +111,7 @@ pub(crate) struct PersistedNodeState {
     /// The numbers of the node's most recent incarnations.
     #[n(5)]
     pub recent_incarnation_numbers: Option<Vec<u64>>,
+    /// Workloads whose stores this node must copy again, because they had been set aside.
+    #[n(6)]
+    pub returned_stores: Option<std::collections::BTreeSet<orbweave_model::WorkloadName>>,
 }

@@ -86,8 +86,11 @@ impl Node {
             })
         });
         let specified = specified.map(|(first, duty)| {
-            let seen =
-                voter_records(self.records.store(), name, matches!(duty, VoterRole::HoldSharedStores(_)));
+            let seen = voter_records(
+                (self.records.store(), &self.catalogue),
+                name,
+                matches!(duty, VoterRole::HoldSharedStores(_)),
+            );
             (self.voter_manager.resolve_current_voters(&self.ctx, name, &seen, first), duty)
         });
         if specified.as_ref().map(|(voters, _)| voters) != self.leases.effective_voters_of(name) {
@@ -127,10 +130,11 @@ impl Node {
         }
     }
 
-    /// Starts recovery after a peer reported an incarnation of this node that is missing from the local
-    /// database.
+    /// Starts recovery, because the local database may lack writes that this node acknowledged.
     pub(crate) fn on_state_lost(&mut self) {
         self.leases.on_state_lost(&mut self.ctx);
+        self.progress.on_state_lost(&mut self.ctx);
+        self.leases.voter_groups().for_each(|(name, _)| self.voter_manager.mark_for_review(name));
         self.jobs.start_recovery();
         for peer in self.links.linked_local_peers().collect::<Vec<_>>() {
             self.with_jobs(|jobs, ctx, view| jobs.request_lost_jobs(ctx, view, peer));
@@ -193,7 +197,7 @@ fn published_votes_for_workload(
 ) -> Vec<(NodeId, Votes)> {
     let is_shared_stores =
         catalogue.workloads().get(name).is_some_and(|desired| desired.spec.exclusive.is_none());
-    voter_records(store, name, is_shared_stores).votes
+    voter_records((store, catalogue), name, is_shared_stores).votes
 }
 
 struct NodeStateForLeases<'a> {

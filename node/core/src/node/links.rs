@@ -71,6 +71,8 @@ impl Node {
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
         let is_reconnect = self.links.on_link_up(self.ctx.now.mono, peer, rtt);
         self.messages.on_link_up(peer);
+        self.remind_peer_of_progress(peer);
+        self.push_displaced_versions_to([peer]);
         self.membership.set_rtt(peer, rtt);
         self.update_coordinate(peer, rtt);
         self.ctx.emit_event(

@@ -2,6 +2,7 @@
 
 use crate::catalogue::DesiredWorkload;
 use crate::node::Node;
+use crate::node::voters::{WorkloadVoterView, sources};
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 
@@ -35,6 +36,19 @@ impl Node {
             containers.map(move |(container, _)| (name.clone(), container.clone()))
         });
         named.filter(|(name, _)| self.votes_on_stores(name)).collect()
+    }
+
+    /// Returns the name, creation time and reachable holders of a container that was set aside, given its ID.
+    #[doc(hidden)]
+    pub fn set_aside_container(
+        &self,
+        workload: &WorkloadName,
+        id: &str,
+    ) -> Option<(String, Wall, Vec<NodeId>)> {
+        let (name, created_at) = crate::registers::split_store_id(id)?;
+        let holders =
+            WorkloadVoterView::new(sources!(self), workload).reachable_set_aside_holders(created_at);
+        Some((name.to_owned(), created_at, holders.unwrap_or_default()))
     }
 
     /// Returns this node's view of a container, or `None` if its workload is not known yet.

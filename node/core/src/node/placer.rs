@@ -159,6 +159,7 @@ impl Node {
     pub(super) fn on_member_joined(&mut self, node: NodeId) {
         let now = self.ctx.now.mono;
         self.placer.stop_awaiting_member(node);
+        self.placer.expect_member_pause(now);
         if let Some(times) = self.links.record_join_and_count_recent(now, node, MEMBER_FLAP_WINDOW) {
             self.placer.on_member_joined(now, node, times, !self.replica_agent.slots().is_empty());
         }

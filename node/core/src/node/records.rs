@@ -74,6 +74,9 @@ impl Node {
             self.check_roster_incarnation(&record);
         }
         if !self.records.is_newer_than_known(&self.ctx, &record) {
+            if kind == RecordKind::WORKLOAD {
+                self.on_older_workload_record(&record);
+            }
             return;
         }
         if source == RecordSource::RemoteZone && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
@@ -94,7 +97,7 @@ impl Node {
                 return self.override_stale_votes(key);
             }
             if kind == RecordKind::ROSTER {
-                self.adopt_roster_from_earlier_run(&record);
+                self.adopt_roster_from_peer(&record);
             }
             if kind == RecordKind::CLAIM
                 && let Ok(name) = key.parse::<WorkloadName>()
@@ -180,6 +183,7 @@ impl Node {
             RecordKind::SUMMARY => {
                 if let Ok(summary) = record.read(Summary::decode) {
                     self.set_roster_support(node, has_roster_support(record.body()));
+                    self.remember_zone(node, &summary, crate::summary::silent_node_count(record.body()));
                     self.on_zone_summary(node, summary);
                 }
             }

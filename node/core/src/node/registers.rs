@@ -18,7 +18,7 @@ use crate::registers::{Registers, StoreOutput};
 use crate::replica::plan::StoreCopyOutcome;
 use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
-use orbweave_model::{NodeId, Resources, WorkloadName};
+use orbweave_model::{NodeId, Resources, Wall, WorkloadName};
 use std::time::Duration;
 
 impl Node {
@@ -79,7 +79,10 @@ impl Node {
 
     pub(crate) fn poll_register_output(&mut self) -> Option<Output> {
         match self.registers.poll_messages() {
-            Some((to, messages)) => Some(datagram_or_stream_output(to, Letter::Registers(messages).encode())),
+            Some((to, messages)) => Some(datagram_or_stream_output(
+                to,
+                Letter::Registers(messages).encode_with_mark(self.ctx.durable_progress),
+            )),
             None => self
                 .registers
                 .poll_copy_message()
@@ -130,7 +133,7 @@ impl Node {
                 }
                 // A driver that uses this method copies the bytes of objects by itself.
                 StoreEvent::FetchObject(fetch) => self.with_registers(|registers, ctx, _| {
-                    registers.record_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
+                    registers.copier().record_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
                 }),
             }
         }
@@ -204,6 +207,10 @@ impl StoreLookup for NodeStateForSharedStores<'_> {
         let is_other = |voters: &Exclusive| !voters.lenders().contains(&self.voter_selection_inputs.me);
         self.voter_manager.is_replaced_as_voter(workload)
             && self.voter_selection_inputs.leases.effective_voters_of(workload).is_some_and(is_other)
+    }
+
+    fn set_aside_holders(&self, workload: &WorkloadName, created_at: Wall) -> Option<Vec<NodeId>> {
+        WorkloadVoterView::new(self.voter_selection_inputs, workload).reachable_set_aside_holders(created_at)
     }
 
     fn store_creation_time(&self, workload: &WorkloadName) -> StoreCreation {

@@ -3,11 +3,11 @@
 use crate::contacts::{Contacts, Outlook, Transfer, TransferOutcome};
 use crate::context::Context;
 use crate::cordon::Service;
+use crate::job::assignment::{AssignmentMessage, ITEMS_PER_MESSAGE_MAX};
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::node::Node;
 use crate::node::jobs::JobSubsystems;
-use crate::protocol::assignment::{AssignmentMessage, ITEMS_PER_MESSAGE_MAX};
 use crate::relay::{Relay, RelayView};
 use crate::standing::Standing;
 use orbweave_model::{Hash, NodeId, Now};

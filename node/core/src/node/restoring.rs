@@ -64,6 +64,7 @@ impl Node {
                 orphaned.push(name);
             }
         }
+        let mut restored_workloads = Vec::new();
         for record in others.into_iter().chain(workloads) {
             if moved.contains(&record.id().author) && record.id().kind.scope() == Scope::Zone {
                 self.ctx.drop_record(record.id());
@@ -74,15 +75,36 @@ impl Node {
             {
                 continue;
             }
-            if !has_revoked_grant(&self.authority, &record) && self.records.restore(&record) {
+            if has_revoked_grant(&self.authority, &record) {
+                continue;
+            }
+            let is_stored = self.records.restore(&record);
+            if is_workload(&record) {
+                restored_workloads.push(record);
+            } else if is_stored {
                 self.index_record(&record);
             }
         }
+        self.index_restored_workloads(&restored_workloads);
         for name in orphaned {
             self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         }
         self.catalogue.reset_received_times();
         self.catalogue.set_initial_sync(self.initial_sync_state());
+    }
+
+    /// Indexes the workload records from disk. The versions of a workload are compared only once all are known.
+    fn index_restored_workloads(&mut self, records: &[Record]) {
+        let mut stored = Vec::new();
+        for record in records {
+            let held = self.records.store().get(record.id()).map(Record::digest);
+            if held == Some(record.digest()) {
+                stored.push(record);
+            } else if let Some(name) = held.and_then(|_| record.id().key.parse().ok()) {
+                self.catalogue.offer_version(&name, record, true);
+            }
+        }
+        stored.into_iter().for_each(|record| self.index_record(record));
     }
 
     fn initial_sync_state(&self) -> InitialSync {

@@ -17,6 +17,7 @@ use crate::messages::Messages;
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
 use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
+use crate::progress::ProgressTracker;
 use crate::reconcile::ReconcileQueue;
 use crate::records::Records;
 use crate::registers::Registers;
@@ -137,7 +138,11 @@ impl Node {
         let mut ctx = Context::new((config.key, mesh), config.check, rng, (now, clock, hlc));
         moved.into_iter().for_each(|write| ctx.queue_write(write));
         let registers = Registers::new(&mut ctx);
+        let progress = ProgressTracker::new(&ctx, incarnation.map_or(0, |life| life.number));
         let mut node = Self {
+            progress,
+            displaced_version_push: Default::default(),
+            exclusive_admission: Default::default(),
             ctx,
             changes_to_audit: None,
             admission_key: config.admission,
@@ -154,7 +159,8 @@ impl Node {
             nodes: BTreeMap::new(),
             certificates: BTreeMap::from([(me, Arc::new(certificate))]),
             partition_detector: PartitionDetector::new(now.mono),
-            leases: Leases::new(now.mono, own.state_loss.clone()),
+            leases: Leases::new(now.mono, own.state_loss.clone())
+                .with_returned_stores(own.returned_stores.clone()),
             registers,
             voter_manager: Default::default(),
             remote_voters: Default::default(),

@@ -1,6 +1,5 @@
 //! Validates records submitted by users. A record is fully verified before it is acknowledged.
 
-use crate::context::AfterCommitAction;
 use crate::io::CommandId;
 use crate::leases::VoterChangeError;
 use crate::node::{ContactProfileError, Node};
@@ -25,14 +24,9 @@ pub(crate) enum SubmitError {
     OutdatedSpecGeneration,
     #[error(
         "the name {name} belongs to {name_owner_description} in namespace {owner_namespace}, and names are unique in a mesh: choose another \
-             name{delete_hint}"
+             name, or free this name with `orbweave delete {name} --data`"
     )]
-    NameTaken {
-        name: WorkloadName,
-        name_owner_description: &'static str,
-        owner_namespace: Namespace,
-        delete_hint: String,
-    },
+    NameTaken { name: WorkloadName, name_owner_description: &'static str, owner_namespace: Namespace },
     #[error("the signed release that this deployment would roll back to is not valid: {error}")]
     InvalidPreviousRelease { error: ReleaseError },
     #[error("cannot stop {name}: the release in the stop request is not the deployed one; try again")]
@@ -40,8 +34,8 @@ pub(crate) enum SubmitError {
     #[error("{name} is {reason}")]
     Revoked { name: WorkloadName, reason: String },
     #[error(
-        "{name} is exclusive and must remain so, even if it is deleted and deployed again: keep `class: \
-         exclusive` in its manifest, or choose another name"
+        "{name} is exclusive and must remain so while it has data: keep `class: exclusive` in its manifest, \
+         choose another name, or free this one with `orbweave delete {name} --data`"
     )]
     MustStayExclusive { name: WorkloadName },
     #[error(
@@ -50,7 +44,7 @@ pub(crate) enum SubmitError {
     )]
     CannotBecomeExclusive { name: WorkloadName },
     #[error(
-        "this node has just started and does not know yet whether the workload {name} has stores: try again \
+        "this node has just started and does not know yet whether the workload {name} has data: try again \
          once this node has connected to another node"
     )]
     NotCaughtUp { name: WorkloadName },
@@ -59,6 +53,22 @@ pub(crate) enum SubmitError {
          command is too old: use the same version of `orbweave` as this node"
     )]
     SpecOmitsExistingStores { name: WorkloadName },
+    #[error(
+        "{name} is new exclusive work, and this node reaches only {reachable} of the {known} nodes that it \
+         knows, so the others could start {name} too: deploy it when most nodes are connected, and revoke those \
+         that are gone for good. If you know that {name} is deployed nowhere else, add --without-quorum"
+    )]
+    MostNodesUnreachable { name: WorkloadName, reachable: u32, known: u32 },
+    #[error(
+        "most voters of the deleted exclusive work {name} are unreachable, and may still let it run: deploy when \
+         they are back, or revoke them. If you know that {name} has stopped, add --without-quorum"
+    )]
+    PreviousVotersUnreachable { name: WorkloadName },
+    #[error(
+        "{name} was once deployed twice, with different data, and this change does not say which data stays in \
+         use: repeat it with an `orbweave` of this node's version"
+    )]
+    LineageRequired { name: WorkloadName },
     #[error(transparent)]
     Namespace(#[from] Box<super::access::NamespaceError>),
     #[error(transparent)]
@@ -93,7 +103,7 @@ impl Node {
             });
         }
         match self.validate_submission(bytes) {
-            Ok(record) => self.stage_record(record, vec![AfterCommitAction::ReplyToCommand(id)]),
+            Ok(record) => self.stage_submission(id, record),
             Err(why) => self.ctx.reply(id, Err(why.to_string())),
         }
     }
@@ -120,15 +130,10 @@ impl Node {
             return Ok(());
         };
         let what = if known.spec.deleted { "the kept data of a deleted workload" } else { "a workload" };
-        let or_free = match known.spec.exclusive {
-            Some(_) => String::new(),
-            None => format!(", or free this name with `orbweave delete {name} --data`"),
-        };
         Err(SubmitError::NameTaken {
             name: name.clone(),
             name_owner_description: what,
             owner_namespace: owner.clone(),
-            delete_hint: or_free,
         })
     }
 
@@ -148,8 +153,12 @@ impl Node {
         self.validate_name_ownership(name, spec)?;
         let known = self.catalogue.workloads().get(name);
         let stopped = known.and_then(|known| known.spec.original_before_revocation());
+        let is_concurrent = |release: &[u8]| {
+            self.catalogue.heads(name).iter().skip(1).any(|head| head.body.spec.release == release)
+        };
         let is_deployed = |release: &[u8]| {
-            known.is_some_and(|known| known.spec.release == release)
+            is_concurrent(release)
+                || known.is_some_and(|known| known.spec.release == release)
                 || stopped.as_ref().is_some_and(|stopped| stopped.release == release)
         };
         let previous_of =
@@ -183,24 +192,23 @@ impl Node {
                 .map_err(|why| SubmitError::Revoked { name: name.clone(), reason: why });
         }
         let verify = if is_deployed(&spec.release) { Release::verify_for_resume } else { Release::verify };
-        verify(&spec.release, authority, self.catalogue.rollback_guard(), now, check)
-            .map(Some)
-            .map_err(Into::into)
+        let unguarded = RollbackGuard::new();
+        let guard = if is_concurrent(&spec.release) { &unguarded } else { self.catalogue.rollback_guard() };
+        verify(&spec.release, authority, guard, now, check).map(Some).map_err(Into::into)
     }
 
     /// Checks that a specification keeps a workload's exclusivity and lease duration, and changes its voters
     /// only by handover.
     ///
-    /// This applies even after deletion: two voter sets could grant one slot to two nodes, and replicas of a
-    /// non-exclusive workload may still be running.
+    /// This applies even after deletion, unless exclusive work was deleted with its data: two voter sets could
+    /// grant one slot to two nodes, and replicas of a non-exclusive workload may still be running.
     pub(crate) fn validate_exclusivity(
         &self,
         name: &WorkloadName,
         spec: &WorkloadSpec,
     ) -> Result<(), SubmitError> {
-        let Some(known) = self.catalogue.workloads().get(name).map(|desired| &desired.spec) else {
-            return Ok(());
-        };
+        let known = self.catalogue.workloads().get(name).filter(|known| !known.is_exclusive_name_free());
+        let Some(known) = known.map(|desired| &desired.spec) else { return Ok(()) };
         match (&known.exclusive, &spec.exclusive) {
             // The voters may have replaced themselves since the known specification.
             (Some(before), Some(after)) if before == after => Ok(()),
@@ -233,7 +241,7 @@ impl Node {
         }
     }
 
-    fn validate_submission(&mut self, bytes: &[u8]) -> Result<Record, SubmitError> {
+    pub(super) fn validate_submission(&mut self, bytes: &[u8]) -> Result<Record, SubmitError> {
         let record = Record::open(bytes, self.ctx.mesh, &*self.ctx.signature_verifier)?;
         if record.hlc().wall > self.ctx.wall_time() + limit::CLOCK_AHEAD_MAX {
             return Err(SubmitError::TimestampInFuture);
@@ -247,6 +255,10 @@ impl Node {
             self.validate_store_voters(&record, &spec)?;
             let name = record.id().key.parse::<WorkloadName>()?;
             self.validate_submitted_release(&name, &spec)?;
+            let has_lineage = WorkloadRecordBody::from_record(&record)?.lineage.is_some();
+            if !has_lineage && self.catalogue.would_switch_data(self.records.store(), &name, &record) {
+                return Err(SubmitError::LineageRequired { name });
+            }
         }
         if record.id().kind == RecordKind::CONTACT_PLAN {
             self.validate_contact_plan(&record)?;

@@ -3,6 +3,7 @@
 mod api;
 mod members;
 
+use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::durability::VoterChangeRequest;
 use crate::durability::extension::DurabilityMessage;
@@ -13,7 +14,7 @@ use crate::message::Message;
 use crate::node::Node;
 use crate::voters::view::{LocalVoterState, PublishedVoterRecords};
 use crate::voting::Votes;
-use orbweave_model::{NodeId, WorkloadName, limit, wire};
+use orbweave_model::{NodeId, Wall, WorkloadName, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_state::store::Store;
 use orbweave_state::sync::WireVersion;
@@ -56,11 +57,15 @@ impl Node {
                 self.links.is_linked(**voter) && !self.nodes_without_roster_support.contains(voter)
             };
             for voter in set.lenders().iter().filter(supports_digests) {
-                send_durability_message(
-                    &mut self.ctx,
-                    *voter,
-                    &DurabilityMessage::StoreDigest(name.clone(), set.change(), digest.checksum),
+                let (contents, mark) = (Some(digest.content_checksum), self.ctx.durable_progress);
+                let message = DurabilityMessage::StoreDigest(
+                    name.clone(),
+                    set.change(),
+                    digest.checksum,
+                    contents,
+                    mark,
                 );
+                send_durability_message(&mut self.ctx, *voter, &message);
             }
         }
     }
@@ -68,7 +73,7 @@ impl Node {
     fn advance_voter_replacement(&mut self, name: &WorkloadName) {
         let members = WorkloadVoterView::new(sources!(self), name);
         let Some(group) = members.voter_group() else {
-            self.registers.set_copy_plan(&self.ctx, name, None);
+            self.registers.copier().set_copy_plan(&self.ctx, name, None);
             return self.voter_manager.clear_group(name);
         };
         let local = |registers: &crate::registers::Registers| LocalVoterState {
@@ -80,16 +85,18 @@ impl Node {
                 .map(|since| registers.usage_by_store(name, since))
                 .unwrap_or_default(),
             lost_object_count: registers.lost_object_count(name),
+            data_id: self.catalogue.workloads().get(name).and_then(|desired| desired.data_id),
+            set_aside_stores: registers.set_aside_usage(name),
         };
         let was_replaced = self.voter_manager.is_replaced_as_voter(name);
         // A new plan resets the progress, so it comes first. The review may make this node a learner.
-        self.registers.set_copy_plan(
+        self.registers.copier().set_copy_plan(
             &self.ctx,
             name,
             self.voter_manager.copy_plan(self.ctx.now.mono, &group),
         );
         self.voter_manager.review_group(&mut self.ctx, &group, local(&self.registers));
-        self.registers.set_copy_plan(
+        self.registers.copier().set_copy_plan(
             &self.ctx,
             name,
             self.voter_manager.copy_plan(self.ctx.now.mono, &group),
@@ -120,7 +127,9 @@ impl Node {
         {
             let is_user =
                 self.remote_voters.is_store_in_use(name) || self.replica_agent.held_slot_count(name) > 0;
-            let used = voters.lenders().iter().copied().filter(|_| is_user);
+            let holders = if is_user { self.set_aside_data_of(name) } else { Vec::new() };
+            let holders = holders.into_iter().flat_map(|data| data.holders.into_keys());
+            let used = voters.lenders().iter().copied().filter(|_| is_user).chain(holders);
             for node in used.chain(self.voter_manager.group_peers(name)) {
                 let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
                 if is_local || !self.may_dial(node) || wanted.contains(&node) {
@@ -172,12 +181,22 @@ impl Node {
                 return true;
             }
             DurabilityMessage::Ping => send_durability_message(&mut self.ctx, from, &DurabilityMessage::Pong),
-            DurabilityMessage::Pong => {}
-            DurabilityMessage::StoreDigest(name, change, sum) => {
+            DurabilityMessage::Pong => return self.on_probe_response(from),
+            DurabilityMessage::StoreDigest(name, change, sum, contents, mark) => {
+                mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
-                    let digests = (sum, self.registers.replica_digest(&name));
+                    let own = self.registers.replica_digest(&name);
+                    // Earlier releases send no checksum of the contents.
+                    let content_difference =
+                        contents.map_or(0, |theirs| theirs.wrapping_sub(own.content_checksum));
+                    let digests = (sum.wrapping_add(content_difference), own);
                     self.voter_manager.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
                 }
+            }
+            DurabilityMessage::Progress(mark) => self.progress.on_peer_mark(from, mark),
+            DurabilityMessage::SeenProgress(marks) => return self.on_own_progress_marks(&marks),
+            DurabilityMessage::DiskStatus(is_writable) => {
+                self.remote_voters.on_disk_status(self.ctx.now.mono, from, is_writable)
             }
         }
         false
@@ -194,6 +213,14 @@ impl Node {
         let Ok(name) = key.parse::<WorkloadName>() else { return };
         let is_changing = self.leases.effective_voters_of(&name).is_some_and(|voters| voters.next.is_some());
         let mut peers: BTreeSet<NodeId> = self.voter_manager.group_peers(&name).collect();
+        // A roster names its author's process, but only a mark reveals a rollback within that process.
+        let is_election = |roster: Arc<Roster>| roster.election.is_some();
+        let has_votes = *kind == RecordKind::VOTE || record.read(Roster::decode).is_ok_and(is_election);
+        if let Some(mark) = self.ctx.durable_progress.filter(|_| has_votes) {
+            for peer in peers.iter().filter(|peer| self.links.is_linked(**peer)) {
+                send_durability_message(&mut self.ctx, *peer, &DurabilityMessage::Progress(mark));
+            }
+        }
         if *kind == RecordKind::VOTE {
             peers.retain(|peer| is_changing && self.nodes.contains_key(peer));
         } else if let Ok(roster) = record.read(Roster::decode) {
@@ -272,8 +299,13 @@ impl Node {
     }
 
     /// Takes over a roster (voter change record) that this node published before its current process started.
-    pub(super) fn adopt_roster_from_earlier_run(&mut self, record: &Record) {
+    pub(super) fn adopt_roster_from_peer(&mut self, record: &Record) {
         if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
+            let roster = if is_about_other_data(&self.catalogue, &name, roster.data_id) {
+                roster.restarted()
+            } else {
+                roster
+            };
             self.voter_manager.merge_own_roster(&name, roster);
         }
     }
@@ -282,8 +314,10 @@ impl Node {
     pub(super) fn restore_rosters(&mut self) {
         let own =
             self.records.store().of_kind(RecordKind::ROSTER).filter(|r| r.id().author == self.ctx.me.into());
-        for record in own.cloned().collect::<Vec<_>>() {
-            self.adopt_roster_from_earlier_run(&record);
+        for record in own {
+            if let (Ok(name), Ok(roster)) = (record.id().key.parse(), Roster::decode(record.body())) {
+                self.voter_manager.merge_own_roster(&name, roster);
+            }
         }
     }
 }
@@ -302,7 +336,7 @@ pub(super) fn datagram_or_stream_output(to: NodeId, payload: Vec<u8>) -> Output 
     }
 }
 
-fn send_durability_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
+pub(super) fn send_durability_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
     ctx.emit(durability_message_output(to, message));
 }
 
@@ -311,21 +345,30 @@ fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Ros
     store.get(&id)?.read(Roster::decode).ok()
 }
 
-/// Returns the rosters and vote records of a workload.
+/// Returns whether a roster or vote record is about data that other data of the same workload has replaced.
+fn is_about_other_data(catalogue: &Catalogue, name: &WorkloadName, data_id: Option<Wall>) -> bool {
+    let current = || catalogue.workloads().get(name)?.data_id;
+    data_id.is_some_and(|id| current().is_some_and(|current| current != id))
+}
+
+/// Returns the rosters and vote records about a workload's current data.
 ///
 /// Vote records stay in their zone and expire with their author's node record, so if `is_shared_stores` is
 /// set, a node's roster substitutes for its missing vote record. That is not possible for exclusive work,
 /// because rosters contain no lease grants.
 pub(super) fn voter_records(
-    store: &Store,
+    (store, catalogue): (&Store, &Catalogue),
     name: &WorkloadName,
     is_shared_stores: bool,
 ) -> PublishedVoterRecords {
     let read = |record: &Record| Some((record.id().author.into(), record.read(Roster::decode).ok()?));
     let rosters = store.rivals(RecordKind::ROSTER, name.as_str()).filter_map(read).collect();
     let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
-    let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter_map(read).collect();
+    let is_current =
+        |record: &&Record| !is_about_other_data(catalogue, name, Votes::data_id_of(record.body()));
+    let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter(is_current).filter_map(read).collect();
     let mut seen = PublishedVoterRecords { rosters, votes };
+    seen.rosters.retain(|_, roster| !is_about_other_data(catalogue, name, roster.data_id));
     for (node, roster) in seen.rosters.iter().filter(|_| is_shared_stores) {
         let seals = roster.sealed_for_successors.clone().map(|seal| vec![seal]);
         if seen.votes.iter().all(|(voter, _)| voter != node) {

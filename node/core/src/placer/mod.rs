@@ -22,7 +22,7 @@ use crate::context::Context;
 use candidates::CandidateReport;
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rebalancing::RebalanceState;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use vacancies::Vacancies;
 
@@ -43,6 +43,8 @@ pub(crate) struct Placer {
     paused_until: Mono,
     /// New members that this node has not seen yet, each with the time until which its slots are left to it.
     awaited_members: BTreeMap<NodeId, Mono>,
+    /// The times at which members that joined recently may resume placement, in ascending order.
+    member_pause_ends: VecDeque<Mono>,
     vacancies: Vacancies,
     /// The resources and load that each candidate reported in its last response.
     candidate_reports: BTreeMap<NodeId, CandidateReport>,
@@ -57,6 +59,7 @@ impl Placer {
             is_ready_to_place: false,
             paused_until: now + PLACEMENT_PAUSE_WHEN_ALONE,
             awaited_members: BTreeMap::new(),
+            member_pause_ends: VecDeque::new(),
             vacancies: Vacancies::default(),
             candidate_reports: BTreeMap::new(),
             total_offers_made: 0,
@@ -86,6 +89,12 @@ impl Placer {
     /// Leaves a new member's slots to it for a moment, because its claims may arrive before it can be reached.
     pub fn await_member(&mut self, now: Mono, node: NodeId) {
         self.awaited_members.insert(node, now + PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
+    }
+
+    /// Records that a member has joined, and may therefore suspend its own placement for a while.
+    pub fn expect_member_pause(&mut self, now: Mono) {
+        while self.member_pause_ends.pop_front_if(|end| *end <= now).is_some() {}
+        self.member_pause_ends.push_back(now + PLACEMENT_PAUSE_AFTER_FIRST_PEERS);
     }
 
     pub fn is_awaiting_member(&self, node: NodeId) -> bool {

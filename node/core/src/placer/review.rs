@@ -11,7 +11,7 @@ use crate::cordon::Service;
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{NodeId, SlotRange, WorkloadName};
+use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rank;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -96,7 +96,8 @@ impl Placer {
                     });
                 }
                 VacancyChange::WaitForHigherRankedPlacers(slots, rank) => {
-                    let next_at = now + placement_delay(ctx, rank, review.is_isolation_suspected);
+                    let delay = placement_delay(ctx, rank, review.is_isolation_suspected);
+                    let next_at = self.rank_delay_start(now, delay) + delay;
                     let known = self.vacancies.update(&key, |vacancy| {
                         (vacancy.slots, vacancy.next_attempt_at) = (slots, next_at);
                         vacancy.rank_delay_ends_at = next_at;
@@ -107,6 +108,13 @@ impl Placer {
                 }
             }
         }
+    }
+
+    /// Returns the time from which this node counts its rank `delay`. A new member starts its own delay only
+    /// when its pause ends. If that is about when this node would place, both would place the same slots.
+    fn rank_delay_start(&self, now: Mono, delay: Duration) -> Mono {
+        let collides = |end: &&Mono| !delay.is_zero() && **end < now + delay + PLACEMENT_DELAY_PER_RANK;
+        self.member_pause_ends.iter().rfind(collides).map_or(now, |end| now.max(*end))
     }
 }
 

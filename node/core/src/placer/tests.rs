@@ -274,6 +274,21 @@ impl Fixture {
 }
 
 #[test]
+fn a_lower_ranked_placer_does_not_place_just_as_a_new_member_resumes() {
+    let mut offer_times = Vec::new();
+    for number in 1..=2 {
+        let mut fixture = Fixture::settled(number, 2, 0);
+        fixture.placer.expect_member_pause(fixture.ctx.now.mono);
+        fixture.advance_ms(PLACEMENT_PAUSE_AFTER_FIRST_PEERS.as_millis() as u64 - 450);
+        fixture.deploy(1);
+        fixture.evaluate();
+        offer_times.push(fixture.next_offer().0);
+    }
+    offer_times.sort_unstable();
+    assert!(offer_times[0] == 0 && offer_times[1] >= 450 + 400, "{offer_times:?}");
+}
+
+#[test]
 fn nothing_is_placed_before_the_node_has_settled() {
     let mut fixture = Fixture::new(1, 2);
     fixture.deploy(1);

@@ -2,15 +2,17 @@
 //! Verification results that depend only on the record's bytes are cached with it.
 
 use crate::claim::Claim;
+use crate::exclusive::Exclusive;
 use crate::messaging::Topics;
 use crate::node_info::{Life, NodeInfo};
 use crate::protocol::contact_profile::{ContactProfile, ContactSettings};
+use crate::protocol::lineage::Lineage;
 use crate::protocol::register::StoreVoters;
 use crate::protocol::support::has_roster_support;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
-use orbweave_model::Hash;
 use orbweave_model::uses::Uses;
 use orbweave_model::wire::WireError;
+use orbweave_model::{Hash, Wall};
 use orbweave_state::record::Record;
 use orbweave_trust::{Certificate, Release};
 use std::net::SocketAddr;
@@ -68,34 +70,56 @@ pub(crate) struct WorkloadRecordBody {
     pub store_voters: Option<Arc<StoreVoters>>,
     pub deletes_stores: bool,
     pub stores_span_zones: bool,
+    pub lineage: Option<Lineage>,
     release: OnceLock<Release>,
 }
 
 impl WorkloadRecordBody {
     pub fn from_record(record: &Record) -> Result<Arc<Self>, SpecError> {
-        record.read(|body| {
-            let spec = Arc::new(WorkloadSpec::decode(body)?);
-            // Nodes of the first release accept a record regardless of its options, and all nodes must store
-            // the same records. Invalid options are therefore ignored rather than rejected, and grant no
-            // permissions.
-            let WorkloadOptions {
-                topics,
-                uses,
-                stores,
-                drops_stores,
-                spread_voters_across_zones: across_zones,
-            } = WorkloadOptions::decode_lenient(body);
-            Ok(Self {
-                instance_settings_hash: spec.run_key(),
-                spec,
-                topics: Arc::new(topics.unwrap_or_default()),
-                external_resources: Arc::new(uses.unwrap_or_default()),
-                store_voters: stores.map(Arc::new),
-                deletes_stores: drops_stores.unwrap_or(false),
-                stores_span_zones: across_zones.unwrap_or(false),
-                release: OnceLock::new(),
-            })
+        record.read(Self::decode)
+    }
+
+    pub fn decode(body: &[u8]) -> Result<Self, SpecError> {
+        let spec = Arc::new(WorkloadSpec::decode(body)?);
+        // Nodes of the first release accept a record regardless of its options, and all nodes must store
+        // the same records. Invalid options are therefore ignored rather than rejected, and grant no
+        // permissions.
+        let WorkloadOptions { topics, uses, stores, drops_stores, spread_voters_across_zones: across_zones } =
+            WorkloadOptions::decode_lenient(body);
+        Ok(Self {
+            instance_settings_hash: spec.run_key(),
+            spec,
+            topics: Arc::new(topics.unwrap_or_default()),
+            external_resources: Arc::new(uses.unwrap_or_default()),
+            store_voters: stores.map(Arc::new),
+            deletes_stores: drops_stores.unwrap_or(false),
+            stores_span_zones: across_zones.unwrap_or(false),
+            lineage: Lineage::of_record_body(body),
+            release: OnceLock::new(),
         })
+    }
+
+    /// Returns the voters of the workload's exclusive data or stores.
+    pub fn voters(&self) -> Option<&Exclusive> {
+        self.spec.exclusive.as_ref().or(self.store_voters.as_ref().map(|stores| &stores.voters))
+    }
+
+    /// Returns the creation time that identifies the workload's data, if the record states it.
+    pub fn stated_data_id(&self) -> Option<Wall> {
+        match &self.spec.exclusive {
+            Some(_) => Some(self.lineage.as_ref()?.data?.created_at),
+            None => Some(self.store_voters.as_ref()?.since),
+        }
+    }
+
+    /// Like [`Self::stated_data_id`], but exclusive work from an earlier release counts as the oldest.
+    pub fn data_id(&self) -> Option<Wall> {
+        self.stated_data_id().or(self.spec.exclusive.as_ref().map(|_| Wall(0)))
+    }
+
+    /// Returns whether the record deletes the workload's data. Earlier releases promised to keep exclusive data.
+    pub fn deletes_data(&self) -> bool {
+        self.deletes_stores && self.spec.deleted && (self.spec.exclusive.is_none() || self.lineage.is_some())
     }
 
     /// Caches the record's verified release, and returns the shared copy.

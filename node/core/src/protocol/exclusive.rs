@@ -103,6 +103,11 @@ impl Exclusive {
         self.next.as_ref().is_some_and(|next| is_gap(next.after) && next.voters == self.voters)
     }
 
+    /// Returns how often voters were forced in the history of these voters, roughly.
+    pub(crate) fn forced_change_count(&self) -> u64 {
+        self.change().number() / FORCED_VOTER_CHANGE_SEQUENCE_GAP
+    }
+
     /// Returns the latest voter set: the successors if there are any, and otherwise `voters`.
     pub fn lenders(&self) -> &[NodeId] {
         self.next.as_ref().map_or(&self.voters, |next| &next.voters)

@@ -3,7 +3,6 @@
 //! makes no decisions.
 
 pub mod allotment;
-pub(crate) mod assignment;
 pub(crate) mod body;
 pub(crate) mod calendar;
 pub mod claim;
@@ -15,9 +14,11 @@ pub mod exclusive;
 pub mod io;
 pub(crate) mod job_schedule;
 pub mod letter;
+pub mod lineage;
 pub mod link_plan;
 pub mod message;
 pub mod node_info;
+pub(crate) mod progress;
 pub mod quota;
 pub mod register;
 pub mod scope;

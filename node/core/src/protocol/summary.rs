@@ -93,6 +93,24 @@ pub struct Summary {
     pub life: Option<u64>,
 }
 
+/// An extra field of a summary: the number of the zone's nodes that do not respond, but may still run.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct SilentNodesField {
+    #[n(14)]
+    count: Option<u32>,
+}
+
+pub(crate) fn with_silent_node_count(body: &[u8], count: usize) -> Vec<u8> {
+    let count = u32::try_from(count).ok().filter(|count| *count > 0);
+    crate::common::concat_cbor_maps(body, &wire::encode(&SilentNodesField { count }))
+}
+
+pub(crate) fn silent_node_count(body: &[u8]) -> u32 {
+    let field = wire::decode_open::<SilentNodesField>("a zone summary", body, limit::RECORD_BYTES_MAX);
+    field.ok().and_then(|field| field.count).unwrap_or(0)
+}
+
 impl Summary {
     /// Encodes the summary as a record body.
     pub fn encode(&self) -> Vec<u8> {
@@ -131,5 +149,18 @@ impl Summary {
     /// Returns the addresses that parse as socket addresses.
     pub fn socket_addresses(&self) -> Vec<SocketAddr> {
         self.addresses.iter().filter_map(|a| a.parse().ok()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_node_count_is_omitted_if_zero() {
+        let empty_map = [0xa0];
+        assert_eq!(with_silent_node_count(&empty_map, 0), empty_map);
+        assert_eq!(with_silent_node_count(&empty_map, 4), [0xa1, 14, 4]);
+        assert_eq!([silent_node_count(&empty_map), silent_node_count(&[0xa1, 14, 4])], [0, 4]);
     }
 }

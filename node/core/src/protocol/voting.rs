@@ -3,7 +3,7 @@
 use crate::exclusive::{Change, Successors};
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{NodeId, limit};
+use orbweave_model::{NodeId, Wall, limit};
 
 /// A voter's persistent record of a lease that it granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -36,7 +36,27 @@ pub struct Votes {
     pub seals: Option<Vec<Successors>>,
 }
 
+/// An extra field of a vote record: the creation time of the data that the votes are about. The voter sets of two
+/// stores of one workload can have the same IDs.
+#[derive(Encode, Decode)]
+#[cbor(map)]
+struct DataIdField {
+    #[n(16)]
+    data_id: Option<Wall>,
+}
+
 impl Votes {
+    pub(crate) fn encode_with_data_id(&self, data_id: Option<Wall>) -> Vec<u8> {
+        match data_id {
+            Some(_) => wire::concat_cbor_maps(&self.encode(), &wire::encode(&DataIdField { data_id })),
+            None => self.encode(),
+        }
+    }
+
+    pub(crate) fn data_id_of(body: &[u8]) -> Option<Wall> {
+        wire::decode_open::<DataIdField>("a vote record", body, limit::RECORD_BYTES_MAX).ok()?.data_id
+    }
+
     /// Returns whether the author has sealed its voter set, that is, stopped granting leases so that `next`
     /// can take over.
     pub fn has_sealed(&self, next: &Successors) -> bool {

@@ -106,6 +106,19 @@ impl Records {
         self.retained_expired_node_records.len()
     }
 
+    pub fn retained_expired(&self) -> impl Iterator<Item = &Record> {
+        self.retained_expired_node_records.values()
+    }
+
+    /// Queues writes for all records and for `others`, except those of which a newer version is being written.
+    pub fn rewrite<'a>(&'a self, ctx: &mut Context, others: impl Iterator<Item = &'a Record>) {
+        for record in others.chain(self.retained_expired()).chain(self.store.iter()) {
+            if !self.versions_being_written.contains_key(record.id()) {
+                persist_record(ctx, record);
+            }
+        }
+    }
+
     /// Returns whether a record is newer than the stored version, the version being written to disk, and any
     /// retained expired version.
     pub fn is_newer_than_known(&self, ctx: &Context, record: &Record) -> bool {

@@ -31,7 +31,7 @@ impl Registers {
         }
         self.next_tombstone_cleanup_at = ctx.now.mono + CLEANUP_INTERVAL;
         self.drop_obsolete_stores(ctx, view);
-        self.served_copy_sessions.close_idle_sessions(ctx.now.mono);
+        self.copies.close_idle_sessions(ctx.now.mono);
         let (wall, time, may_forget) =
             (ctx.wall_time(), ballot_time_at(ctx.wall_time()), ctx.now.mono >= self.keep_tombstones_until);
         let mut deleted: Vec<RegisterId> = Vec::new();

@@ -20,6 +20,7 @@ pub(super) struct KeyListing {
     operation_id: CommandId,
     start_after: Place,
     voters: VoterSet,
+    needed_page_count: usize,
     pages_by_voter: BTreeMap<NodeId, KeyPage>,
     retry_at: Mono,
 }
@@ -42,6 +43,17 @@ impl Registers {
             return self.pending_operations.respond(command, Err(Refused(NO_VOTERS_MESSAGE.to_owned())));
         };
         let place = Place { workload, change: voters.id, store, key: after };
+        self.list_keys_on(ctx, command, place, (Quorum(&voters.nodes).majority_size(), voters));
+    }
+
+    /// Lists the keys after `place`, from the pages of the given number of voters.
+    pub(super) fn list_keys_on(
+        &mut self,
+        ctx: &mut Context,
+        command: CommandId,
+        place: Place,
+        (needed_page_count, voters): (usize, VoterSet),
+    ) {
         let (number, retry_at) = (ctx.rng.next_u64(), ctx.now.mono);
         self.key_listings_by_round.insert(
             number,
@@ -49,6 +61,7 @@ impl Registers {
                 operation_id: command,
                 start_after: place,
                 voters,
+                needed_page_count,
                 pages_by_voter: BTreeMap::new(),
                 retry_at,
             },
@@ -80,8 +93,10 @@ impl Registers {
         has_more: bool,
     ) {
         let Some(listing) = self.key_listings_by_round.get_mut(&number) else { return };
-        listing.pages_by_voter.insert(from, (keys, has_more));
-        if Quorum(&listing.voters.nodes).has_majority(|node| listing.pages_by_voter.contains_key(node))
+        if listing.voters.nodes.contains(&from) {
+            listing.pages_by_voter.insert(from, (keys, has_more));
+        }
+        if listing.pages_by_voter.len() >= listing.needed_page_count
             && let Some(KeyListing { operation_id: command, pages_by_voter: pages, .. }) =
                 self.key_listings_by_round.remove(&number)
         {

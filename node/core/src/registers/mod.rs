@@ -15,27 +15,27 @@
 //! coalesced.
 //!
 //! `voters` decides which nodes vote, and `leases` hands over from one voter set to the next. A new voter, or
-//! one that lost its state, [copies](copying) the data before it votes.
+//! one that lost its state, [copies](crate::copying) the data before it votes.
 
 mod batching;
 mod cleanup;
 mod commands;
-mod copying;
 mod draft;
 mod forwarding;
 mod listing;
 mod proposals;
 mod proposing;
+mod repair;
 mod round;
+mod set_aside;
 pub(crate) mod view;
 mod voting;
 
-pub use voting::STORE_ENTRIES;
-
 use crate::context::Context;
+use crate::copying::{Copier, StoreCopies};
 use crate::durability::StoreEvent;
-use crate::durability::extension::DurabilityMessage;
-use crate::durability::roster::RosterStoreUsage;
+use crate::durability::extension::{CopyMessage, DurabilityMessage};
+use crate::durability::roster::{CopyProgress, RosterStoreUsage};
 use crate::exclusive::Change;
 use crate::io::{BatchId, CommandId};
 use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
@@ -44,11 +44,10 @@ use crate::replica::plan::StoreCopyOutcome;
 use crate::replica::{self, Replica, ReplicaDigest};
 use batching::RoundBatcher;
 use commands::PendingOperations;
-use copying::{CopySessions, IncomingStoreCopy};
 use draft::{Act, TaskOperations};
 use forwarding::WriteCoordinatorSelector;
 use listing::KeyListing;
-use orbweave_model::{Mono, NodeId, UploadId, Wall, WorkloadName};
+use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use proposals::ProposerState;
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -89,12 +88,9 @@ pub(crate) struct Registers {
     key_listings_by_round: BTreeMap<u64, KeyListing>,
     /// This node's replica of each workload's stores.
     replicas: BTreeMap<WorkloadName, Replica>,
-    incoming_copies_by_workload: BTreeMap<WorkloadName, IncomingStoreCopy>,
-    unreported_copy_results: Vec<(WorkloadName, StoreCopyOutcome)>,
-    served_copy_sessions: CopySessions,
-    /// For each workload, the objects that were lost: no voter had their bytes when this node last copied the
-    /// workload's stores.
-    lost_uploads: BTreeMap<WorkloadName, Vec<(replica::RegisterKey, UploadId)>>,
+    set_aside: set_aside::SetAsideStores,
+    repairs: repair::Repairs,
+    copies: StoreCopies,
     /// Nodes whose requests were addressed to an outdated voter set, each with the workload concerned.
     peers_with_outdated_voter_set: BTreeSet<(NodeId, WorkloadName)>,
     next_tombstone_cleanup_at: Mono,
@@ -119,10 +115,9 @@ impl Registers {
             proposer_state: ProposerState::default(),
             key_listings_by_round: BTreeMap::new(),
             replicas: BTreeMap::new(),
-            incoming_copies_by_workload: BTreeMap::new(),
-            unreported_copy_results: Vec::new(),
-            served_copy_sessions: CopySessions::default(),
-            lost_uploads: BTreeMap::new(),
+            set_aside: Default::default(),
+            repairs: Default::default(),
+            copies: StoreCopies::default(),
             peers_with_outdated_voter_set: BTreeSet::new(),
             next_tombstone_cleanup_at: Mono(0),
             cleanup_cursors: BTreeMap::new(),
@@ -141,6 +136,10 @@ impl Registers {
         id: CommandId,
         (request, holders): (StoreRequest, Option<Vec<NodeId>>),
     ) {
+        if let Some((_, created_at)) = split_store_id(&request.store) {
+            self.start_set_aside_operation(ctx, view, id, (request, created_at));
+            return self.process_pending_work(ctx, view);
+        }
         let StoreRequest { workload, store, operation, within: timeout } = request;
         let store = store_id(&store, view.store_lookup.store_creation_time(&workload));
         let deadline = ctx.now.mono + timeout;
@@ -184,6 +183,9 @@ impl Registers {
     ) {
         let RegisterMessage { round, body } = message;
         match body {
+            RegisterBody::Held(ballot, content) if self.is_set_aside_read(round) => {
+                self.on_set_aside_value(from, round, (ballot, content))
+            }
             RegisterBody::Read(_)
             | RegisterBody::Prepare(..)
             | RegisterBody::Accept(..)
@@ -200,7 +202,7 @@ impl Registers {
             }
             RegisterBody::Listed(keys, is_more) => self.on_list_response(from, round, keys, is_more),
             RegisterBody::Copied(page, highest, is_more) => {
-                self.on_copy_page_from_older_release(ctx, (from, round), (page, highest, is_more));
+                self.copier().on_copy_page_from_older_release(ctx, (from, round), (page, highest, is_more));
             }
         }
     }
@@ -216,6 +218,8 @@ impl Registers {
                     self.write_coordinator_selector.mark_busy_if_many_writes(ctx.now.mono, registers.iter());
                 }
                 registers.iter().for_each(|register| self.start_next_round(ctx, view, register, Some(batch)));
+            } else if self.repairs.can_start() {
+                self.start_repairs(ctx, view);
             } else {
                 break;
             }
@@ -233,7 +237,9 @@ impl Registers {
         self.pending_operations.fail_overdue_operations(ctx.now.mono);
         self.advance_rounds(ctx, view);
         self.advance_listings(ctx);
-        self.advance_copies(ctx);
+        self.advance_set_aside_reads(ctx);
+        self.copier().advance_copies(ctx);
+        self.start_repairs(ctx, view);
         self.run_cleanup(ctx, view);
         self.process_pending_work(ctx, view);
     }
@@ -241,14 +247,15 @@ impl Registers {
     /// Returns the time at which the next retry, timeout or cleanup is due.
     pub fn next_due(&self) -> Option<Mono> {
         let listings = self.key_listings_by_round.values().map(KeyListing::next_due).min();
-        let copies = self.incoming_copies_by_workload.values().map(IncomingStoreCopy::next_due).min();
         let cleaning = (!self.replicas.is_empty()).then_some(self.next_tombstone_cleanup_at);
         let parts = [
             self.pending_operations.next_due(),
             self.round_batcher.next_due(),
             self.proposer_state.next_due(),
             listings,
-            copies,
+            self.set_aside.next_due(),
+            self.repairs.next_due(),
+            self.copies.next_due(),
             cleaning,
         ];
         parts.into_iter().flatten().min()
@@ -257,7 +264,7 @@ impl Registers {
     /// Handles a batch of disk writes that has become durable, and sends the responses that were waiting for
     /// it.
     pub fn on_persisted(&mut self, ctx: &mut Context, view: &RegistersView<'_>, batch: BatchId) {
-        self.resume_copies_after_persist(ctx, batch);
+        self.copier().resume_copies_after_persist(ctx, batch);
         if self.outbox.on_persisted(batch) {
             self.process_pending_work(ctx, view);
         }
@@ -281,7 +288,40 @@ impl Registers {
     /// Removes and returns the results that this node's copying of stores from other voters has produced
     /// since the last call.
     pub fn take_copy_results(&mut self) -> Vec<(WorkloadName, StoreCopyOutcome)> {
-        std::mem::take(&mut self.unreported_copy_results)
+        self.copies.take_results()
+    }
+
+    pub fn copier(&mut self) -> Copier<'_> {
+        Copier {
+            copies: &mut self.copies,
+            process_started_at: self.process_started_at,
+            replicas: &mut self.replicas,
+            outbox: &mut self.outbox,
+            pending_events: &mut self.pending_events,
+            repairs: &mut self.repairs,
+        }
+    }
+
+    /// Handles a message of the copy protocol, as either source or receiver.
+    pub fn handle_copy_message(
+        &mut self,
+        ctx: &mut Context,
+        view: &RegistersView<'_>,
+        session: (NodeId, WorkloadName, u64),
+        message: CopyMessage,
+    ) {
+        let status =
+            |workload: &WorkloadName, to, base| view.store_lookup.copy_source_status(workload, to, base);
+        self.copier().handle_copy_message(ctx, &status, session, message);
+    }
+
+    pub fn copy_progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
+        self.copies.progress(workload)
+    }
+
+    /// Returns the number of objects that no voter had when this node last copied a workload's stores.
+    pub fn lost_object_count(&self, workload: &WorkloadName) -> u64 {
+        self.replicas.get(workload).map_or(0, |replica| self.copies.lost_object_count(workload, replica))
     }
 
     /// Removes and returns the nodes that have sent requests to an outdated voter set since the last call,
@@ -311,7 +351,7 @@ impl Registers {
 
     /// Returns the estimated memory usage of all local replicas, in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        self.replicas.values().map(Replica::memory_bytes).sum()
+        self.replicas.iter().chain(self.set_aside.replicas()).map(|(_, replica)| replica.memory_bytes()).sum()
     }
 
     /// Returns whether this node holds any data of a workload's stores.
@@ -333,6 +373,12 @@ fn store_id(store: &str, since: StoreCreation) -> String {
     } else {
         store.to_owned()
     }
+}
+
+/// Splits a store ID into the store's name and its creation time.
+pub(crate) fn split_store_id(id: &str) -> Option<(&str, Wall)> {
+    let (name, created_at) = id.rsplit_once('@')?;
+    Some((name, Wall(created_at.parse().ok()?)))
 }
 
 /// Returns whether a store ID belongs to the workload's current stores, whose creation time is `since`.

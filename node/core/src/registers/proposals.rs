@@ -83,11 +83,11 @@ impl ProposerState {
         self.proposer_by_register.get(register).is_some_and(|proposal| proposal.round.is_some())
     }
 
-    /// Returns whether a register's tasks are waiting behind a round that only removes a tombstone.
+    /// Returns whether a register's tasks are waiting behind a round that only removes a tombstone or repairs.
     pub fn are_tasks_blocked_by_tombstone_removal(&self, register: &RegisterId) -> bool {
         self.proposer_by_register.get(register).is_some_and(|proposal| {
             !proposal.waiting_tasks.is_empty()
-                && proposal.round.as_deref().is_some_and(PaxosRound::is_tombstone_removal)
+                && proposal.round.as_deref().is_some_and(PaxosRound::is_maintenance)
         })
     }
 

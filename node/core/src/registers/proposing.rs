@@ -11,6 +11,7 @@ use super::view::{RegistersView, StoreLimits, VoterSet};
 use super::{REQUEST_RESEND_DELAY, RegisterId, Registers, register_address};
 use crate::common::{Backoff, Quorum};
 use crate::context::Context;
+use crate::copying::RepairQueue;
 use crate::durability::StoreError::{NotApplied, Refused};
 use crate::register::{Ballot, Content, RegisterBody};
 use orbweave_model::NodeId;
@@ -135,6 +136,14 @@ impl Registers {
         }
     }
 
+    pub(super) fn start_repair_round(&mut self, ctx: &mut Context, register: &RegisterId, voters: VoterSet) {
+        let mut round = PaxosRound::new(ctx.rng.next_u64(), voters, (Vec::new(), None), ctx.now.mono);
+        round.is_repair = true;
+        let proposal = self.proposer_state.proposer_by_register.entry(register.clone()).or_default();
+        (proposal.round, proposal.cached_promise) = (Some(Box::new(round)), None);
+        self.start_prepare_phase(ctx, register);
+    }
+
     /// Starts the write phase of a round, either by forwarding it or by proposing locally.
     fn start_write(&mut self, ctx: &mut Context, register: &RegisterId) {
         if !self.try_forward_to_coordinator(ctx, register) {
@@ -189,7 +198,7 @@ impl Registers {
         let (content, results) = match results {
             Some(results) => (base, results),
             None => {
-                if !round.has_write_attempts() && !round.is_tombstone_removal() {
+                if !round.has_write_attempts() && !round.is_maintenance() {
                     // Never execute a write after reporting that nothing was written.
                     let commands = &self.pending_operations;
                     round.tasks.retain(|task| commands.is_task_result_awaited(task));
@@ -220,7 +229,7 @@ impl Registers {
                     round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
                     (content, results)
                 } else if round.quorum_has_newest_content()
-                    && !round.is_tombstone_removal()
+                    && !round.is_maintenance()
                     && !round.has_write_attempts()
                 {
                     // Nothing is to be written, and no earlier attempt has to be superseded.
@@ -280,10 +289,16 @@ impl Registers {
         match (body, &mut round.stage) {
             (RegisterBody::Held(ballot, content), RoundStage::Reading(held)) => {
                 held.insert(from, (ballot, content));
+                if round.is_disputed(from) {
+                    self.repairs.on_disputed(register.clone());
+                }
                 self.try_finish_read(ctx, view, &register);
             }
             (RegisterBody::Promised(ballot, content, bytes), RoundStage::Preparing(_, promised)) => {
                 promised.insert(from, (ballot, content, bytes));
+                if round.is_disputed(from) {
+                    self.repairs.on_disputed(register.clone());
+                }
                 let Some((ballot, content, bytes)) = round.prepare_phase_result() else { return };
                 let results = match round.earlier_attempt_outcome(&content) {
                     AttemptOutcome::NotApplied => None,
@@ -395,6 +410,7 @@ impl Registers {
             store_size_bytes: bytes,
         });
         self.end_round(register);
+        self.repairs.on_written(register, ctx.wall_time());
         if is_cleanup {
             self.send_request(
                 ctx,

@@ -11,8 +11,9 @@ use super::batching::RoundBatchId;
 use super::commands::{RegisterTask, outcome_unknown_error};
 use super::draft::{Act, Piece, Result, TaskOperations};
 use super::view::VoterSet;
-use crate::common::Quorum;
+use crate::common::{Quorum, agreed_value};
 use crate::register::{Ballot, Content, WRITERS_MAX};
+use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +58,10 @@ pub(super) struct PaxosRound {
     pub id: u64,
     pub voters: VoterSet,
     pub stage: RoundStage,
-    /// The tasks to execute. Empty if the round removes a tombstone.
+    /// The tasks to execute. Empty if the round removes a tombstone or repairs the register.
     pub tasks: Vec<RegisterTask>,
+    /// Whether the round only writes the current contents to all voters again.
+    pub is_repair: bool,
     /// The batch in which the round was started.
     pub round_batch_id: Option<RoundBatchId>,
     write_attempts: Vec<WriteAttempt>,
@@ -81,6 +84,10 @@ pub(super) enum AttemptOutcome {
     Applied(Vec<Vec<Result<Piece>>>),
 }
 
+fn is_same_content(one: &Content, other: &Content) -> bool {
+    std::ptr::eq(one, other) || one == other || DataDefect::ValuesUnverified.is_on()
+}
+
 impl PaxosRound {
     pub fn new(
         number: u64,
@@ -94,6 +101,7 @@ impl PaxosRound {
             voters,
             stage: RoundStage::BackingOff,
             tasks,
+            is_repair: false,
             round_batch_id: batch,
             write_attempts: attempts,
             refusals_by_voter: refused,
@@ -111,7 +119,25 @@ impl PaxosRound {
 
     /// Returns whether the round removes a tombstone, which requires all voters to accept the deletion.
     pub fn is_tombstone_removal(&self) -> bool {
+        self.is_maintenance() && !self.is_repair
+    }
+
+    /// Returns whether no client waits for the round.
+    pub fn is_maintenance(&self) -> bool {
         self.tasks.is_empty()
+    }
+
+    /// Returns whether the contents that `voter` has reported differ from another voter's under the same ballot.
+    /// One of the two copies is then damaged.
+    pub fn is_disputed(&self, voter: NodeId) -> bool {
+        let report = |node: &NodeId| match &self.stage {
+            RoundStage::Reading(held) => held.get(node).map(|(ballot, content)| (*ballot, content)),
+            RoundStage::Preparing(_, held) => held.get(node).map(|(ballot, content, _)| (*ballot, content)),
+            _ => None,
+        };
+        let Some((ballot, content)) = report(&voter) else { return false };
+        let mut others = self.voters.nodes.iter().filter(|node| **node != voter).filter_map(report);
+        others.any(|other| other.0 == ballot && !is_same_content(content, other.1))
     }
 
     /// Returns whether the round needs the store's current size rather than a cached size. That is the case
@@ -144,15 +170,15 @@ impl PaxosRound {
         self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
     }
 
-    /// Returns the register contents on which a quorum of voters agrees (by reporting the same ballot), or
-    /// `None` if no quorum agrees yet.
+    /// Returns the register contents that a quorum of voters reports under the same ballot, or `None` if no
+    /// quorum agrees yet.
     pub fn agreed_content(&self) -> Option<&Content> {
         let RoundStage::Reading(held) = &self.stage else { return None };
-        let has_quorum = |ballot: Ballot| {
-            Quorum(&self.voters.nodes)
-                .has_majority(|node| held.get(node).is_some_and(|(reported, _)| *reported == ballot))
+        let has_quorum = |one: &&(Ballot, Content)| {
+            let agrees = |other: &(Ballot, Content)| one.0 == other.0 && is_same_content(&one.1, &other.1);
+            Quorum(&self.voters.nodes).has_majority(|node| held.get(node).is_some_and(agrees))
         };
-        held.values().find(|(ballot, _)| has_quorum(*ballot)).map(|(_, content)| content)
+        held.values().find(has_quorum).map(|(_, content)| content)
     }
 
     /// Returns whether a quorum has responded to the read.
@@ -172,7 +198,7 @@ impl PaxosRound {
     }
 
     /// Returns the round's ballot, the newest reported contents and the store's size, once a quorum has
-    /// promised.
+    /// promised, unless those contents are disputed.
     pub fn prepare_phase_result(&self) -> Option<(Ballot, Content, u64)> {
         let RoundStage::Preparing(ballot, promised) = &self.stage else { return None };
         if !Quorum(&self.voters.nodes).has_majority(|node| promised.contains_key(node)) {
@@ -180,7 +206,15 @@ impl PaxosRound {
         }
         // Use the minimum, so that one voter that overstates the size cannot make the store appear full.
         let bytes = promised.values().map(|(.., bytes)| *bytes).min().unwrap_or(0);
-        let (_, content, _) = promised.values().max_by_key(|(ballot, ..)| *ballot)?;
+        let newest_ballot = promised.values().map(|(ballot, ..)| *ballot).max()?;
+        let mut newest =
+            promised.values().filter(|(ballot, ..)| *ballot == newest_ballot).map(|(_, content, _)| content);
+        // Overwriting the value is the way out if no two copies agree.
+        let overwrites = self
+            .tasks
+            .first()
+            .is_some_and(|task| matches!(task.operations, TaskOperations::Local(Act::Set(_))));
+        let content = agreed_value(newest.clone()).or_else(|| newest.next().filter(|_| overwrites))?;
         Some((*ballot, content.clone(), bytes))
     }
 

@@ -50,6 +50,9 @@ pub(crate) trait StoreLookup {
     fn store_limits(&self, workload: &WorkloadName, store: &str) -> Option<StoreLimits>;
     /// Returns whether other voters have replaced this node for a workload's stores and have all the data.
     fn is_replaced_as_voter(&self, workload: &WorkloadName) -> bool;
+    /// Returns the reachable nodes that have set aside the data created at `created_at`, or `None` if they are
+    /// too few to have all its writes.
+    fn set_aside_holders(&self, workload: &WorkloadName, created_at: Wall) -> Option<Vec<NodeId>>;
     fn store_creation_time(&self, workload: &WorkloadName) -> StoreCreation;
 }
 

@@ -4,12 +4,15 @@ use super::Registers;
 use super::is_current_store;
 use super::view::{RegistersView, StoreCreation};
 use crate::context::Context;
-use crate::entry::{Entry, StoreEntry};
+use crate::entry::StoreEntry;
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX};
-use crate::register::{Ballot, Content, KEY_BYTES_MAX, Place, RegisterBody, RegisterEntry};
+use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody};
+use crate::replica::disk::{
+    build_register_entry, promise_limit_disk_write, register_disk_key, register_disk_write,
+};
 use crate::replica::{RegisterKey, Replica, is_valid_content};
-use orbweave_model::{NodeId, WorkloadName, wire};
+use orbweave_model::{NodeId, WorkloadName};
 
 /// Number of bytes by which a store may exceed its size limit, to allow for concurrent writes.
 const STORE_OVERSHOOT_BYTES_MAX: u64 = 64 << 20;
@@ -27,6 +30,11 @@ impl Registers {
         body: RegisterBody,
     ) {
         let to = (from != ctx.me).then_some(from);
+        if let Some(response) =
+            self.set_aside.respond(&body).filter(|_| view.store_lookup.may_access_stores(from))
+        {
+            return self.outbox.send(to, round, response);
+        }
         let place = match body {
             RegisterBody::Copy(workload, after) => {
                 return self.serve_legacy_copy(view, (from, round), (workload, after));
@@ -84,7 +92,7 @@ impl Registers {
                 match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
                     Ok(()) => {
                         ctx.queue_write(register_disk_write(&workload, &key, ballot, content));
-                        self.served_copy_sessions.mark_key_written(&workload, &key);
+                        self.copies.mark_key_written(&workload, &key);
                         (RegisterBody::Accepted, batch)
                     }
                     Err(promised) => (RegisterBody::Refused(promised), BatchId(0)),
@@ -92,8 +100,7 @@ impl Registers {
             }
             RegisterBody::Forget(_, ballot) => {
                 // A copy in progress could miss the deletion, or bring the value back.
-                let is_copying = self.served_copy_sessions.is_serving_copy(&workload)
-                    || self.incoming_copies_by_workload.contains_key(&workload);
+                let is_copying = self.copies.is_in_progress(&workload);
                 if !is_copying && replica.remove_tombstone(&key, ballot) {
                     ctx.queue_write(Write::DropEntry { key: register_disk_key(&workload, &key) });
                 }
@@ -118,6 +125,20 @@ impl Registers {
         }
     }
 
+    /// Queues writes for all entries that [`Registers::restore`] reads.
+    pub fn rewrite(&self, ctx: &mut Context) {
+        for (workload, replica) in self.replicas.iter().chain(self.set_aside.replicas()) {
+            for (key, held) in
+                replica.keys_after(None).filter_map(|key| Some((key, replica.get_register_if_written(key)?)))
+            {
+                ctx.queue_write(register_disk_write(workload, key, held.ballot, held.content.clone()));
+            }
+        }
+        for (workload, replica) in &self.replicas {
+            ctx.queue_write(promise_limit_disk_write(workload, replica.promise_limit()));
+        }
+    }
+
     /// Removes the stores that were permanently deleted or have moved to other voters.
     pub(super) fn drop_obsolete_stores(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         for (workload, replica) in &mut self.replicas {
@@ -125,57 +146,33 @@ impl Registers {
                 view.store_lookup.store_creation_time(workload),
                 view.store_lookup.is_replaced_as_voter(workload),
             );
-            let is_gone = |store: &str| {
-                is_replaced || since == StoreCreation::Deleted || !is_current_store(store, since)
-            };
-            let removed = replica.remove_stores(is_gone);
+            let removed = replica.take_stores(|_| is_replaced || since == StoreCreation::Deleted);
             if !removed.is_empty() {
                 // Copies in progress may have listed these keys.
-                self.served_copy_sessions.close_workload_sessions(workload);
-                self.lost_uploads.remove(workload);
+                self.copies.on_replica_removed(workload);
             }
-            for key in removed {
+            for (key, ..) in removed {
                 ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
             }
         }
     }
-}
 
-pub(super) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
-    let value = wire::encode(&Entry::Store(StoreEntry::Promised(workload.clone(), ballot)));
-    Write::PutEntry { key: promise_limit_disk_key(workload), value }
-}
-
-/// Key prefix of all database entries of shared stores.
-pub const STORE_ENTRIES: &str = "store ";
-
-fn promise_limit_disk_key(workload: &WorkloadName) -> Vec<u8> {
-    format!("{STORE_ENTRIES}{workload}").into_bytes()
-}
-
-pub(super) fn register_disk_key(workload: &WorkloadName, (store, key): &RegisterKey) -> Vec<u8> {
-    format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
-}
-
-pub(super) fn register_disk_write(
-    workload: &WorkloadName,
-    key: &RegisterKey,
-    ballot: Ballot,
-    content: Content,
-) -> Write {
-    let entry = build_register_entry(workload, key, ballot, &content);
-    Write::PutEntry {
-        key: register_disk_key(workload, key),
-        value: wire::encode(&Entry::Store(StoreEntry::Register(entry))),
+    /// Handles a copy request from a node of an older release, which fetches whole registers. The request is
+    /// served only after this node has sealed (stopped accepting writes), or while both nodes are voters.
+    fn serve_legacy_copy(
+        &mut self,
+        view: &RegistersView<'_>,
+        (to, round): (NodeId, u64),
+        (workload, after): (WorkloadName, Option<RegisterKey>),
+    ) {
+        if !view.store_lookup.may_serve_copy_to_older_release(&workload, to) {
+            return;
+        }
+        let started = self.process_started_at;
+        let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
+        let page = replica.registers_page_for_copy(after.as_ref(), |key, ballot, held| {
+            build_register_entry(&workload, key, ballot, held)
+        });
+        self.outbox.send_when_durable(Some(to), round, page);
     }
-}
-
-pub(super) fn build_register_entry(
-    workload: &WorkloadName,
-    key: &RegisterKey,
-    ballot: Ballot,
-    content: &Content,
-) -> RegisterEntry {
-    let (store, key) = key.clone();
-    RegisterEntry { workload: workload.clone(), store, key, ballot, content: content.clone() }
 }

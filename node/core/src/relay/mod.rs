@@ -1,6 +1,6 @@
 //! Carries job batches across contacts. A [station](station) stages and offers batches, and
 //! [downloads](downloads) their outputs. A node on scheduled links keeps its batches [on board](onboard).
-//! See [`crate::protocol::assignment`] for the protocol.
+//! See [`crate::job::assignment`] for the protocol.
 
 mod downloads;
 mod onboard;
@@ -9,9 +9,9 @@ mod transfers;
 
 use crate::contacts::{Assignment, Contacts, Transfer, TransferOutcome};
 use crate::context::Context;
+use crate::job::assignment::{AssignmentMessage, OnboardEntry};
 use crate::job::message::Ran;
 use crate::job_view::JobsView;
-use crate::protocol::assignment::{AssignmentMessage, OnboardEntry};
 use downloads::Downloads;
 use onboard::Onboard;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
@@ -76,6 +76,11 @@ impl Relay {
     pub fn restore(&mut self, ctx: &mut Context, view: &RelayView<'_>, entry: OnboardEntry) {
         self.onboard.restore(ctx, view, entry);
         self.wake(ctx);
+    }
+
+    /// Queues writes for all entries that [`Relay::restore`] reads.
+    pub fn rewrite(&self, ctx: &mut Context) {
+        self.onboard.rewrite(ctx);
     }
 
     /// Handles a message on a node on scheduled links.

@@ -6,13 +6,13 @@ use super::{RelayView, Wakeup};
 use crate::contacts::{BatchRef, Transfer, TransferOutcome};
 use crate::context::Context;
 use crate::io::Write;
+use crate::job::assignment::{
+    AssignmentMessage, BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX, OnboardEntry,
+};
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job_view::JOB_RETENTION;
-use crate::protocol::assignment::{
-    AssignmentMessage, BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX, OnboardEntry,
-};
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Resources, Wall, WorkloadName, wire};
 use orbweave_scheduler::zones::room;
@@ -97,6 +97,14 @@ impl Onboard {
 
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
         self.batches.values().flat_map(Batch::referenced_blobs).map(|blob| blob.hash)
+    }
+
+    pub fn rewrite(&self, ctx: &mut Context) {
+        for (key, batch) in &self.batches {
+            let receipt =
+                if let State::Finished(receipt, _) = &batch.state { Some(receipt.clone()) } else { None };
+            persist(ctx, key, &batch.order, receipt);
+        }
     }
 
     pub fn restore(

@@ -18,12 +18,14 @@ impl Replica {
     }
 
     pub fn get_register_if_written(&self, key: &RegisterKey) -> Option<RegisterRef<'_>> {
-        let Register { accepted_ballot: ballot, content, disk_write_batch: written_in, .. } =
-            self.registers.get(key)?;
+        let Register {
+            accepted_ballot: ballot, content, content_checksum, disk_write_batch: written_in, ..
+        } = self.registers.get(key)?;
         let (bytes, wire_bytes) = (register_size(key, content), estimate_wire_bytes(key, content));
         let held = RegisterRef {
             ballot: *ballot,
             content,
+            content_checksum: *content_checksum,
             disk_write_batch: *written_in,
             size_bytes: bytes,
             encoded_bytes_max: wire_bytes,
@@ -40,6 +42,17 @@ impl Replica {
             .map(|(key, _)| key)
     }
 
+    /// Removes the selected stores, and returns their written registers.
+    pub fn take_stores(&mut self, is_selected: impl Fn(&str) -> bool) -> Vec<(RegisterKey, Ballot, Content)> {
+        if !self.store_stats.keys().any(|store| is_selected(store)) {
+            return Vec::new();
+        }
+        self.store_stats.retain(|store, _| !is_selected(store));
+        let removed = self.registers.extract_if(.., |(store, _), _| is_selected(store));
+        let written = removed.filter(|(_, register)| register.accepted_ballot != Ballot::default());
+        written.map(|(key, register)| (key, register.accepted_ballot, register.content)).collect()
+    }
+
     /// Returns the keys of all container indexes.
     pub fn container_index_keys(&self) -> impl Iterator<Item = &RegisterKey> {
         let keys = self.registers.range((object::index_of(""), String::new())..).map(|(key, _)| key);
@@ -49,6 +62,11 @@ impl Replica {
     /// Returns the highest ballot that this replica may have promised.
     pub fn highest_possible_promise(&self) -> Ballot {
         self.highest_promised_ballot.max(self.startup_ballot_floor)
+    }
+
+    /// Returns a ballot timestamp that covers every promise that this replica has made or persisted.
+    pub fn promise_limit(&self) -> u64 {
+        self.highest_promised_ballot.0.max(self.persisted_promise_limit.0)
     }
 
     /// Returns the total size of all stores and containers, in bytes.

@@ -6,18 +6,22 @@
 //! allowed it to promise earlier. The few promises for ballots further ahead of the clock are persisted
 //! ([`Replica::raise_persisted_promise_limit`]).
 
+mod checksums;
 mod copies;
+pub(crate) mod disk;
 pub(crate) mod objects;
 pub(crate) mod outbox;
 pub(crate) mod plan;
 mod sizes;
 pub(crate) mod source;
 
+pub(crate) use checksums::checksum_of;
 pub(crate) use sizes::register_size;
 
 use crate::io::BatchId;
 use crate::object;
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX};
+use checksums::digest_contribution;
 use orbweave_model::Branch;
 use orbweave_model::Wall;
 use orbweave_model::plant::{self, Plant};
@@ -60,6 +64,7 @@ struct Register {
     promised_ballot: Ballot,
     accepted_ballot: Ballot,
     content: Content,
+    content_checksum: u32,
     /// The batch of disk writes that makes the register's contents durable.
     disk_write_batch: BatchId,
     /// Bitmask of the source nodes that listed this register's key during a store copy.
@@ -73,6 +78,7 @@ struct Register {
 pub(crate) struct RegisterRef<'a> {
     pub ballot: Ballot,
     pub content: &'a Content,
+    pub content_checksum: u32,
     pub disk_write_batch: BatchId,
     pub size_bytes: u64,
     /// Upper limit on the register's encoded size in a message.
@@ -90,6 +96,7 @@ struct StoreStats {
     bytes_counted_toward_limit: u64,
     /// The store's contribution to the checksum in the replica's [`ReplicaDigest`].
     checksum: u64,
+    content_checksum: u64,
 }
 
 /// A checksum and key count of a replica, which voters compare to detect differences in their data.
@@ -98,6 +105,8 @@ pub(crate) struct ReplicaDigest {
     /// Checksum over the ballots of all stored values. Ballots are partly random, so they identify the
     /// writes. Voters with the same data have the same checksum.
     pub checksum: u64,
+    /// Sum of the checksums of those values. It reveals a damaged copy.
+    pub content_checksum: u64,
     pub key_count: usize,
 }
 
@@ -172,6 +181,8 @@ impl Replica {
         size.value_count += u64::from(content.value.is_some());
         size.memory_bytes += estimate_memory_bytes(&key, &content);
         size.checksum = size.checksum.wrapping_add(digest_contribution(ballot, &content));
+        let content_checksum = checksum_of(&content);
+        size.content_checksum += u64::from(content_checksum);
         match self.registers.get_mut(&key) {
             Some(register) => {
                 let listed = register.listed_by_sources_mask;
@@ -179,6 +190,7 @@ impl Replica {
                     promised_ballot: promised,
                     accepted_ballot: ballot,
                     content,
+                    content_checksum,
                     disk_write_batch: written_in,
                     listed_by_sources_mask: listed,
                     ballot_confirmed_by_sources_mask: 0,
@@ -195,6 +207,7 @@ impl Replica {
                         promised_ballot: promised,
                         accepted_ballot: ballot,
                         content,
+                        content_checksum,
                         disk_write_batch: written_in,
                         listed_by_sources_mask: 0,
                         ballot_confirmed_by_sources_mask: 0,
@@ -207,12 +220,13 @@ impl Replica {
     fn subtract_from_stats(
         &mut self,
         key: &RegisterKey,
-        Register { accepted_ballot: ballot, content, .. }: &Register,
+        Register { accepted_ballot: ballot, content, content_checksum, .. }: &Register,
     ) {
         if let Some(size) = self.store_stats.get_mut(&key.0) {
             size.checksum = size.checksum.wrapping_sub(digest_contribution(*ballot, content));
             size.bytes_counted_toward_limit =
                 size.bytes_counted_toward_limit.saturating_sub(bytes_counted_toward_limit(key, content));
+            size.content_checksum -= u64::from(*content_checksum);
             size.value_count -= u64::from(content.value.is_some());
             size.memory_bytes -= estimate_memory_bytes(key, content);
             size.register_count -= 1;
@@ -418,15 +432,6 @@ impl Replica {
         })
     }
 
-    /// Removes the stores for which `is_gone` returns `true`, and returns the keys of the removed registers.
-    pub fn remove_stores(&mut self, is_gone: impl Fn(&str) -> bool) -> Vec<RegisterKey> {
-        if !self.store_stats.keys().any(|store| is_gone(store)) {
-            return Vec::new();
-        }
-        self.store_stats.retain(|store, _| !is_gone(store));
-        self.registers.extract_if(.., |(store, _), _| is_gone(store)).map(|(key, _)| key).collect()
-    }
-
     /// Returns whether a store that the manifest does not (yet) declare may be used. The number of such
     /// stores is limited.
     pub fn accepts_undeclared_store(&self, store: &str) -> bool {
@@ -447,7 +452,8 @@ impl Replica {
 
     pub fn digest(&self) -> ReplicaDigest {
         let sum = self.store_stats.values().fold(0, |sum: u64, size| sum.wrapping_add(size.checksum));
-        ReplicaDigest { checksum: sum, key_count: self.registers.len() }
+        let content_checksum = self.store_stats.values().map(|size| size.content_checksum).sum();
+        ReplicaDigest { checksum: sum, content_checksum, key_count: self.registers.len() }
     }
 
     pub fn memory_bytes(&self) -> u64 {
@@ -468,43 +474,8 @@ fn is_ballot_too_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool
     ballot.0 > ballot_time_at(wall).max(promised.0).saturating_add(PROMISE_AHEAD_MAX_US)
 }
 
-/// Returns a register's contribution to the digest. Tombstones contribute nothing, because voters remove them
-/// at different times.
-fn digest_contribution(ballot: Ballot, content: &Content) -> u64 {
-    if content.value.is_some() { ballot.0 ^ ballot.1 } else { 0 }
-}
-
 /// Returns whether the value and the number of write marks are within their limits.
 pub(crate) fn is_valid_content(content: &Content) -> bool {
     content.marks.len() <= WRITERS_MAX
         && content.value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the digest after a sequence of writes to one key, each given as a ballot and a value.
-    fn digest_after(writes: &[(u64, Option<u8>)]) -> u64 {
-        let mut replica = Replica::new(Wall(0));
-        for (ballot, value) in writes {
-            let content = Content { value: value.map(|byte| vec![byte].into()), ..Content::default() };
-            replica.store_copied_register(
-                ("store".into(), "key".into()),
-                Ballot(*ballot, 99),
-                content,
-                BatchId(0),
-            );
-        }
-        replica.digest().checksum
-    }
-
-    #[test]
-    fn a_digest_detects_a_missed_overwrite_or_deletion_and_ignores_earlier_writes() {
-        let (first, second, deletion) = ((1, Some(1)), (2, Some(2)), (3, None));
-        assert_ne!(digest_after(&[first]), digest_after(&[first, second]));
-        assert_ne!(digest_after(&[first]), digest_after(&[first, deletion]));
-        assert_eq!(digest_after(&[second]), digest_after(&[first, second]));
-        assert_eq!(digest_after(&[]), digest_after(&[first, deletion]));
-    }
 }

@@ -37,8 +37,8 @@ pub(crate) struct CopySource {
     next_page_number: u64,
     /// The last key that the source listed. A source that runs an older release continues after this key.
     last_listed_key: Option<RegisterKey>,
-    /// The keys of the last page that have not been copied yet, with their ballots and sizes.
-    keys_to_fetch: BTreeMap<RegisterKey, (Ballot, u64)>,
+    /// The keys of the last page that have not been copied yet, with their ballots, sizes and checksums.
+    keys_to_fetch: BTreeMap<RegisterKey, (Ballot, u64, Option<u32>)>,
     requested_keys: Vec<RegisterKey>,
     /// The voter status that the source reported with the final page of its key listing.
     /// `voter_status_when_fully_copied` is the most recent such status for which all listed keys have been
@@ -107,12 +107,13 @@ impl CopySource {
         if page.page_number != self.next_page_number || !self.keys_to_fetch.is_empty() {
             return false;
         }
-        let keys = page
-            .keys
-            .into_iter()
-            .filter(|(_, key, ballot, _)| key.len() <= KEY_BYTES_MAX && *ballot != Ballot::default());
-        self.keys_to_fetch =
-            keys.map(|(store, key, ballot, bytes)| ((store, key), (ballot, bytes))).collect();
+        let checksums = page.checksums.into_iter().flatten().map(Some).chain(std::iter::repeat(None));
+        let keys = page.keys.into_iter().zip(checksums);
+        let keys = keys
+            .filter(|((_, key, ballot, _), _)| key.len() <= KEY_BYTES_MAX && *ballot != Ballot::default());
+        self.keys_to_fetch = keys
+            .map(|((store, key, ballot, bytes), checksum)| ((store, key), (ballot, bytes, checksum)))
+            .collect();
         self.last_listed_key =
             self.keys_to_fetch.last_key_value().map(|(key, _)| key.clone()).or(self.last_listed_key.take());
         (self.session_nonce, self.next_page_number) = (page.nonce, page.page_number + 1);
@@ -157,10 +158,13 @@ impl CopySource {
     }
 
     /// Removes the keys for which `is_copied` returns `true` from the needed keys.
-    pub fn remove_copied_keys(&mut self, mut is_copied: impl FnMut(&RegisterKey, Ballot) -> bool) {
+    pub fn remove_copied_keys(
+        &mut self,
+        mut is_copied: impl FnMut(&RegisterKey, Ballot, Option<u32>) -> bool,
+    ) {
         let mut copied = 0_u64;
-        self.keys_to_fetch.retain(|key, (ballot, bytes)| {
-            let is_copied = is_copied(key, *ballot);
+        self.keys_to_fetch.retain(|key, (ballot, bytes, checksum)| {
+            let is_copied = is_copied(key, *ballot, *checksum);
             if is_copied && object::container_of(&key.0).is_none() {
                 copied = copied.saturating_add(*bytes);
             }
@@ -214,7 +218,8 @@ impl CopySource {
             outbox.send_copy_message((node, workload.clone(), self.session_id), scan, None);
         } else {
             let mut bytes = 0_u64;
-            for (key, (_, size)) in self.keys_to_fetch.iter().filter(|(key, _)| !requested.contains(*key)) {
+            for (key, (_, size, _)) in self.keys_to_fetch.iter().filter(|(key, _)| !requested.contains(*key))
+            {
                 bytes = bytes.saturating_add(*size);
                 if bytes > FETCH_BYTES_MAX && !self.requested_keys.is_empty() {
                     break;

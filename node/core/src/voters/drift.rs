@@ -6,7 +6,7 @@
 //!
 //! - Writes in flight. They make the difference change constantly, so a changing difference triggers a
 //!   catch-up less often.
-//! - Ballots that no majority holds, which a catch-up does not copy. A difference that remains after a
+//! - Writes that only this voter has, which its catch-up does not change. A difference that remains after a
 //!   catch-up is ignored.
 
 use orbweave_model::{Mono, NodeId};

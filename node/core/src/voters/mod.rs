@@ -29,8 +29,8 @@ pub(crate) use remote::RemoteVoterTracker;
 
 use crate::context::Context;
 use crate::durability::roster::{
-    CopyProgress, OLD_VOTER_CHANGES_KEPT_MAX, Roster, RosterStoreUsage, STORE_USAGE_ENTRIES_MAX,
-    VOTER_HISTORY_MAX,
+    CopyProgress, OLD_VOTER_CHANGES_KEPT_MAX, Roster, RosterStoreUsage, SET_ASIDE_ENTRIES_MAX,
+    STORE_USAGE_ENTRIES_MAX, VOTER_HISTORY_MAX,
 };
 use crate::durability::{
     DEFAULT_VOTER_REPLACEMENT_DELAY, MAINTENANCE_REPLACEMENT_DELAY, VoterChangeObstacle, VoterChangeRequest,
@@ -40,7 +40,7 @@ use crate::replica::ReplicaDigest;
 use crate::replica::plan::CopyPlan;
 use drift::DataDriftDetector;
 use history::VoterHistory;
-use orbweave_model::{Branch, Mono, NodeId, WorkloadName, wire};
+use orbweave_model::{Branch, Mono, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -94,6 +94,8 @@ struct VoterGroupState {
     /// Time at which this voter next checks for writes that it missed. The first check is due immediately
     /// after startup.
     next_catch_up_at: Mono,
+    /// The voters that were unreachable at the last review.
+    missing_voters: Vec<NodeId>,
     data_drift_detector: DataDriftDetector,
     /// The nodes that this node communicates with in this voter group. Empty unless this node is a current,
     /// previous or future voter.
@@ -150,6 +152,18 @@ impl VoterManager {
             }
             _ => drop(self.groups.remove(name)),
         }
+    }
+
+    /// Returns the creation time of the data that this node's roster is about.
+    pub fn data_id(&self, name: &WorkloadName) -> Option<Wall> {
+        self.groups.get(name)?.own_roster.as_ref()?.data_id
+    }
+
+    /// Forgets all about a workload's voters, because other data has replaced theirs.
+    pub fn restart_group(&mut self, name: &WorkloadName) {
+        let own_roster = self.groups.remove(name).and_then(|state| state.own_roster).map(Roster::restarted);
+        self.groups.insert(name.clone(), VoterGroupState { own_roster, ..VoterGroupState::default() });
+        self.mark_for_review(name);
     }
 
     /// Returns the nodes that this node communicates with in a workload's voter group.
@@ -258,17 +272,24 @@ impl VoterManager {
             group.is_alive(*voter)
                 && group.rosters.get(voter).is_some_and(|roster| roster.unreachable_voters.contains(&ctx.me))
         };
-        if !missing.is_empty()
+        let has_voter_returned = state.missing_voters.iter().any(|voter| !missing.contains(voter));
+        state.missing_voters.clone_from(&missing);
+        if has_voter_returned
             || !group.own_status.is_active_voter
             || group.voters.lenders().iter().any(is_missed)
         {
             state.next_catch_up_at = now + CATCH_UP_DELAY;
         }
-        if !is_involved && state.own_roster.is_none() {
+        let is_published = is_involved || !local.set_aside_stores.is_empty();
+        if !is_published && state.own_roster.is_none() {
             return;
         }
         let mut roster = state.own_roster.clone().unwrap_or_default();
-        if is_involved {
+        roster.data_id = local.data_id.or(roster.data_id).or(Some(Wall(0)));
+        let set_aside = local.set_aside_stores.into_iter().take(SET_ASIDE_ENTRIES_MAX);
+        roster.set_aside_stores = Some(set_aside.collect::<Vec<_>>()).filter(|stores| !stores.is_empty());
+        roster.has_lost_state = (is_involved && group.own_status.has_lost_state).then_some(true);
+        if is_published {
             roster.incarnation = local.incarnation.map(|life| (life, local.own_node_info.generation));
             roster.certificate = local.own_node_info.certificate.to_vec();
             (roster.zone, roster.addresses) =

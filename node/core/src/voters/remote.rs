@@ -19,6 +19,9 @@ pub(crate) struct RemoteVoterTracker {
     /// The time at which this node last sent its roster to each node that addressed an outdated voter set.
     roster_sent_at: BTreeMap<(NodeId, WorkloadName), Mono>,
     probes: BTreeMap<NodeId, RemoteVoterProbe>,
+    /// The time at which each node last said that it cannot write to its disk.
+    read_only_reported_at: BTreeMap<NodeId, Mono>,
+    next_disk_status_at: Mono,
     has_linked_to_remote_zone: bool,
     /// The time at which this node last used each workload's stores.
     stores_last_used_at_by_workload: BTreeMap<WorkloadName, Mono>,
@@ -71,6 +74,25 @@ impl RemoteVoterTracker {
             }
         }
         due
+    }
+
+    /// Returns whether this node should repeat now that it cannot write, and if so records that it has.
+    pub fn is_disk_status_due(&mut self, now: Mono) -> bool {
+        let is_due = now >= self.next_disk_status_at;
+        if is_due {
+            self.next_disk_status_at = now + REMOTE_VOTER_PING_INTERVAL;
+        }
+        is_due
+    }
+
+    pub fn on_disk_status(&mut self, now: Mono, node: NodeId, is_writable: bool) {
+        self.read_only_reported_at.retain(|other, at| *other != node && now < *at + PROBE_RESPONSE_TIMEOUT);
+        self.read_only_reported_at.extend((!is_writable).then_some((node, now)));
+    }
+
+    /// Returns whether another node can write to its disk, as far as this node knows.
+    pub fn can_write(&self, now: Mono, node: NodeId) -> bool {
+        self.read_only_reported_at.get(&node).is_none_or(|at| now >= *at + PROBE_RESPONSE_TIMEOUT)
     }
 
     pub fn on_message_received(&mut self, now: Mono, node: NodeId) {

@@ -6,7 +6,7 @@ use crate::common::Quorum;
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
     NodeStopRisk, NodeStopRiskKind, StoreUsage, TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeReport,
-    VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterReport, VoterState,
+    VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterProblem, VoterReport, VoterState,
 };
 use orbweave_model::{Mono, Namespace, NodeId};
 
@@ -23,7 +23,7 @@ impl VoterGroup<'_> {
         let stays = stays
             && self.previous_voters().contains(&node)
             && self.rosters.get(&node).is_none_or(|r| r.has_data_of_joined_voter_set);
-        let is_lost = node == self.own_node_id && self.own_status.has_lost_state;
+        let is_lost = self.has_lost_state(node);
         let state = match member.reachability {
             Reachability::Revoked => VoterState::Revoked,
             Reachability::Unreachable => VoterState::Unreachable,
@@ -37,6 +37,11 @@ impl VoterGroup<'_> {
             name: self.nodes.node_name(node),
             zone: member.zone.map(str::to_owned),
             state,
+            problem: match state {
+                VoterState::Unreachable if member.is_read_only => Some(VoterProblem::CannotWrite),
+                VoterState::Copying(_) if is_lost && is_voter => Some(VoterProblem::LostState),
+                _ => None,
+            },
             is_drained: member.is_drained,
             runs_outdated_release: member.runs_older_release,
         }
@@ -75,7 +80,8 @@ impl VoterGroup<'_> {
     /// because it needs a majority of the others itself.
     fn can_voter_change_finish(&self) -> bool {
         let (voters, is_alive) = (self.voters.lenders(), |node: &NodeId| self.is_alive(*node));
-        let has_source = Quorum(&self.voters.voters).has_majority(is_alive)
+        let has_source = Quorum(&self.voters.voters)
+            .has_majority(|node| is_alive(node) && !self.has_lost_state(*node))
             || voters.iter().any(|voter| is_alive(voter) && self.has_joined_with_data(*voter));
         // A voter that merely joins copies from the previous set.
         let is_restoring = |node| self.copy_progress_of(node).is_some() && !self.has_joined_with_data(node);
@@ -161,6 +167,11 @@ impl VoterManager {
             },
             stores,
             lost_object_count: lost.max().unwrap_or(0),
+            can_delete_data: group.stores_created_at.is_some()
+                || nodes.iter().all(|node| match group.rosters.get(node) {
+                    Some(roster) => roster.data_id.is_some(),
+                    None => !group.nodes.node_status(*node).runs_older_release,
+                }),
         }
     }
 

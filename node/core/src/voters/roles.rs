@@ -1,7 +1,6 @@
 //! Determines this node's role in copying a workload's stores, as receiver or source.
 
 use super::view::VoterGroup;
-use crate::common::Quorum;
 use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
 use crate::replica::plan::{CopyGoal, CopyPlan};
@@ -24,11 +23,14 @@ impl VoterGroup<'_> {
             && !self.own_status.has_lost_state
     }
 
-    /// Returns whether a majority of the voters, not counting this node, is available to supply the writes
-    /// that this node missed.
-    fn can_catch_up(&self) -> bool {
-        Quorum(self.voters.lenders())
-            .has_majority(|voter| *voter != self.own_node_id && self.can_vote_in_election(*voter))
+    /// Returns the voters that can supply the writes that this node missed. A voter on an older release is the
+    /// last resort, because it sends all its data.
+    fn catch_up_sources(&self) -> Vec<NodeId> {
+        let others = self.voters.lenders().iter().copied().filter(|voter| *voter != self.own_node_id);
+        let ready = others.filter(|voter| self.is_alive(*voter) && self.has_joined_with_data(*voter));
+        let (older, current): (Vec<_>, Vec<_>) =
+            ready.partition(|voter| self.nodes.node_status(*voter).runs_older_release);
+        if current.is_empty() { older } else { current }
     }
 
     /// Returns the plan for the data that this node needs to copy, if any. `discarded` is the voter set whose
@@ -61,7 +63,7 @@ impl VoterGroup<'_> {
             _ if self.is_learner(me) && discarded == Some(tenure.joined_voter_set) => {
                 ((current, voters), CopyGoal::PrepareForVoterChange)
             }
-            _ if is_behind && tenure.is_active_voter && self.can_catch_up() => {
+            _ if is_behind && tenure.is_active_voter && !self.catch_up_sources().is_empty() => {
                 ((current, voters), CopyGoal::CatchUp)
             }
             _ => return None,
@@ -74,7 +76,7 @@ impl VoterGroup<'_> {
             && self.voter_status_as_copy_source(me).sealed_for_voter_set == Some(current);
         let is_source = |node: &&NodeId| {
             **node != me
-                && self.is_alive(**node)
+                && self.nodes.node_status(**node).can_serve_reads()
                 && (base.1.contains(node) || self.joined_voter_set(**node) == current)
         };
         let mut holders: Vec<NodeId> = base.1.iter().chain(voters).filter(is_source).copied().collect();
@@ -88,9 +90,9 @@ impl VoterGroup<'_> {
             let standing = self.voter_status_as_copy_source(*node);
             let is_final =
                 standing.joined_voter_set == current || standing.sealed_for_voter_set == Some(current);
-            (!matches!(goal, CopyGoal::PrepareForVoterChange | CopyGoal::CatchUp) && is_final)
-                .then_some((*node, Some(standing)))
+            (goal != CopyGoal::PrepareForVoterChange && is_final).then_some((*node, Some(standing)))
         };
+        let sources = if goal == CopyGoal::CatchUp { self.catch_up_sources() } else { holders.clone() };
         Some(CopyPlan {
             stores_created_at: since,
             source_voter_set: (base.0, base.1.to_vec()),
@@ -101,7 +103,7 @@ impl VoterGroup<'_> {
                 && has_sealed
                 && is_complete,
             has_lost_state: tenure.has_lost_state,
-            sources: holders.iter().filter_map(source).collect(),
+            sources: sources.iter().filter_map(source).collect(),
             object_holders: holders,
         })
     }

@@ -111,6 +111,7 @@ impl VoterNodeLookup for Fleet {
     fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_> {
         let number = self.number(node);
         VoterNodeStatus {
+            is_read_only: false,
             reachability: if self.dead.contains(&number) {
                 Reachability::Unreachable
             } else {

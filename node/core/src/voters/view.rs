@@ -46,6 +46,9 @@ pub(crate) struct LocalVoterState<'a> {
     pub copy_progress: Option<CopyProgress>,
     pub store_usage: Vec<RosterStoreUsage>,
     pub lost_object_count: u64,
+    /// The creation time of the data in use, if the specification states it.
+    pub data_id: Option<Wall>,
+    pub set_aside_stores: Vec<RosterStoreUsage>,
 }
 
 pub(crate) trait VoterNodeLookup {
@@ -62,6 +65,8 @@ pub(crate) struct VoterNodeStatus<'a> {
     pub reachability: Reachability,
     /// Whether the node counts as unreachable only because another voter says so.
     pub is_only_reported_missing: bool,
+    /// Whether the node counts as unreachable only because it cannot write to its disk.
+    pub is_read_only: bool,
     pub zone: Option<&'a str>,
     /// The node's labels. Known only for nodes in this zone.
     pub labels: Option<&'a Labels>,
@@ -71,6 +76,13 @@ pub(crate) struct VoterNodeStatus<'a> {
     pub is_drained: bool,
     /// Whether the node is drained with its data kept in place.
     pub is_drained_keeping_data: bool,
+}
+
+impl VoterNodeStatus<'_> {
+    pub fn can_serve_reads(&self) -> bool {
+        self.reachability == Reachability::Alive
+            || (self.reachability == Reachability::Unreachable && self.is_read_only)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,6 +105,14 @@ impl VoterGroup<'_> {
         voted.or_else(published).unwrap_or_default()
     }
 
+    /// Returns whether `node` may lack writes that it acknowledged.
+    pub(super) fn has_lost_state(&self, node: NodeId) -> bool {
+        if node == self.own_node_id {
+            return self.own_status.has_lost_state;
+        }
+        self.rosters.get(&node).is_some_and(|roster| roster.has_lost_state == Some(true))
+    }
+
     /// Returns whether `node` has joined the current voter set and has its data.
     pub(super) fn has_joined_with_data(&self, node: NodeId) -> bool {
         let has_data = self.rosters.get(&node).is_none_or(|roster| {
@@ -100,7 +120,10 @@ impl VoterGroup<'_> {
         });
         let sees_its_set =
             self.are_voters_known_to_legacy_nodes || !self.nodes.node_status(node).runs_older_release;
-        self.joined_voter_set(node) == self.voters.change() && has_data && sees_its_set
+        self.joined_voter_set(node) == self.voters.change()
+            && has_data
+            && sees_its_set
+            && !self.has_lost_state(node)
     }
 
     /// Returns whether a majority of the current voters has joined the current voter set.

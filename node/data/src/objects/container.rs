@@ -57,6 +57,11 @@ impl MeshContainer {
     async fn current_location(&self) -> Result<ContainerLocation, StoreError> {
         let (workload, container) = (self.workload.clone(), self.name.clone());
         let locate = move |node: &Node| {
+            if let Some((container, since, voters)) = node.set_aside_container(&workload, &container) {
+                let (place, quorum) =
+                    (Place { workload, container, since }, UploadQuorum { voters, learners: Vec::new() });
+                return Some(ContainerLocation { container_id: place, quorum, container_bytes_max: None });
+            }
             let (report, quorum) = (node.container(&workload, &container)?, node.upload_quorum(&workload)?);
             let place = Place { workload, container, since: report.since? };
             Some(ContainerLocation { container_id: place, quorum, container_bytes_max: report.bytes_max })

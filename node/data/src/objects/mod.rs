@@ -8,6 +8,7 @@ mod container;
 mod download;
 mod fetch;
 mod index;
+mod scrub;
 mod serving;
 mod sweep;
 mod upload;

@@ -56,10 +56,15 @@ struct ContainerState {
 }
 
 /// Reads a container's state from the core. Returns `None` if the workload's specification has not arrived
-/// yet.
+/// yet, or if the container was set aside.
 fn container_state(node: &Node, place: &Place, wall: Wall) -> Option<ContainerState> {
     let report = node.container(&place.workload, &place.container)?;
     let role = if report.since != Some(place.since) {
+        let is_reported =
+            || node.set_aside_data_of(&place.workload).iter().any(|data| data.created_at == place.since);
+        if node.has_set_aside(&place.workload, place.since) || is_reported() {
+            return None;
+        }
         ContainerRole::ContainerDeleted
     } else if report.is_kept_here {
         ContainerRole::Voter
@@ -114,15 +119,14 @@ impl StoreDriver {
                 last_sweeps.extend(task.await.ok().map(|ended| (place, ended)));
             }
             last_sweeps.retain(|place, _| roles.contains_key(place));
-            let is_over_limit = self.files().is_any_container_over_limit.swap(false, Relaxed);
+            // A running sweep may already have passed the damaged file.
+            let is_early = self.files().needs_early_sweep.fetch_and(!running.is_empty(), Relaxed);
+            for last in last_sweeps.values_mut().filter(|_| is_early) {
+                last.next_sweep_delay = SWEEP_RETRY_DELAY.min(last.next_sweep_delay);
+            }
             let is_due = |place: &Place, role: ContainerRole| {
                 last_sweeps.get(place).is_none_or(|last| {
-                    let delay = if is_over_limit {
-                        SWEEP_RETRY_DELAY.min(last.next_sweep_delay)
-                    } else {
-                        last.next_sweep_delay
-                    };
-                    last.finished_at.elapsed() >= delay || last.role != role
+                    last.finished_at.elapsed() >= last.next_sweep_delay || last.role != role
                 })
             };
             let due = roles.into_iter().filter(|(place, role)| is_due(place, *role));

@@ -11,7 +11,9 @@ mod trust;
 use crate::clock::{MeshClock, wall_now};
 use crate::doctor::contacts::unusable_file_finding;
 use crate::doctor::links::{Sight, Sought};
-use crate::doctor::{clock, disk, identity, links, mesh, paths, providers, sorted, stores, telemetry};
+use crate::doctor::{
+    clock, disk, identity, integrity, links, mesh, paths, providers, sorted, stores, telemetry,
+};
 use crate::executor::compiling;
 use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, SharedRouteTable};
@@ -124,6 +126,7 @@ struct HealthFacts {
     schedule_findings: Vec<Finding>,
     program_findings: Vec<Finding>,
     access_findings: Vec<Finding>,
+    integrity_findings: Vec<Finding>,
 }
 
 impl HealthFacts {
@@ -153,6 +156,7 @@ impl HealthFacts {
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
             access_findings: access::findings(node, now),
+            integrity_findings: integrity::findings(node, now),
             program_findings: crate::doctor::programs::findings(&node.exiting_programs()),
             contact_findings: contacts::findings(node, &members),
             schedule_findings: crate::schedules::findings(node),
@@ -265,7 +269,12 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     }
     found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
-    found.extend(facts.schedule_findings.iter().cloned());
+    found.extend(facts.integrity_findings.iter().chain(&facts.schedule_findings).cloned());
+    found.extend(
+        orbweave_dir::StateDir::locate(Some(folder.clone()))
+            .iter()
+            .flat_map(integrity::damaged_file_findings),
+    );
     found.extend(providers::findings(outages::local_outages(&handle.providers, None).await));
     found.extend(plugins::findings(&plugins::list_local(&handle.providers).await));
     found.extend(links::stationless(&facts.satellites_without_station));

@@ -1,6 +1,7 @@
 //! Checks the files of the state directory without modifying them.
 
 use super::{clock, disk, identity};
+use crate::storage::{self, FileCondition, StorageError};
 use orbweave_api::finding::Finding;
 use orbweave_dir::last_words::{self, LastWords};
 use orbweave_dir::membership::{Lack, lack};
@@ -8,7 +9,6 @@ use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_model::Wall;
 use orbweave_platform::MetadataExt;
 use orbweave_trust::{Authority, Certificate, CertificateError, Genesis, Strict};
-use redb::{DatabaseError, ReadOnlyDatabase};
 use std::fs::{self, File, Metadata};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -43,6 +43,7 @@ pub fn while_down(dir: &StateDir, now: Wall) -> Vec<Finding> {
     found.extend(newest_file(dir).and_then(|(file, written)| clock::behind_files(now, written, &file)));
     found.push(check_membership(dir, now));
     found.extend(check_database(dir));
+    found.extend(super::integrity::damaged_file_findings(dir));
     found
 }
 
@@ -194,29 +195,41 @@ fn check_database(dir: &StateDir) -> Option<Finding> {
             FRESH_STORE,
         ));
     }
-    Some(match ReadOnlyDatabase::open(&path) {
-        Ok(_) => Finding::ok("store", format!("the store {at} (the node's database) can be opened")),
-        Err(DatabaseError::RepairAborted) => Finding::ok(
+    let subject = format!("the store {at} (the node's database)");
+    Some(match storage::verify_file(&path) {
+        Ok(FileCondition::Sound) => Finding::ok("store", format!("{subject} can be opened, and is intact")),
+        Ok(FileCondition::Damaged) => Finding::warning(
             "store",
-            format!("the store {at} (the node's database) was not closed cleanly; the next start repairs it"),
+            format!(
+                "{subject} is damaged; the next start keeps its intact parts, and restores the rest from other nodes"
+            ),
+            "orbweave up -d",
         ),
-        // A node is starting concurrently.
-        Err(DatabaseError::DatabaseAlreadyOpen) => return None,
-        // An operating system error does not mean that the file is damaged.
-        Err(DatabaseError::Storage(redb::StorageError::Io(error))) if error.raw_os_error().is_some() => {
-            let fix = "keep the file; `dmesg | tail` and `ls -l` show why the system cannot read the file";
-            Finding::error(
-                "store",
-                format!("the store {at} (the node's database) cannot be read: {error}"),
-                fix,
-            )
-        }
-        Err(error) => Finding::error(
+        Ok(FileCondition::Unreadable) => Finding::error(
             "store",
-            format!("the store {at} (the node's database) cannot be opened: {error}"),
+            format!("{subject} cannot be opened: the file has no valid header"),
             FRESH_STORE,
         ),
+        // A node is starting concurrently.
+        Err(StorageError::Redb(error)) if matches!(*error, redb::Error::DatabaseAlreadyOpen) => return None,
+        // An operating system error does not mean that the file is damaged.
+        Err(error) => {
+            let fix = "keep the file; `dmesg | tail` and `ls -l` show why the system cannot read the file";
+            Finding::error("store", format!("{subject} cannot be read: {error}"), fix)
+        }
     })
+}
+
+/// Returns whether another process has a database file open.
+#[doc(hidden)]
+pub fn is_database_in_use(path: &Path) -> bool {
+    storage::is_file_in_use(path)
+}
+
+/// Returns whether a database file is damaged. Operating system errors, such as a denied permission, do not count.
+#[doc(hidden)]
+pub fn is_database_damaged(path: &Path) -> bool {
+    storage::verify_file(path).is_ok_and(|condition| condition != FileCondition::Sound)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub(crate) mod contacts;
 pub mod disk;
 pub mod files;
 pub mod identity;
+pub(crate) mod integrity;
 pub mod links;
 pub mod mesh;
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 use super::format_names;
 use orbweave_api::finding::{Finding, Level};
 use orbweave_api::voters::advice::{advice_for_obstacle, matching_voter_names, upgrade_instructions};
-use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState};
+use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState, VoterView};
 use orbweave_input::words::bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,8 +90,11 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
                 "{subject} has no quorum, so its operations fail: {copies} of {} voters ready ({missing})",
                 group.voters.len()
             );
-            let is_copying = group.voters.iter().filter(|voter| voter.state == VoterState::Copying).count();
-            let is_temporary = copies + is_copying > group.voters.len() / 2;
+            // A voter that lost its state needs a quorum of the others.
+            let is_joining =
+                |voter: &&VoterView| voter.state == VoterState::Copying && voter.problem.is_none();
+            let is_temporary =
+                copies + group.voters.iter().filter(is_joining).count() > group.voters.len() / 2;
             let fix = if is_temporary {
                 advice_to_wait_for_copying(group)
             } else {
@@ -194,7 +197,7 @@ pub fn outdated_voters_finding(groups: &[GroupView]) -> Option<Finding> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use orbweave_api::voters::{ChangeView, VoterSet, VoterView};
+    use orbweave_api::voters::{ChangeView, VoterSet};
     use orbweave_model::{Namespace, NodeId};
 
     /// Creates a voter for each letter. An upper-case letter makes the voter unreachable.
@@ -205,6 +208,7 @@ pub(crate) mod tests {
             zone: None,
             state: if letter.is_ascii_uppercase() { VoterState::Unreachable } else { VoterState::Ready },
             percent: None,
+            problem: None,
             drained: false,
             too_old: false,
         };
@@ -228,6 +232,8 @@ pub(crate) mod tests {
             obstacle,
             stores: Vec::new(),
             lost_objects: 0,
+            can_delete_data: true,
+            set_aside: Vec::new(),
         }
     }
 

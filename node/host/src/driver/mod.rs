@@ -39,7 +39,7 @@ use crate::ingress::{self, Front};
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, node_record_addresses};
 use crate::state_dir::admission_grants::AdmissionGrants;
-use crate::storage::{DatabaseFile, Writer};
+use crate::storage::{DatabaseFile, Writer, blob_index};
 use crate::stores::InboxNodeAccess;
 use crate::view::uses;
 use crate::{disk, peers, secrets};
@@ -281,7 +281,12 @@ async fn run_node(
     let emulated = links.as_ref().map(|links| links.create_emulated_links(&node));
     let traversal = network.traversal_options(node.is_scheduled(node.id()), emulated);
     let network = Network::new(network, &options.peers, traversal.relay_bytes_per_s);
+    blob_index::move_aside_if_damaged(&dir.blobs())
+        .map_err(orbweave_dir::io_error("repair", &dir.blobs()))?;
     let (net, events) = Net::start_with_options(net_config, traversal).await?;
+    if let Err(error) = blob_index::import_intact_blobs(&dir.blobs(), &net).await {
+        tracing::warn!("cannot recover all blobs of the damaged blob store: {error}");
+    }
     net.set_advertised_addresses(network.own_addresses().addresses());
     let advertised = net.watch_addresses().borrow().clone();
     let now = Now { mono: clock.now(), wall: wall_now() };
@@ -342,6 +347,7 @@ async fn run_node(
         parts.logs.clone(),
     ));
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
+    tokio::spawn(stores.clone().run_scrubber());
     tokio::spawn(stores.run_sweeper());
     tokio::spawn(parts.diagnostics.policies.clone().monitor(parts.actor.clone()));
     if let Some(links) = links {

@@ -6,16 +6,16 @@
 
 use super::pending::PendingWrites;
 use super::{
-    KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError,
-    database_builder, log, parent_dir,
+    KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError, log,
+    parent_dir,
 };
 use crate::disk;
-use orbweave_platform::{MetadataExt, OpenOptionsExt};
+use orbweave_platform::MetadataExt;
 use redb::{
     Key, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition,
     TableStats, WriteTransaction,
 };
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -223,10 +223,7 @@ impl CompactionJob {
             let in_place = (live <= IN_PLACE_COMPACTION_BYTES_MAX).then_some(Outcome::CompactInPlace);
             return Ok(in_place.ok_or_else(|| io::Error::other(error))?);
         }
-        let mut options = OpenOptions::new();
-        let file =
-            options.read(true).write(true).create_new(true).mode(self.file_mode).open(&self.copy_path)?;
-        let copy = Storage::create_missing_tables(database_builder().create_file(file)?)?;
+        let copy = Storage::create_copy(&self.copy_path, self.file_mode)?;
         self.copy_snapshot(&copy)?;
         // The database cannot reuse pages while a snapshot is open.
         drop(self.snapshot);

@@ -1,19 +1,43 @@
 //! The location of a store: reopens the store after a failed write, and checks for free space.
 
+use super::checked_file::{PageChecksums, Scrubber};
 use super::compaction::{Compactor, Outcome, compacted_copy_path};
 use super::pending::PendingWrites;
+use super::repair::replace_damaged_file;
 use super::{Storage, StorageError};
 use crate::disk;
 use orbweave_platform::MetadataExt;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// The reason why a database could not be written to.
+#[derive(Debug, thiserror::Error)]
+pub enum CommitError {
+    #[error(transparent)]
+    Disk(#[from] StorageError),
+    #[error("the node's database file was deleted or replaced")]
+    FileReplaced,
+    #[error("the node's database file is damaged")]
+    FileDamaged,
+}
 
 /// The location of the node's database, such as a file. The writer uses it to reopen and compact the
 /// database, and to check free space.
 pub trait DatabaseLocation: Send + 'static {
     /// Reopens the store. Returns `None` if it has been deleted or replaced.
     fn reopen(&mut self) -> Result<Option<Storage>, StorageError>;
+
+    /// Returns whether the store is known to be damaged, and continues to look for damage.
+    fn is_damaged(&mut self, _storage: Option<&Storage>) -> bool {
+        false
+    }
+
+    /// Replaces a damaged store with one that contains only `state`.
+    fn rebuild(&mut self, _state: &PendingWrites) -> Result<Storage, CommitError> {
+        Err(CommitError::FileDamaged)
+    }
 
     /// Advances compaction after the writes in `committed` became durable. Returns the store to use for later
     /// writes, or `None` if the store must be reopened.
@@ -38,6 +62,10 @@ pub struct DatabaseFile {
     /// The store's file, kept open so that no other file can reuse its inode.
     file: File,
     compactor: Compactor,
+    scrubber: Scrubber,
+    /// The checksums of the file as it was last open.
+    checksums: Option<Arc<PageChecksums>>,
+    is_damaged: bool,
 }
 
 impl DatabaseFile {
@@ -45,7 +73,8 @@ impl DatabaseFile {
     pub fn open_at(path: &Path) -> Result<Self, StorageError> {
         // Compaction replaces the file, not a symbolic link to it.
         let path = path.canonicalize()?;
-        Ok(Self { file: File::open(&path)?, compactor: Compactor::new(path.clone()), path })
+        let (file, compactor) = (File::open(&path)?, Compactor::new(path.clone()));
+        Ok(Self { path, file, compactor, scrubber: Scrubber::new(), checksums: None, is_damaged: false })
     }
 
     fn is_same_file(&self, other: &Metadata) -> io::Result<bool> {
@@ -85,7 +114,30 @@ impl DatabaseLocation for DatabaseFile {
         self.sync_directory()?;
         // Drop cached pages: after a failed sync, the kernel keeps pages that never reached the disk.
         orbweave_platform::drop_cached_pages(&file);
-        Ok(Some(Storage { database: super::database_builder().create_file(file)? }))
+        let opened = Storage::open_if_sound(file)?;
+        self.is_damaged = opened.is_err();
+        Ok(Some(opened.map_err(|_| io::Error::other("the database file is damaged"))?))
+    }
+
+    fn is_damaged(&mut self, storage: Option<&Storage>) -> bool {
+        if let Some(checksums) = storage.and_then(|storage| storage.checksums.as_ref()) {
+            self.scrubber.start_if_due(checksums);
+            self.checksums = Some(Arc::clone(checksums));
+        }
+        self.is_damaged || self.checksums.as_ref().is_some_and(|checksums| checksums.is_damaged())
+    }
+
+    fn rebuild(&mut self, state: &PendingWrites) -> Result<Storage, CommitError> {
+        self.compactor.cancel();
+        if !self.path.metadata().is_ok_and(|found| self.is_same_file(&found).unwrap_or(false)) {
+            return Err(CommitError::FileReplaced);
+        }
+        let storage = replace_damaged_file(&self.path, |storage| storage.commit(state.writes()))?;
+        self.file = File::open(&self.path).map_err(StorageError::from)?;
+        self.sync_directory().map_err(StorageError::from)?;
+        (self.checksums, self.is_damaged) = (None, false);
+        tracing::warn!("{} was damaged, and has been written again from memory", self.path.display());
+        Ok(storage)
     }
 
     fn compact(&mut self, mut storage: Storage, committed: PendingWrites) -> Option<Storage> {

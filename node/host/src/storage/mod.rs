@@ -1,13 +1,19 @@
 //! The node's on-disk store (redb), which holds records by identity and the node's own state. Each batch of
 //! writes is one transaction, and is durable before it is reported.
 
+pub(crate) mod blob_index;
+mod checked_file;
 mod compaction;
+mod file_format;
 mod location;
 mod log;
 mod pending;
+mod repair;
 mod writer;
 
+pub use file_format::FileCondition;
 pub use location::DatabaseFile;
+pub use repair::{corrupt_copy_path, is_file_in_use, verify_file};
 pub use writer::{Progress, Refusal, Writer};
 
 use crate::disk;
@@ -16,6 +22,7 @@ use orbweave_core::{Node, NodeConfig, Restored, STORE_ENTRIES, StartError};
 use orbweave_model::Now;
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const RECORDS_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 const OWN_STATE_TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
@@ -67,10 +74,13 @@ fn database_builder() -> Builder {
 /// An open handle to the node's on-disk database.
 pub struct Storage {
     database: Database,
+    /// `None` if the database is not in a file.
+    checksums: Option<Arc<checked_file::PageChecksums>>,
 }
 
 impl Storage {
-    /// Opens or creates the node's database, recovers from any previous crash, and reads all its contents.
+    /// Opens or creates the node's database, recovers from any previous crash, and reads all its contents. A
+    /// damaged file is replaced with its intact parts.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
         Self::open_without_key_value_entries(path)?.0.read_all()
     }
@@ -83,8 +93,11 @@ impl Storage {
         if !path.exists() {
             Self::create(path).map_err(|e| failed(e.to_string()))?;
         }
-        let storage =
-            Self::create_missing_tables(database_builder().open(path).map_err(|e| failed(e.to_string()))?)?;
+        let storage = Self::open_or_salvage(path).map_err(|error| match error {
+            StorageError::Redb(error) => failed(error.to_string()),
+            error => error,
+        })?;
+        let storage = storage.with_missing_tables()?;
         let restored = storage.read_without_key_value_entries()?;
         Ok((storage, restored))
     }
@@ -114,18 +127,20 @@ impl Storage {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
             _ => {}
         }
-        drop(Self::create_missing_tables(database_builder().create(&new)?)?);
+        drop(Self { database: database_builder().create(&new)?, checksums: None }.with_missing_tables()?);
         std::fs::rename(&new, path).map_err(io)?;
         std::fs::File::open(parent_dir(path)).and_then(|dir| dir.sync_all()).map_err(io)
     }
 
     /// Opens a store like [`Storage::open`], on any backend. Tests use this to simulate power failures.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
-        Self::create_missing_tables(database_builder().create_with_backend(backend)?)?.read_all()
+        Self { database: database_builder().create_with_backend(backend)?, checksums: None }
+            .with_missing_tables()?
+            .read_all()
     }
 
-    fn create_missing_tables(database: Database) -> Result<Self, StorageError> {
-        let create = database.begin_write()?;
+    fn with_missing_tables(self) -> Result<Self, StorageError> {
+        let create = self.database.begin_write()?;
         {
             create.open_table(RECORDS_TABLE)?;
             create.open_table(OWN_STATE_TABLE)?;
@@ -134,7 +149,7 @@ impl Storage {
             create.open_table(log::LOG_TABLE)?;
         }
         create.commit()?;
-        Ok(Self { database })
+        Ok(self)
     }
 
     fn read_without_key_value_entries(&self) -> Result<Restored, StorageError> {

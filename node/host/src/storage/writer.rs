@@ -1,13 +1,13 @@
 //! The background task that writes to the store. If the disk is temporarily full, read-only or failing, the
 //! task retries until the pending writes are durable, and acknowledges them only then.
 
-use super::location::DatabaseLocation;
+use super::Storage;
+use super::location::{CommitError, DatabaseLocation};
 use super::pending::PendingWrites;
-use super::{Storage, StorageError};
 use orbweave_core::io::{BatchId, Write};
 use orbweave_model::Backoff;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -57,11 +57,26 @@ struct WriteQueue {
     change_signal: Notify,
     /// Notified when the queued writes exceed [`QUEUED_BYTES_MAX`].
     overflow_signal: Notify,
+    full_state: Mutex<FullState>,
+}
+
+/// The exchange in which the writer obtains the node's whole state, to replace a damaged file.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum FullState {
+    #[default]
+    NotNeeded,
+    Wanted,
+    Requested,
+    InBatch(BatchId),
 }
 
 impl WriteQueue {
     fn lock(&self) -> MutexGuard<'_, (PendingWrites, bool)> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn full_state(&self) -> MutexGuard<'_, FullState> {
+        self.full_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn wait_for_overflow(&self) {
@@ -81,7 +96,12 @@ impl Writer {
     pub fn spawn(storage: Storage, location: impl DatabaseLocation) -> (Self, watch::Receiver<Progress>) {
         let queue = Arc::new(WriteQueue::default());
         let (progress_tx, progress_rx) = watch::channel(Progress { durable: BatchId(0), refusal: None });
-        let store = ReopenableDatabase { storage: Some(storage), location, low_space_reason: None };
+        let store = ReopenableDatabase {
+            storage: Some(storage),
+            location,
+            low_space_reason: None,
+            last_write_at: None,
+        };
         let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
         (Self { queue, task }, progress_rx)
     }
@@ -97,6 +117,17 @@ impl Writer {
         self.queue.change_signal.notify_one();
     }
 
+    /// Returns whether the file is damaged, once. No batch then becomes durable until the node's whole state has
+    /// been written, in the batch that [`Writer::expect_full_state_in`] names.
+    pub fn take_full_state_request(&self) -> bool {
+        let mut state = self.queue.full_state();
+        (*state == FullState::Wanted).then(|| *state = FullState::Requested).is_some()
+    }
+
+    pub fn expect_full_state_in(&self, batch: BatchId) {
+        *self.queue.full_state() = FullState::InBatch(batch);
+    }
+
     /// Closes the queue, and waits until all queued batches are durable or one more write attempt has failed.
     pub async fn finish(mut self) {
         self.queue.close();
@@ -110,14 +141,6 @@ impl Drop for Writer {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-enum CommitError {
-    #[error(transparent)]
-    Disk(#[from] StorageError),
-    #[error("the node's database file was deleted or replaced")]
-    FileReplaced,
-}
-
 /// The node's database, together with the location from which it can be reopened.
 struct ReopenableDatabase<P> {
     /// The open store, or `None` after a failed write. The next attempt then reopens the store, because redb
@@ -126,20 +149,38 @@ struct ReopenableDatabase<P> {
     location: P,
     /// The reason to reject new data although writes still succeed, such as low disk space.
     low_space_reason: Option<String>,
+    /// The time of the last commit, unless an empty one has followed it.
+    last_write_at: Option<Instant>,
 }
 
 impl<P: DatabaseLocation> ReopenableDatabase<P> {
     /// Commits the pending writes, clears them on success, and returns the ID of their last batch.
-    fn commit(&mut self, pending: &mut PendingWrites) -> Result<Option<BatchId>, CommitError> {
+    fn commit(
+        &mut self,
+        pending: &mut PendingWrites,
+        has_full_state: bool,
+    ) -> Result<Option<BatchId>, CommitError> {
         let durable = pending.last_batch();
-        if durable.is_some() {
+        if self.location.is_damaged(self.storage.as_ref()) {
+            self.storage = None;
+            if !has_full_state {
+                return Err(CommitError::FileDamaged);
+            }
+            self.storage = Some(self.location.rebuild(pending)?);
+        } else if durable.is_some() {
             let storage = match self.storage.take() {
                 Some(storage) => storage,
                 None => self.location.reopen()?.ok_or(CommitError::FileReplaced)?,
             };
+            // A reopened file has new checksums, which the location must know before they can reveal damage.
+            self.location.is_damaged(Some(&storage));
             storage.commit(pending.writes())?;
             self.storage = Some(storage);
+        } else if self.last_write_at.take_if(|at| at.elapsed() >= FREE_SPACE_CHECK_INTERVAL).is_some() {
+            // After a crash, damage to the last commit looks like an interrupted write, and redb drops that commit.
+            self.storage.take_if(|storage| storage.commit([]).is_err());
         }
+        self.last_write_at = durable.map(|_| Instant::now()).or(self.last_write_at);
         let committed = std::mem::take(pending);
         self.storage = self.storage.take().and_then(|storage| self.location.compact(storage, committed));
         self.low_space_reason = self.location.low_space_reason(self.low_space_reason.is_some());
@@ -168,8 +209,10 @@ async fn run_writer<P: DatabaseLocation>(
             pending.append(std::mem::take(&mut queue.0));
             queue.1
         };
+        let has_full_state =
+            matches!(*queue.full_state(), FullState::InBatch(batch) if pending.last_batch() >= Some(batch));
         let mut commit_task = tokio::task::spawn_blocking(move || {
-            let result = store.commit(&mut pending);
+            let result = store.commit(&mut pending, has_full_state);
             (store, pending, result)
         });
         let report_refusal = |reason: String, attempts| {
@@ -192,6 +235,9 @@ async fn run_writer<P: DatabaseLocation>(
         (store, pending, result) = joined;
         match result {
             Ok(durable) => {
+                if has_full_state {
+                    *queue.full_state() = FullState::NotNeeded;
+                }
                 let refusal =
                     store.low_space_reason.clone().map(|reason| Refusal { why: reason, attempts: 0 });
                 progress_tx.send_if_modified(|progress| {
@@ -207,6 +253,15 @@ async fn run_writer<P: DatabaseLocation>(
             }
             Err(error @ CommitError::FileReplaced) => {
                 return tracing::error!(%error, "cannot write to the store any more: stopping the node");
+            }
+            Err(CommitError::FileDamaged) if !is_closed && !has_full_state => {
+                if *queue.full_state() == FullState::NotNeeded {
+                    *queue.full_state() = FullState::Wanted;
+                    progress_tx.send_modify(|_| {});
+                }
+                if pending.last_batch().is_some() {
+                    queue.change_signal.notified().await;
+                }
             }
             Err(error) => {
                 attempts += 1;

@@ -11,6 +11,11 @@ use orbweave_model::{NodeId, WorkloadName};
 pub fn all_voter_groups(node: &Node) -> Vec<GroupView> {
     let mut groups: Vec<GroupView> = node.voter_group_reports().into_iter().map(GroupView::from).collect();
     add_workloads_using_shared_stores(node, &mut groups);
+    for data in node.set_aside_data() {
+        if let Some(group) = groups.iter_mut().find(|group| group.workload == data.workload) {
+            group.set_aside.push(data.into());
+        }
+    }
     groups
 }
 
@@ -18,6 +23,7 @@ pub fn all_voter_groups(node: &Node) -> Vec<GroupView> {
 pub fn workload_voter_group(node: &Node, name: &WorkloadName) -> Option<GroupView> {
     let mut group = GroupView::from(node.voter_group_report(name)?);
     add_workloads_using_shared_stores(node, std::slice::from_mut(&mut group));
+    group.set_aside = node.set_aside_data_of(name).into_iter().map(Into::into).collect();
     Some(group)
 }
 

@@ -185,6 +185,16 @@ impl Node {
         .await
     }
 
+    /// Waits until the node responds or exits, and returns whether it responds.
+    pub async fn starts(&mut self) -> bool {
+        let Self { child, client, name, .. } = self;
+        wait_for(&format!("a response from {name}, or its exit"), START_TIME_MAX, async || {
+            let has_exited = child.take_if(|child| child.try_wait().unwrap().is_some()).is_some();
+            (has_exited || client.get::<Status>("/v1/status").await.is_ok()).then_some(!has_exited)
+        })
+        .await
+    }
+
     /// Starts or restarts the node, and waits until it responds.
     pub async fn up(&mut self) -> Status {
         self.spawn(&["up"]);

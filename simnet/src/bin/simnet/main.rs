@@ -89,6 +89,9 @@ struct RunArguments {
 struct ReplayArguments {
     /// The scenario, in TOML
     file: PathBuf,
+    /// Inject this defect, as `plants` does
+    #[arg(long, value_name = "NAME")]
+    inject: Option<String>,
     #[command(flatten)]
     output: OutputArguments,
 }
@@ -189,7 +192,11 @@ fn main() -> ExitCode {
         }
         Command::Run(a) => single_seed::run(&a.file, a.seed, a.output.json, a.output.trace.as_deref()),
         Command::Emulate(a) => emulate::run(&a),
-        Command::Replay(a) => single_seed::run(&a.file, None, a.output.json, a.output.trace.as_deref()),
+        Command::Replay(a) => a
+            .inject
+            .as_deref()
+            .map_or(Ok(()), plants::inject)
+            .and_then(|()| single_seed::run(&a.file, None, a.output.json, a.output.trace.as_deref())),
         Command::Swarm(a) => a.drawn.generator().and_then(|source| {
             swarm::run(&swarm::SwarmOptions {
                 seeds: a.seeds,

@@ -28,13 +28,18 @@ pub struct DefectSearchArguments {
 /// Returns an error, because this build cannot inject defects.
 #[cfg(not(feature = "plants"))]
 pub fn run(_: &DefectSearchArguments) -> Result<bool, String> {
+    inject("").map(|()| false)
+}
+
+#[cfg(not(feature = "plants"))]
+pub fn inject(_: &str) -> Result<(), String> {
     Err("this build cannot inject defects. Make a dedicated build for that purpose: cargo build --profile sim \
          -p orbweave-simnet --features plants"
         .to_owned())
 }
 
 #[cfg(feature = "plants")]
-pub use enabled::run;
+pub use enabled::{inject, run};
 
 #[cfg(feature = "plants")]
 mod enabled {
@@ -46,6 +51,14 @@ mod enabled {
     use serde::Serialize;
     use std::collections::BTreeMap;
     use std::sync::Mutex;
+
+    /// Injects the named defect into the runs on this thread.
+    pub fn inject(name: &str) -> Result<(), String> {
+        let defect = Defect::all().find(|defect| defect.name() == name);
+        defect
+            .map(Defect::inject)
+            .ok_or_else(|| format!("there is no defect {name:?}; `simnet plants` lists them"))
+    }
 
     /// The summary that `simnet plants --json` prints as its last line.
     #[derive(Serialize)]

@@ -5,6 +5,7 @@
 //! overwritten and deleted all the time, as the keys of [`written_by_workload`](crate::cluster::written_by_workload) are.
 
 mod bytes;
+mod contested;
 mod upload;
 
 use super::Cluster;
@@ -24,7 +25,7 @@ use upload::Upload;
 pub(crate) const STORE_NAME: &str = "default";
 pub(crate) const CONTAINER_NAME: &str = "files";
 /// Checker name under which the clients report violations.
-const CHECKER_NAME: &str = "data";
+pub(crate) const CHECKER_NAME: &str = "data";
 /// Timeout of one storage operation by a simulated client.
 const STORAGE_OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of objects that the simulated clients repeatedly overwrite and delete at any one time. Each object
@@ -99,6 +100,7 @@ pub(crate) struct StorageClients {
     pub plan: StorageTestPlan,
     pub written_by_workload: BTreeMap<WorkloadName, WrittenData>,
     pub exclusive_workloads: BTreeSet<WorkloadName>,
+    pub contested_workloads: BTreeMap<WorkloadName, contested::ContestedData>,
     /// Counters of storage operations and operator actions, by their name in the run's report.
     pub report_counters: BTreeMap<&'static str, u64>,
     pending_operations_by_command: BTreeMap<u64, (WorkloadName, PendingOperation)>,
@@ -129,6 +131,7 @@ enum PendingOperation {
         item: StoredItem,
         history_index: usize,
     },
+    Contested(Vec<contested::ContestedKey>),
     BeginUpload(u64),
     FinishUpload(u64),
     ReadIndexForRepair {
@@ -231,6 +234,7 @@ impl Cluster {
             plan: plan.clone(),
             written_by_workload: BTreeMap::new(),
             exclusive_workloads: BTreeSet::new(),
+            contested_workloads: BTreeMap::new(),
             report_counters: BTreeMap::new(),
             pending_operations_by_command: BTreeMap::new(),
             uploads_by_number: BTreeMap::new(),
@@ -334,8 +338,12 @@ impl Cluster {
             |name: &&WorkloadName| node.uses_of(name).is_some_and(|uses| !uses.stores.is_empty());
         let workloads: Vec<WorkloadName> =
             data.written_by_workload.keys().filter(is_deployed).cloned().collect();
+        let contested: Vec<WorkloadName> = data.contested_workloads.keys().cloned().collect();
         let pause = self.hosts[i].rng.duration((mean / 2, mean * 3 / 2));
         self.schedule_storage_client_step(i, pause, StorageClientStep::RunOperations);
+        for workload in &contested {
+            self.run_contested_operation(i, workload);
+        }
         for workload in &workloads {
             if is_auditing {
                 self.read_audit_batch(i, workload)
@@ -404,6 +412,18 @@ impl Cluster {
         }
     }
 
+    /// Makes the client on host `i` read the keys that were acknowledged last.
+    pub(crate) fn read_recent_keys(&mut self, i: usize) {
+        let recent = |(name, written): (&WorkloadName, &WrittenData)| {
+            let keys = written.acknowledged_items.range(..=StoredItem::WriteOnceKey(u64::MAX)).rev();
+            (name.clone(), keys.take(AUDIT_BATCH_ITEMS_MAX).map(|(item, _)| *item).collect())
+        };
+        let all = self.storage_clients.iter().flat_map(|data| &data.written_by_workload).map(recent);
+        for (workload, items) in all.collect::<Vec<_>>() {
+            self.read_items(i, &workload, items, false);
+        }
+    }
+
     fn read_audit_batch(&mut self, i: usize, workload: &WorkloadName) {
         let Some(data) = self.storage_clients.as_mut() else { return };
         let unread = &data.written_data_mut(workload).unaudited_items;
@@ -445,6 +465,9 @@ impl Cluster {
             }
             (PendingOperation::Delete { item, history_index: call }, response) => {
                 data.record_call_end((&workload, item, Some(call)), self.time, &response)
+            }
+            (PendingOperation::Contested(keys), response) => {
+                self.on_contested_response(i, &workload, keys, response)
             }
             (PendingOperation::BeginUpload(upload), response) => {
                 self.on_upload_registered(i, upload, response)

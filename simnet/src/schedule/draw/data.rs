@@ -3,8 +3,8 @@
 use super::{ScheduleGenerator, choose_fault_kinds, rng_stream};
 use crate::dice::Dice;
 use crate::schedule::{
-    Action, DataAction, DataKind, FaultOptions, Hosts, Kind, Medium, Net, Scenario, Schedule,
-    StorageTestPlan, Timed, TimedOperatorAction,
+    Action, DataAction, DataKind, DiskFault, FaultOptions, Hosts, Kind, Medium, Net, Scenario, Schedule,
+    StaleCommand, StorageTestPlan, Timed, TimedOperatorAction,
 };
 use orbweave_core::durability::TARGET_COPY_COUNT;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl Scenario {
     }
 }
 
-/// Returns a copy of `options` that disables the faults irrelevant to stored data. Random disk loss is
+/// Returns a copy of `options` that disables the faults irrelevant to stored data. The ordinary disk loss is
 /// disabled, because a disk may be destroyed only once its data has three copies. Attacks are disabled,
 /// because voters are trusted.
 fn without_unrelated_faults(options: &FaultOptions) -> FaultOptions {
@@ -152,6 +152,11 @@ impl OperatorPlanGenerator {
                 self.add_machine(site, if is_late { at } else { 0 });
             }
         }
+        let grown_at_ms = self
+            .host_start_and_removal_times_ms
+            .get(TARGET_COPY_COUNT - 1)
+            .filter(|_| grows)
+            .map(|times| times.0);
         self.workloads.push(("accounts", DataKind::Stores));
         for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE_WORKLOAD_NAME, DataKind::Exclusive)]
         {
@@ -169,12 +174,108 @@ impl OperatorPlanGenerator {
             }
             self.add_random_action(at);
         }
+        self.add_disk_faults(quiet_ms, grown_at_ms);
+        for workload in ["orders", "tills"] {
+            if self.rng.chance(400_000) {
+                self.add_concurrent_changes(workload, quiet_ms);
+            }
+        }
         // Exclusive work stays in its zone, so it needs three nodes there in the end.
         if self.workloads.iter().any(|(name, _)| *name == EXCLUSIVE_WORKLOAD_NAME) {
             for _ in layout[0] as usize..TARGET_COPY_COUNT {
                 self.add_machine(0, self.end_ms);
             }
         }
+    }
+
+    /// Returns the hosts that are in service at a time, in random order.
+    fn serving_hosts(&mut self, at_ms: u64) -> Vec<usize> {
+        let times = self.host_start_and_removal_times_ms.iter().enumerate();
+        let mut serving: Vec<usize> =
+            times.filter(|(_, (from, to))| (*from..*to).contains(&at_ms)).map(|(i, _)| i).collect();
+        self.rng.shuffle(&mut serving);
+        serving
+    }
+
+    fn add_action(&mut self, at_ms: u64, action: DataAction) {
+        self.operator_actions.push(TimedOperatorAction { at_ms: at_ms.min(self.end_ms), action });
+    }
+
+    /// Adds faults of single disks. `grown_at_ms` is the time by which the first machines have joined.
+    fn add_disk_faults(&mut self, quiet_ms: u64, grown_at_ms: Option<u64>) {
+        use DiskFault::{FlipValues, LosePages, Rewrite, RollBack, Wipe, WipeWhileOneLags};
+        let times = (quiet_ms.min(self.end_ms), self.end_ms);
+        let damage = |this: &mut Self, at_ms, i: usize, fault| {
+            this.add_action(at_ms, DataAction::DamageDisk { node: this.hosts[i].name.clone(), fault });
+        };
+        if let Some(at_ms) = grown_at_ms.filter(|_| self.rng.chance(800_000)) {
+            let victim = self.rng.below(TARGET_COPY_COUNT as u64) as usize;
+            damage(self, at_ms, victim, WipeWhileOneLags);
+        }
+        for _ in 0..self.rng.below(4) {
+            let at_ms = self.rng.between(times.0, times.1);
+            let fault = self
+                .rng
+                .pick(&[Wipe, WipeWhileOneLags, RollBack, RollBack, LosePages, FlipValues, Rewrite])
+                .copied();
+            if let Some((fault, victim)) = fault.zip(self.serving_hosts(at_ms).pop()) {
+                damage(self, at_ms, victim, fault);
+            }
+        }
+        // Wipes in turn. The exclusive work is stopped, so that no write hides that a copy is missing.
+        let exclusive = (EXCLUSIVE_WORKLOAD_NAME, DataKind::Exclusive);
+        if self.workloads.contains(&exclusive) && self.rng.chance(400_000) {
+            let at_ms = self.rng.between(times.0, times.0.midpoint(times.1));
+            let mut victims = self.serving_hosts(at_ms);
+            victims.retain(|i| self.hosts[*i].site == 0);
+            let Some(entry) = victims.first().map(|i| self.hosts[*i].name.clone()) else { return };
+            let action = Action::Delete { workload: EXCLUSIVE_WORKLOAD_NAME.into(), node: entry.clone() };
+            self.events.push(Timed { at_ms, action, part_of: None });
+            self.add_deploy_action(at_ms + 90_000, exclusive, entry);
+            victims.into_iter().for_each(|victim| damage(self, at_ms + 1_000, victim, Wipe));
+        }
+    }
+
+    /// Adds a partition, and commands for one workload on both of its sides.
+    fn add_concurrent_changes(&mut self, workload: &str, quiet_ms: u64) {
+        use StaleCommand::{Delete, Deploy, DeployStateless, Scale};
+        const COMMAND_WINDOW_MS: u64 = 20_000;
+        let split_ms = self.rng.between(quiet_ms.min(self.end_ms), self.end_ms);
+        let hosts: Vec<String> =
+            self.serving_hosts(split_ms).into_iter().map(|i| self.hosts[i].name.clone()).collect();
+        let join_ms = split_ms + COMMAND_WINDOW_MS + self.rng.between(5_000, 20_000);
+        if hosts.len() < 2 || join_ms >= self.end_ms {
+            return;
+        }
+        // Both sides can have a majority if nodes join only one of them.
+        let mut starts = self.host_start_and_removal_times_ms.iter().map(|(start, _)| *start);
+        let is_growing =
+            starts.any(|start| start > 0 && (split_ms.saturating_sub(60_000)..join_ms).contains(&start));
+        let kind =
+            if !is_growing && self.rng.chance(600_000) { DataKind::Exclusive } else { DataKind::Stores };
+        let (small, large) = hosts.split_at(self.rng.between(1, hosts.len() as u64 / 2) as usize);
+        let stale =
+            |command, at: &String| DataAction::Stale { workload: workload.into(), command, at: at.clone() };
+        let earlier = [None, None, Some(Deploy(kind)), (kind == DataKind::Stores).then_some(DeployStateless)];
+        let earlier = self.rng.pick(&earlier).copied().flatten();
+        earlier
+            .into_iter()
+            .for_each(|command| self.add_action(split_ms.saturating_sub(10_000), stale(command, &large[0])));
+        for side in [large, small] {
+            let commands = if earlier.is_some() {
+                &[Deploy(kind), Deploy(kind), Scale, Delete][..]
+            } else {
+                &[Deploy(kind)]
+            };
+            for _ in 0..self.rng.between(1, 2) {
+                let (at_ms, command) =
+                    (split_ms + 1 + self.rng.below(COMMAND_WINDOW_MS), self.rng.pick(commands).copied());
+                self.add_action(at_ms, stale(command.unwrap_or(Scale), &side[0]));
+            }
+        }
+        let partition = [(split_ms, Action::Split(small.to_vec())), (join_ms, Action::Join(small.to_vec()))];
+        self.events.extend(partition.map(|(at_ms, action)| Timed { at_ms, action, part_of: None }));
+        self.add_action(join_ms, DataAction::Settle(workload.into()));
     }
 
     /// Adds a machine to a zone.
@@ -191,16 +292,11 @@ impl OperatorPlanGenerator {
     fn add_deploy_action(&mut self, at_ms: u64, (workload, kind): (&str, DataKind), at: String) {
         let replicas = self.rng.between(1, 3) as u32;
         let action = DataAction::Deploy { workload: workload.into(), kind, replicas, at };
-        self.operator_actions.push(TimedOperatorAction { at_ms: at_ms.min(self.end_ms), action });
+        self.add_action(at_ms, action);
     }
 
     fn add_random_action(&mut self, at_ms: u64) {
-        let serves = |i: &usize| {
-            (self.host_start_and_removal_times_ms[*i].0..self.host_start_and_removal_times_ms[*i].1)
-                .contains(&at_ms)
-        };
-        let mut serving: Vec<usize> = (0..self.hosts.len()).filter(serves).collect();
-        self.rng.shuffle(&mut serving);
+        let serving = self.serving_hosts(at_ms);
         let ([victim, entry, ..], Some(&(workload, kind))) = (&serving[..], self.rng.pick(&self.workloads))
         else {
             return;

@@ -186,7 +186,7 @@ impl<'a> RecordReplacer<'a> {
                     self.build_replacement_spec(&name, dependent, action).await?,
                     fetch_workload_options(client, &name).await?,
                 );
-                submit_workload_with_options(
+                let generation = submit_workload_with_options(
                     client,
                     self.key_for_role(Roles::OPERATE).await?,
                     mesh,
@@ -195,7 +195,7 @@ impl<'a> RecordReplacer<'a> {
                 )
                 .await?;
                 let starts = action == Action::Resign && (dependent.as_publisher || dependent.is_stopped);
-                return Ok(starts.then_some((name, spec.generation)));
+                return Ok(starts.then_some((name, generation)));
             }
         };
         // Of two records with the same generation the later one wins.

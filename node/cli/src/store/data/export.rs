@@ -28,7 +28,7 @@ const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
-    if args.name.store.is_none() {
+    if args.name.store.is_none() && args.name.set_aside_id.is_none() {
         for shared in fetch_workload_options(client, &args.name.owner_workload)
             .await?
             .uses

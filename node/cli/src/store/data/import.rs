@@ -25,6 +25,11 @@ const CONCURRENT_BATCHES_MAX: usize = 4;
 const CONCURRENT_OBJECTS_MAX: usize = 8;
 
 pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
+    if args.name.set_aside_id.is_some() {
+        return Err(
+            Failure::new(format!("{} was set aside, so it can only be read", args.name)).fix("omit the @ID")
+        );
+    }
     let stores = args.name.resolve(client).await?;
     let backup = verify_backup(&args.file)?;
     let pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;

@@ -12,7 +12,6 @@ use orbweave_api::{Client, ClientError};
 use orbweave_data::Page;
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedStoreName;
 use std::fmt::{self, Write};
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -24,10 +23,18 @@ const UNAVAILABLE_STORE_RETRY_DELAY: Duration = Duration::from_millis(250);
 impl StoreName {
     /// Returns the stores and containers that this name selects. Fails if there are none.
     pub async fn resolve<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
-        let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{}", self.owner_workload)).await?;
+        let query = self.set_aside_id.map(|id| format!("?setAside={id}")).unwrap_or_default();
+        let stores: Vec<StoreInfo> =
+            client.get(&format!("/v1/store-data/{}{query}", self.owner_workload)).await?;
+        // An earlier release ignores the query, and lists the data in use.
+        if self.set_aside_id.is_some() && stores.iter().any(|store| store.bytes_max.is_some()) {
+            return Err(Failure::new("this node runs an earlier release, which sets no data aside")
+                .fix("use an upgraded node"));
+        }
         let stores = stores.into_iter().map(|info| StoreClient {
             client,
             owner_workload: self.owner_workload.clone(),
+            set_aside_id: self.set_aside_id,
             info,
         });
         let is_named = |store: &StoreClient| self.store.as_ref().is_none_or(|name| *name == store.info.name);
@@ -36,7 +43,9 @@ impl StoreName {
             return Err(Failure::new(format!("there is no store {self}"))
                 .fix(format!("name one of these stores: {}", format_store_names(&others))));
         }
-        for store in selected.iter().filter(|store| store.info.bytes_max.is_none()) {
+        for store in
+            selected.iter().filter(|store| store.info.bytes_max.is_none() && self.set_aside_id.is_none())
+        {
             output::warn(&format!(
                 "{store} is an old copy: the workload now uses another provider, or no longer has this store"
             ));
@@ -54,17 +63,14 @@ pub fn format_store_names(stores: &[StoreClient]) -> String {
 pub struct StoreClient<'a> {
     client: &'a Client,
     owner_workload: WorkloadName,
+    set_aside_id: Option<u64>,
     pub info: StoreInfo,
 }
 
 impl fmt::Display for StoreClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}/{}",
-            SharedStoreName::format_workload_or_store_name(&self.owner_workload),
-            self.info.name
-        )
+        let (owner_workload, store) = (self.owner_workload.clone(), Some(self.info.name.clone()));
+        StoreName { owner_workload, set_aside_id: self.set_aside_id, store }.fmt(f)
     }
 }
 
@@ -120,7 +126,11 @@ impl StoreClient<'_> {
         let (Self { owner_workload: owner, info, .. }, store) = (self, percent_encode(&self.info.name));
         let parameter =
             value.map(|value| format!("&{parameter}={}", percent_encode(value))).unwrap_or_default();
-        format!("/v1/store-data/{owner}/{route}?store={store}&container={}{parameter}", info.container)
+        let set_aside = self.set_aside_id.map(|id| format!("&setAside={id}")).unwrap_or_default();
+        format!(
+            "/v1/store-data/{owner}/{route}?store={store}&container={}{set_aside}{parameter}",
+            info.container
+        )
     }
 
     /// Converts a client error to a failure that names the store.

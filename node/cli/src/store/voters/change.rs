@@ -167,7 +167,7 @@ async fn request_voter_change(
         stores.voters = stores.voters.followed_by(target.to_vec());
     }
     let spec = WorkloadSpec { generation: known.generation + 1, exclusive, ..known };
-    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await.map(drop)
 }
 
 fn is_exclusive(voters: &VotersReport) -> bool {

@@ -1,14 +1,17 @@
 //! The `delete` command. A deletion is submitted as a new generation without replicas, which either keeps or
 //! drops the workload's data.
 
-use super::shared;
+use super::{PreparedWorkload, shared};
 use crate::args::DeleteArgs;
 use crate::client::naming::{fetch_application_workloads, workload_not_found_error};
-use crate::client::workloads::{fetch_spec, fetch_workload_options, submit_workload_with_options};
+use crate::client::workloads::{
+    fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
+};
 use crate::workload::{manifests, provider};
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::{Status, WorkloadView};
+use orbweave_api::voters::GroupView;
 use orbweave_core::workload::{PartOf, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
@@ -16,6 +19,7 @@ use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Namespace, WorkloadName};
 use orbweave_trust::SecretKey;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Placeholder application generation that is recorded in a deleted workload. No deployed application has
 /// this generation, so no rollout waits for the deleted workload.
@@ -175,7 +179,30 @@ async fn check_store_deletable(
 /// Returns whether the mesh stores data of a workload, even a deleted one.
 async fn has_stored_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
     let options = fetch_workload_options(client, name).await?;
-    Ok(options.stores.is_some() && options.drops_stores != Some(true))
+    let is_exclusive = fetch_spec(client, name).await?.is_some_and(|spec| spec.exclusive.is_some());
+    Ok((options.stores.is_some() || is_exclusive) && options.drops_stores != Some(true))
+}
+
+/// Waits until exclusive work that was deleted with its data has stopped, before other work takes its name.
+pub async fn wait_for_leases_of_deleted_work(
+    client: &Client,
+    next: &PreparedWorkload,
+) -> Result<(), Failure> {
+    let deleted = next.current_spec.as_ref().filter(|_| next.current_options.drops_stores == Some(true));
+    let Some(lease) = deleted.and_then(|spec| Some(spec.exclusive.as_ref()?.lease())) else { return Ok(()) };
+    let deleted_at =
+        fetch_workload_details(client, next.name()).await?.map_or(0, |known| known.workload.created_ms);
+    let remaining =
+        (2 * lease).saturating_sub(Duration::from_millis(output::now_ms().saturating_sub(deleted_at)));
+    if !remaining.is_zero() {
+        output::note(&format!(
+            "Waiting {} s for the leases of the deleted {} to end",
+            remaining.as_secs() + 1,
+            next.name()
+        ));
+        tokio::time::sleep(remaining).await;
+    }
+    Ok(())
 }
 
 /// Submits the deletion of one workload. The workload may already be deleted, with only its data remaining.
@@ -189,9 +216,17 @@ pub async fn delete_workload(
     let Some(current) = fetch_spec(client, name).await? else {
         return Err(workload_not_found_error(client, name).await);
     };
-    if with_data && current.exclusive.is_some() {
-        output::warn(&format!("{name} is exclusive: --data does not delete its data or free its name"));
+    let must_keep_data = with_data
+        && current.exclusive.is_some()
+        && GroupView::fetch(client, name).await?.is_none_or(|group| !group.can_delete_data)
+        && has_stored_data(client, name).await?;
+    if must_keep_data {
+        output::warn(&format!(
+            "the data of the exclusive work {name} is kept, because a voter runs an earlier release: upgrade the \
+             nodes that `orbweave voters {name}` lists, and repeat this command"
+        ));
     }
+    let with_data = with_data && !must_keep_data;
     let spec = WorkloadSpec {
         // Explicit also for the default namespace: deletions by older versions have none.
         namespace: if current.deleted { current.namespace.clone() } else { Some(current.namespace()) },
@@ -210,7 +245,7 @@ pub async fn delete_workload(
     options.stores = before.stores;
     options.spread_voters_across_zones = before.spread_voters_across_zones.filter(|_| !with_data);
     options.drops_stores = with_data.then_some(true);
-    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await
+    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await.map(drop)
 }
 
 /// Fails if the workload's name belongs to another namespace, because deploying would take over that name and
@@ -224,10 +259,10 @@ pub fn ensure_name_available_in_namespace(
     current: &WorkloadSpec,
     options: &WorkloadOptions,
 ) -> Result<(), Failure> {
-    let (has_data, holder) =
-        (options.stores.is_some() && options.drops_stores != Some(true), current.namespace());
-    let is_exclusive = current.exclusive.is_some();
-    let is_held = !current.deleted || ((has_data || is_exclusive) && current.namespace.is_some());
+    let has_data =
+        (options.stores.is_some() || current.exclusive.is_some()) && options.drops_stores != Some(true);
+    let (is_held, holder) =
+        (!current.deleted || (has_data && current.namespace.is_some()), current.namespace());
     if !is_held || holder == *wanted {
         return Ok(());
     }
@@ -235,12 +270,6 @@ pub fn ensure_name_available_in_namespace(
     let failure = Failure::new(format!(
         "cannot deploy {name} in the namespace {wanted}: the name belongs to {what} in the namespace {holder}"
     ));
-    if is_exclusive {
-        return Err(failure.fix(
-            "choose another name: the name of an exclusive workload stays reserved, even after the workload \
-             is deleted",
-        ));
-    }
     let data = if has_data { " --data" } else { "" };
     Err(failure.fix(format!("choose another name, or free this one with `orbweave delete {name}{data}`")))
 }

@@ -176,7 +176,7 @@ pub(super) async fn review_changes(
     running: &PartList,
     component: &[u8],
 ) -> Result<(), Failure> {
-    let wanted = PartList::of_component(component, &[])?;
+    let wanted = PartList::of_component(component, &PartList::default())?;
     for before in running.parts.iter().filter(|part| wanted.find(&part.name).is_none()) {
         output::note(&format!(
             "the manifest removes the part {} {} from {workload}",

@@ -10,6 +10,24 @@ use orbweave_trust::Release;
 use std::collections::BTreeSet;
 
 impl Jobs {
+    /// Queues writes for all entries that [`Jobs::restore`] reads.
+    pub fn rewrite(&mut self, ctx: &mut Context) {
+        let gone = self.evicted_job_tombstones.iter();
+        let mut entries: Vec<_> =
+            gone.map(|(name, until)| (Kept::key(name, "gone"), Kept::Gone(name.clone(), *until))).collect();
+        let is_written = |job: &JobCoordinator| job.is_durable || !job.written_ticket_digests.is_empty();
+        for (name, job) in self.coordinated_jobs.iter().filter(|(_, job)| is_written(job)) {
+            entries.push((Kept::key(name, "ticket"), Kept::Ticket(job.ticket.bytes().to_vec().into())));
+            entries.push((Kept::key(name, "promised"), Kept::Promised(name.clone(), job.promised_ballot)));
+            entries.extend(job.is_finished.then(|| (Kept::key(name, "over"), Kept::Over(name.clone()))));
+            for (lot, BatchRegister { ballot, conclusion, .. }) in &job.registers_by_batch {
+                let report = LotReport { lot: *lot, ballot: *ballot, conclusion: conclusion.clone() };
+                entries.push((Kept::key(name, &lot.to_string()), Kept::Lot(name.clone(), report)));
+            }
+        }
+        entries.into_iter().for_each(|(key, entry)| self.persist_entry(ctx, key, entry));
+    }
+
     /// Restores the jobs from persisted entries. This node leads none of them until it has received new
     /// promises.
     pub fn restore(&mut self, ctx: &mut Context, view: &JobsView<'_>, entries: Vec<Kept>) {

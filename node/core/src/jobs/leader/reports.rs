@@ -3,10 +3,10 @@
 use super::REFUSING_WORKER_RETRY_DELAY;
 use crate::contacts::{Contacts, Direction, PartialOutput, Stage};
 use crate::context::Context;
+use crate::job::assignment::{AssignmentMessage, BatchReport, BatchState, TaskCost};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
-use crate::protocol::assignment::{AssignmentMessage, BatchReport, BatchState, TaskCost};
 use orbweave_model::NodeId;
 use std::time::Duration;
 

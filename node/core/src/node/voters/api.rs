@@ -3,7 +3,8 @@
 use super::members::{WorkloadVoterView, sources};
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    FetchOutcome, NodeStopRisk, StoreEvent, StoreUsage, TARGET_COPY_COUNT, UploadQuorum, VoterGroupReport,
+    FetchOutcome, NodeStopRisk, NodeStopRiskKind, SetAsideReport, StoreEvent, StoreUsage, TARGET_COPY_COUNT,
+    UploadQuorum, VoterChangeObstacle, VoterGroupReport,
 };
 use crate::exclusive::Exclusive;
 use crate::io::CommandId;
@@ -26,7 +27,7 @@ impl Node {
     /// Reports the result of a [`StoreEvent::FetchObject`]. Drain the outputs afterwards.
     pub fn on_object_fetched(&mut self, now: Now, id: u64, outcome: FetchOutcome) {
         self.advance_clock(now);
-        self.with_registers(|registers, ctx, _| registers.on_object_fetched(ctx, id, &outcome));
+        self.with_registers(|registers, ctx, _| registers.copier().on_object_fetched(ctx, id, &outcome));
         self.run_pending_work(false);
     }
 
@@ -125,7 +126,17 @@ impl Node {
                 .risk_of_stopping(self.ctx.now.mono, group, node)
                 .filter(|_| !group.is_data_deleted)
         };
-        self.leases.voter_groups().filter_map(|(name, _)| self.with_voter_group(name, risk)?).collect()
+        let is_sole_holder = |data: &SetAsideReport| data.holders.keys().eq([&node]);
+        let set_aside = self.set_aside_data().into_iter().filter(is_sole_holder).map(|data| NodeStopRisk {
+            workload: data.workload,
+            kind: NodeStopRiskKind::OnlyCopy,
+            obstacle: Some(VoterChangeObstacle::DataSetAside),
+        });
+        self.leases
+            .voter_groups()
+            .filter_map(|(name, _)| self.with_voter_group(name, risk)?)
+            .chain(set_aside)
+            .collect()
     }
 
     /// Returns the workloads for which no quorum of voters confirms that the drained `node` can be stopped.
@@ -153,6 +164,10 @@ impl Node {
         read: impl FnOnce(&VoterGroup<'_>) -> T,
     ) -> Option<T> {
         WorkloadVoterView::new(sources!(self), name).voter_group().as_ref().map(read)
+    }
+
+    pub(in crate::node) fn voter_name(&self, workload: &WorkloadName, node: NodeId) -> String {
+        WorkloadVoterView::new(sources!(self), workload).node_name(node)
     }
 
     /// Returns the key and byte counts of a workload's stores and containers: those that its manifest names,

@@ -2,11 +2,14 @@
 
 use super::{latest_operator_voter_request, voter_records};
 use crate::catalogue::Catalogue;
+use crate::common::Quorum;
 use crate::cordon::Service;
 use crate::durability::TARGET_COPY_COUNT;
+use crate::durability::roster::{Roster, RosterStoreUsage};
 use crate::leases::{Leases, effective_voters};
 use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
+use crate::registers::split_store_id;
 use crate::summary::Office;
 use crate::voters::RemoteVoterTracker;
 use crate::voters::view::{
@@ -16,6 +19,7 @@ use crate::zones::Zones;
 use orbweave_model::uses::PROVIDES;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::membership::Membership;
+use orbweave_state::record::RecordKind;
 use orbweave_state::store::Store;
 use orbweave_trust::{Authority, Certificate};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +30,7 @@ use std::sync::Arc;
 pub(in crate::node) struct VoterSelectionInputs<'a> {
     pub me: NodeId,
     pub now: Mono,
+    pub is_disk_writable: bool,
     pub own_node_info: &'a NodeInfo,
     pub record_store: &'a Store,
     pub authority: &'a Authority,
@@ -46,6 +51,7 @@ macro_rules! sources {
         $crate::node::voters::VoterSelectionInputs {
             me: $node.ctx.me,
             now: $node.ctx.now.mono,
+            is_disk_writable: $node.ctx.disk.is_writable(),
             own_node_info: &$node.own_node_info,
             record_store: $node.records.store(),
             authority: &$node.authority,
@@ -74,7 +80,7 @@ impl<'a> WorkloadVoterView<'a> {
             selection_inputs: inputs,
             workload: name,
             voter_records: voter_records(
-                inputs.record_store,
+                (inputs.record_store, inputs.catalogue),
                 name,
                 inputs.leases.exclusive_voters(name).is_none(),
             ),
@@ -89,8 +95,10 @@ impl<'a> WorkloadVoterView<'a> {
         let stores = desired.store_voters.as_ref().filter(|_| desired.spec.exclusive.is_none());
         let voters = leases.effective_voters_of(self.workload)?;
         let first = desired.spec.exclusive.as_ref().or(stores.map(|stores| &stores.voters))?;
-        let is_sealed =
-            || effective_voters(first.clone(), &voter_records(store, self.workload, false).votes) == *voters;
+        let is_sealed = || {
+            effective_voters(first.clone(), &voter_records((store, catalogue), self.workload, false).votes)
+                == *voters
+        };
         Some(VoterGroup {
             workload: self.workload,
             voters,
@@ -98,7 +106,7 @@ impl<'a> WorkloadVoterView<'a> {
                 || first == voters
                 || is_sealed(),
             stores_created_at: stores.map(|stores| stores.since),
-            is_data_deleted: desired.deletes_stores_with_workload && stores.is_some(),
+            is_data_deleted: desired.deletes_stores_with_workload,
             manifest_requests_cross_zone_voters: desired.spreads_voters_across_zones,
             rosters: self.voter_records.rosters.clone(),
             votes: self.voter_records.votes.iter().cloned().collect(),
@@ -119,6 +127,26 @@ impl<'a> WorkloadVoterView<'a> {
             .iter()
             .copied()
             .filter(move |node| has_stores(node) && self.is_available_as_voter(*node))
+    }
+
+    /// Returns the reachable nodes that have set aside the data created at `created_at`, if they are a majority of
+    /// its holders.
+    pub fn reachable_set_aside_holders(&self, created_at: Wall) -> Option<Vec<NodeId>> {
+        let is_of_data =
+            |usage: &RosterStoreUsage| split_store_id(&usage.store).is_some_and(|(_, id)| id == created_at);
+        let (mut all, mut ready) = (Vec::new(), Vec::new());
+        for record in self.selection_inputs.record_store.rivals(RecordKind::ROSTER, self.workload.as_str()) {
+            let (Ok(roster), node) = (record.read(Roster::decode), NodeId::from(record.id().author)) else {
+                continue;
+            };
+            let has_set_aside = roster.set_aside_stores.iter().flatten().any(is_of_data);
+            // A voter that has not heard of the other data yet may have the only copy of a write.
+            if has_set_aside || (roster.data_id == Some(created_at) && !roster.store_usage.is_empty()) {
+                all.push(node);
+                ready.extend((has_set_aside && self.node_status(node).can_serve_reads()).then_some(node));
+            }
+        }
+        Quorum(&all).has_majority(|node| ready.contains(node)).then_some(ready)
     }
 
     fn is_available_as_voter(&self, node: NodeId) -> bool {
@@ -191,8 +219,11 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
             },
             _ => (membership.is_alive(node) && !membership.is_alive_but_unreachable(node), false),
         };
+        let can_write =
+            if node == me { self.selection_inputs.is_disk_writable } else { remote.can_write(now, node) };
         let reach = match is_alive {
             _ if authority.is_revoked(&node.into()) => Reachability::Revoked,
+            true if !can_write => Reachability::Unreachable,
             true => Reachability::Alive,
             false => Reachability::Unreachable,
         };
@@ -202,6 +233,7 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
         VoterNodeStatus {
             reachability: reach,
             is_only_reported_missing,
+            is_read_only: is_alive && !can_write,
             zone,
             labels: known.map(|info| &info.labels),
             free_memory_bytes: free.map(|free| free.memory_bytes),

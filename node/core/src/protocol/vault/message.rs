@@ -75,7 +75,8 @@ pub enum Words {
     #[n(6)]
     Fenced,
     /// Requests the final snapshot of the store from an outgoing voter, which has stopped granting leases.
-    /// Sent by a member of the next voter set.
+    /// Sent by a member of the next voter set. With a session number, it is sent by a voter that lost its state
+    /// to the other voters.
     #[n(7)]
     Inherit,
     /// Response to `Inherit`: the voter's final snapshot.

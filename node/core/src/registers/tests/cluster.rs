@@ -44,6 +44,10 @@ pub struct MockLookup {
 }
 
 impl StoreLookup for MockLookup {
+    fn set_aside_holders(&self, workload: &WorkloadName, _: Wall) -> Option<Vec<NodeId>> {
+        self.voters(workload).map(|voters| voters.nodes)
+    }
+
     fn voters(&self, _: &WorkloadName) -> Option<VoterSet> {
         Some(self.voters.clone())
     }
@@ -220,7 +224,7 @@ impl TestCluster {
                 StoreEvent::Completed { id, result } => self.on_response(id, result),
                 StoreEvent::FetchObject(fetch) => {
                     self.with_node(i, |registers, ctx, _| {
-                        registers.on_object_fetched(ctx, fetch.id, &FetchOutcome::Stored)
+                        registers.copier().on_object_fetched(ctx, fetch.id, &FetchOutcome::Stored)
                     });
                 }
             }
@@ -397,7 +401,9 @@ impl TestCluster {
                 sources: holders.iter().map(|holder| (*holder, None)).collect(),
                 object_holders: holders,
             };
-            self.with_node(i, |registers, ctx, _| registers.set_copy_plan(ctx, &workload(), Some(plan)));
+            self.with_node(i, |registers, ctx, _| {
+                registers.copier().set_copy_plan(ctx, &workload(), Some(plan))
+            });
         }
     }
 

@@ -3,7 +3,7 @@
 use super::GatewayState;
 use crate::context::Context;
 use crate::protocol::support::with_roster_support;
-use crate::summary::{Office, Summary};
+use crate::summary::{Office, Summary, with_silent_node_count};
 use crate::zones::Zones;
 use crate::zones::capacity::free_capacity_by_label_set;
 use crate::zones::view::LocalNodeView;
@@ -53,7 +53,11 @@ impl Zones {
         }
         if due {
             let summary = self.build_summary(ctx, view, generation, leads);
-            let (key, body) = (ctx.me.to_string(), with_roster_support(&summary.encode()));
+            let silent = view.zone_nodes.iter().filter(|(node, info)| {
+                !info.is_scheduled() && info.left != Some(true) && !view.peers.is_alive(**node)
+            });
+            let body = with_silent_node_count(&with_roster_support(&summary.encode()), silent.count());
+            let key = ctx.me.to_string();
             if is_contradicted {
                 ctx.publish_correcting_record(RecordKind::SUMMARY, &key, body);
             } else {

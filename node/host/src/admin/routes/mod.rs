@@ -2,6 +2,7 @@
 
 pub mod access;
 mod components;
+mod conflicts;
 mod contacts;
 pub mod drain;
 mod schedules;
@@ -56,6 +57,7 @@ pub fn of(
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
     let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
     let mut writing = store_data::write_routes().with_state(access);
+    writing = writing.merge(conflicts::write_routes().with_state(actor.clone()));
     writing = writing.merge(components::routes(actor.clone(), drain.net.clone(), blob_dir));
     if let Some(tickets) = tickets {
         reading = reading.merge(tickets::read_routes().with_state(Arc::clone(&tickets)));

@@ -13,7 +13,7 @@ use http::request::Parts;
 use orbweave_api::ApiError;
 use orbweave_api::store_data::{KeyInfo, KeyPage, StoreInfo};
 use orbweave_core::Node;
-use orbweave_core::durability::StoreError;
+use orbweave_core::durability::{StoreError, StoreUsage};
 use orbweave_core::migration::LEDGERS;
 use orbweave_core::register::{KEY_BYTES_MAX, STORE_BYTES};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
@@ -124,8 +124,33 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
     Ok(stores)
 }
 
-/// An extractor for the workload that a request's path names, together with that workload's stores.
-struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>);
+fn set_aside_stores(node: &Node, workload: &WorkloadName, id: u64) -> Result<Vec<StoreInfo>, ApiError> {
+    let data = node.set_aside_data_of(workload).into_iter().find(|data| data.created_at.0 == id).ok_or_else(
+        || {
+            let name = SharedStoreName::format_workload_or_store_name(workload);
+            ApiError::refused(format!("{name} has no data set aside under the ID {id}"))
+                .fix("see `orbweave store ls`")
+        },
+    )?;
+    let info = |usage: StoreUsage| StoreInfo {
+        name: usage.name,
+        container: usage.is_container,
+        bytes_max: None,
+        bytes: usage.size_bytes,
+        ttl_ms: None,
+    };
+    Ok(data.stores.into_iter().map(info).collect())
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SetAsideQuery {
+    set_aside: Option<u64>,
+}
+
+/// An extractor for the workload that a request's path names, together with that workload's stores, and their
+/// ID if they were set aside.
+struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>, Option<u64>);
 
 impl FromRequestParts<StoreRoutesState> for WorkloadWithStores {
     type Rejection = ApiError;
@@ -133,9 +158,15 @@ impl FromRequestParts<StoreRoutesState> for WorkloadWithStores {
     async fn from_request_parts(parts: &mut Parts, handle: &StoreRoutesState) -> Result<Self, ApiError> {
         let path = Path::<WorkloadName>::from_request_parts(parts, handle).await;
         let Path(workload) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let owner = handle
-            .actor
-            .query_node(move |node| workload_stores(node, &workload).map(|stores| Self(workload, stores)));
+        let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
+        let Query(SetAsideQuery { set_aside }) = query;
+        let owner = handle.actor.query_node(move |node| {
+            let stores = match set_aside {
+                Some(id) => set_aside_stores(node, &workload, id)?,
+                None => workload_stores(node, &workload)?,
+            };
+            Ok(Self(workload, stores, set_aside))
+        });
         owner.await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?
     }
 }
@@ -172,7 +203,7 @@ impl FromRequestParts<StoreRoutesState> for TargetStore {
                 "the key is too long: the limit is {KEY_BYTES_MAX} bytes"
             )));
         }
-        let WorkloadWithStores(workload, stores) =
+        let WorkloadWithStores(workload, stores, set_aside) =
             WorkloadWithStores::from_request_parts(parts, handle).await?;
         if !stores.iter().any(|info| info.name == store && info.container == container) {
             let owner = SharedStoreName::format_workload_or_store_name(&workload);
@@ -180,6 +211,7 @@ impl FromRequestParts<StoreRoutesState> for TargetStore {
                 ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
             );
         }
+        let store = set_aside.map_or_else(|| store.clone(), |id| format!("{store}@{id}"));
         let opened = match container {
             true => OpenedStore::Container(MeshContainer::new(&handle.store_driver, workload, store)),
             false => OpenedStore::Store(SharedStore::new(&handle.store_driver, workload, store)),
@@ -203,7 +235,7 @@ impl TargetStore {
     }
 }
 
-async fn list_stores(WorkloadWithStores(_, stores): WorkloadWithStores) -> Json<Vec<StoreInfo>> {
+async fn list_stores(WorkloadWithStores(_, stores, _): WorkloadWithStores) -> Json<Vec<StoreInfo>> {
     Json(stores)
 }
 

@@ -56,9 +56,9 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
         ("GET", ["workloads" | "jobs" | "schedules" | "stores", _]) => named(Viewer),
         ("GET", ["workloads", _, "why" | "store-voters" | "migration" | "outages"]) => named(Viewer),
         ("GET", ["jobs", _, "outputs", _]) => named(Viewer),
-        ("GET", ["workloads", _, "spec" | "history" | "components", ..]) => named(Deployer),
+        ("GET", ["workloads", _, "spec" | "history" | "conflicts" | "components", ..]) => named(Deployer),
         ("GET", ["jobs", _, "ticket"] | ["schedules", _, "next"]) => named(Deployer),
-        ("POST", ["plans" | "reviews", _]) => named(Deployer),
+        ("POST", ["plans" | "reviews", _] | ["workloads", _, "lineage"]) => named(Deployer),
         (_, ["store-data", ..]) => named(Admin),
 
         ("POST", ["blobs"]) => (Deployer, Target::AnyNamespace, Whole),

@@ -1,6 +1,7 @@
 //! Tests of the writer on disks that temporarily reject writes.
 
 use super::*;
+use crate::storage::StorageError;
 use crate::storage::location::DatabaseFile;
 use redb::StorageBackend;
 use redb::backends::InMemoryBackend;

@@ -3,7 +3,8 @@
 use super::{DrainReport, REPORTED_NAMES_MAX};
 use orbweave_api::drain::{Blocker, DrainView};
 use orbweave_core::durability::{
-    NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterGroupKind, VoterGroupReport, VoterState,
+    NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterGroupKind, VoterGroupReport, VoterProblem,
+    VoterState,
 };
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, NodeId, WorkloadName};
@@ -155,6 +156,7 @@ impl DrainFacts {
                 VoterChangeObstacle::VoterHistoryFull => {
                     "deploy the workload again to have the voter replaced"
                 }
+                VoterChangeObstacle::DataSetAside => "data that was set aside is never moved",
                 VoterChangeObstacle::WaitingForVoter | VoterChangeObstacle::NoQuorum => {
                     "another voter is unreachable"
                 }
@@ -203,7 +205,11 @@ impl DrainFacts {
                 text.push_str(&format!("; {} has copied {percent} %", voter.name));
             }
         }
-        let restart = format!("start {} again", format_name_list(&unreachable));
+        let restart = match group.voters.iter().find(|voter| voter.problem == Some(VoterProblem::CannotWrite))
+        {
+            Some(voter) => format!("free up disk space on {}", voter.name),
+            None => format!("start {} again", format_name_list(&unreachable)),
+        };
         let fix = obstacle.map(|obstacle| match obstacle {
             VoterChangeObstacle::NoSpareNode if unreachable.is_empty() => {
                 "add a node to the mesh, or uncordon one; the data is then copied to it".to_owned()
@@ -226,6 +232,9 @@ impl DrainFacts {
             }
             VoterChangeObstacle::NoQuorum => {
                 format!("{restart}; if those voters are lost for good: orbweave store recover {workload}")
+            }
+            VoterChangeObstacle::DataSetAside => {
+                "that data was set aside: export it and discard it, as `orbweave doctor` describes".to_owned()
             }
             VoterChangeObstacle::VoterHistoryFull => {
                 format!("deploy {workload} again, which resets its history of voters")
@@ -413,9 +422,11 @@ mod tests {
                 name,
                 zone: None,
                 state,
+                problem: None,
                 is_drained: true,
                 runs_outdated_release: false,
             }],
+            can_delete_data: true,
             available_copies: 3,
             target_copies: 3,
             health: VoterGroupHealth::Healthy,

@@ -196,19 +196,20 @@ fn store_data() -> Vec<Operation> {
     let container = Parameter::new::<bool>("container", "True selects a container of objects.");
     let key = Parameter::new::<String>("key", "The key, or the object's name.").required();
     let after = Parameter::new::<String>("after", "The `next` of the previous page.");
+    let aside = Parameter::new::<u64>("setAside", "The ID of data that was set aside, to read that.");
     let page = "CBOR: `{0: [[key, value], …], 1: next}`.";
     vec![
         get("/v1/store-data/{workload}", Admin, "List a workload's stores and containers")
-            .with(&[owner])
+            .with(&[owner, aside])
             .json::<Vec<StoreInfo>>(),
         get("/v1/store-data/{workload}/keys", Admin, "List a page of keys")
-            .with(&[owner, store, container, after])
+            .with(&[owner, store, container, after, aside])
             .json::<KeyPage>(),
         get("/v1/store-data/{workload}/value", Admin, "Read a value or an object")
-            .with(&[owner, store, container, key])
+            .with(&[owner, store, container, key, aside])
             .returns(Bytes("The stored bytes. The response has no `Content-Type` header.")),
         get("/v1/store-data/{workload}/entries", Admin, "Read a page of a key-value store")
-            .with(&[owner, store, after])
+            .with(&[owner, store, after, aside])
             .returns(Bytes(page)),
         post("/v1/store-data/{workload}/entries", Admin, "Write a page of up to 4 MiB to a key-value store")
             .with(&[owner, store])
@@ -343,6 +344,20 @@ fn access() -> Vec<Operation> {
         get("/v1/workloads/{name}/history", Admin, "Get a workload's signed generations")
             .with(&[WORKLOAD])
             .json::<Evidence>(),
+        get("/v1/workloads/{name}/conflicts", Admin, "List a workload's concurrent versions")
+            .with(&[WORKLOAD])
+            .json::<Vec<orbweave_api::conflicts::VersionView>>(),
+        post("/v1/workloads/{name}/lineage", Admin, "Get the lineage for a workload's next version")
+            .with(&[
+                WORKLOAD,
+                Parameter::new::<u64>("discard", "The ID of data that was set aside, and is to be deleted."),
+                Parameter::new::<bool>(
+                    "withoutQuorum",
+                    "Accept new exclusive work although most nodes are unreachable.",
+                ),
+            ])
+            .takes(Bytes("The body of a workload record."))
+            .json::<orbweave_api::conflicts::LineageResponse>(),
         post("/v1/tickets/labelled", Admin, "Create a join ticket with trusted labels")
             .takes_json::<LabelledTicketRequest>()
             .json::<TicketResponse>(),

@@ -1,13 +1,12 @@
 //! Serves copies of a workload's stores to other nodes. A copy session lists all keys once, and then the keys
 //! written since the session started.
 
+use super::{Copier, SourceStatus};
 use crate::context::Context;
 use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::exclusive::Change;
 use crate::io::BatchId;
-use crate::registers::Registers;
-use crate::registers::view::RegistersView;
-use crate::registers::voting::build_register_entry;
+use crate::replica::disk::build_register_entry;
 use crate::replica::{RegisterKey, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use rand::Rng;
@@ -21,11 +20,11 @@ const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const KEY_PAGE_BYTES_MAX: usize = 128 * 1024;
 const COPY_ENTRIES_BYTES_MAX: u64 = 384 * 1024;
 /// Estimated size of one entry in a page of listed keys, excluding the bytes of the store name and the key.
-const LISTED_KEY_OVERHEAD_BYTES: usize = 32;
+const LISTED_KEY_OVERHEAD_BYTES: usize = 37;
 
 /// The copy sessions that this node serves, by workload and receiver.
 #[derive(Debug, Default)]
-pub(in crate::registers) struct CopySessions(BTreeMap<WorkloadName, BTreeMap<NodeId, CopySession>>);
+pub(super) struct CopySessions(BTreeMap<WorkloadName, BTreeMap<NodeId, CopySession>>);
 
 #[derive(Debug)]
 struct CopySession {
@@ -129,26 +128,27 @@ impl CopySession {
                 page.entries.push(build_register_entry(workload, &key, held.ballot, held.content));
             }
             page.keys.push((key.0, key.1, held.ballot, held.size_bytes));
+            page.checksums.get_or_insert_default().push(held.content_checksum);
         }
         self.current_page = (page, durable_in);
     }
 }
 
-impl Registers {
+impl Copier<'_> {
     pub(super) fn on_key_page_request(
         &mut self,
         ctx: &mut Context,
-        view: &RegistersView<'_>,
+        source_status: &SourceStatus<'_>,
         id: (NodeId, WorkloadName, u64),
         (base, nonce, number): (Change, u64, u64),
     ) {
         let (from, workload, _) = &id;
-        let Some((standing, has_data)) = view.store_lookup.copy_source_status(workload, *from, base) else {
+        let Some((standing, has_data)) = source_status(workload, *from, base) else {
             return;
         };
         let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        if number == 0 && self.served_copy_sessions.get_mut(&id).is_none() {
+        if number == 0 && self.copies.served_copy_sessions.get_mut(&id).is_none() {
             let page =
                 (KeyListingPage { nonce: ctx.rng.next_u64(), ..KeyListingPage::default() }, BatchId(0));
             let (cursor, written, used) = (has_data.then_some(None), BTreeSet::new(), ctx.now.mono);
@@ -162,13 +162,13 @@ impl Registers {
                 last_used_at: used,
             };
             session.build_next_page(workload, replica, standing);
-            self.served_copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
+            self.copies.served_copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
         }
         let is_same = |session: &&mut CopySession| {
             (session.source_voter_set_id, session.has_data_to_serve) == (base, has_data)
                 && (number == 0 || session.current_page.0.nonce == nonce)
         };
-        let Some(session) = self.served_copy_sessions.get_mut(&id).filter(is_same) else {
+        let Some(session) = self.copies.served_copy_sessions.get_mut(&id).filter(is_same) else {
             return self.outbox.send_copy_message(id, CopyMessage::RestartSession, None);
         };
         session.last_used_at = ctx.now.mono;
@@ -189,20 +189,17 @@ impl Registers {
     pub(super) fn on_register_fetch_request(
         &mut self,
         ctx: &Context,
-        view: &RegistersView<'_>,
+        source_status: &SourceStatus<'_>,
         id: (NodeId, WorkloadName, u64),
         keys: &[RegisterKey],
     ) {
         let (from, workload, _) = &id;
         let Some((session, replica)) =
-            self.served_copy_sessions.get_mut(&id).zip(self.replicas.get(workload))
+            self.copies.served_copy_sessions.get_mut(&id).zip(self.replicas.get(workload))
         else {
             return self.outbox.send_copy_message(id, CopyMessage::RestartSession, None);
         };
-        if !view
-            .store_lookup
-            .copy_source_status(workload, *from, session.source_voter_set_id)
-            .is_some_and(|(_, has_data)| has_data)
+        if !source_status(workload, *from, session.source_voter_set_id).is_some_and(|(_, has_data)| has_data)
         {
             return;
         }
@@ -217,24 +214,5 @@ impl Registers {
             entries.push(build_register_entry(workload, key, held.ballot, held.content));
         }
         self.outbox.send_copy_message(id, CopyMessage::Registers(entries), Some(durable_in));
-    }
-
-    /// Handles a copy request from a node of an older release, which fetches whole registers. The request is
-    /// served only after this node has sealed (stopped accepting writes), or while both nodes are voters.
-    pub(in crate::registers) fn serve_legacy_copy(
-        &mut self,
-        view: &RegistersView<'_>,
-        (to, round): (NodeId, u64),
-        (workload, after): (WorkloadName, Option<RegisterKey>),
-    ) {
-        if !view.store_lookup.may_serve_copy_to_older_release(&workload, to) {
-            return;
-        }
-        let started = self.process_started_at;
-        let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        let page = replica.registers_page_for_copy(after.as_ref(), |key, ballot, held| {
-            build_register_entry(&workload, key, ballot, held)
-        });
-        self.outbox.send_when_durable(Some(to), round, page);
     }
 }

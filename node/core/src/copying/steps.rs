@@ -4,37 +4,35 @@
 use super::{
     BALLOT_UNIQUENESS_OFFSET_MAX, COPY_SOURCES_MAX, IncomingStoreCopy, UNPERSISTED_COPIED_BYTES_MAX,
 };
+use super::{Copier, SourceStatus};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::extension::{CopyMessage, KeyListingPage};
-use crate::durability::roster::CopyProgress;
 use crate::durability::{FetchOutcome, StoreEvent};
 use crate::io::{BatchId, Write};
 use crate::register::{Ballot, RegisterEntry};
-use crate::registers::Registers;
-use crate::registers::view::RegistersView;
-use crate::registers::voting::{promise_limit_disk_write, register_disk_key, register_disk_write};
-use crate::replica::objects::{self, ObjectCopy};
+use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
+use crate::replica::objects::ObjectCopy;
 use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
-use crate::replica::{RegisterKey, Replica};
-use orbweave_model::plant::HandoverDefect;
+use crate::replica::{RegisterKey, RegisterRef, Replica, checksum_of};
+use orbweave_model::plant::DataDefect;
 use orbweave_model::{Branch, NodeId, WorkloadName};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-impl Registers {
+impl Copier<'_> {
     /// Starts, updates or, if `plan` is `None`, ends this node's copying of a workload's stores.
     pub fn set_copy_plan(&mut self, ctx: &Context, workload: &WorkloadName, plan: Option<CopyPlan>) {
         let now = ctx.now.mono;
-        let Some(plan) = plan else { return drop(self.incoming_copies_by_workload.remove(workload)) };
+        let Some(plan) = plan else { return drop(self.copies.incoming_copies_by_workload.remove(workload)) };
         let continues = |copying: &&mut IncomingStoreCopy| {
             let old = &copying.plan;
             (old.stores_created_at, &old.source_voter_set, old.keeps_local_replica) == (plan.stores_created_at, &plan.source_voter_set, plan.keeps_local_replica)
                 // A catch-up adopts a key when the sources list it, so it needs a new listing.
                 && (old.goal == plan.goal || (old.goal == CopyGoal::PrepareForVoterChange && plan.goal != CopyGoal::CatchUp))
         };
-        if let Some(copying) = self.incoming_copies_by_workload.get_mut(workload).filter(continues) {
+        if let Some(copying) = self.copies.incoming_copies_by_workload.get_mut(workload).filter(continues) {
             if copying.plan.goal != plan.goal {
                 copying.sources.values_mut().for_each(|source| source.expedite_next_request(now));
             }
@@ -53,6 +51,7 @@ impl Registers {
             sources: BTreeMap::new(),
             unmerged_registers: BTreeMap::new(),
             unmerged_register_bytes: 0,
+            disputed_registers: BTreeMap::new(),
             highest_promised_ballot: Ballot::default(),
             unpersisted_bytes_by_batch: VecDeque::new(),
             object_copy: ObjectCopy::default(),
@@ -60,42 +59,31 @@ impl Registers {
             is_nearly_complete: false,
             next_step_at: now,
         };
-        self.incoming_copies_by_workload.insert(workload.clone(), copying);
-    }
-
-    pub fn copy_progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
-        self.incoming_copies_by_workload
-            .get(workload)
-            .filter(|copying| copying.plan.goal != CopyGoal::CatchUp)
-            .map(IncomingStoreCopy::progress)
-    }
-
-    /// Returns the number of objects that no voter had when this node last copied a workload's stores.
-    pub fn lost_object_count(&self, workload: &WorkloadName) -> u64 {
-        let lost = self.lost_uploads.get(workload).zip(self.replicas.get(workload));
-        lost.map_or(0, |(lost, replica)| objects::count_remaining_lost_objects(lost, replica))
+        self.copies.incoming_copies_by_workload.insert(workload.clone(), copying);
     }
 
     /// Handles a message of the copy protocol, as either source or receiver.
     pub fn handle_copy_message(
         &mut self,
         ctx: &mut Context,
-        view: &RegistersView<'_>,
+        source_status: &SourceStatus<'_>,
         (from, workload, session): (NodeId, WorkloadName, u64),
         message: CopyMessage,
     ) {
         match message {
             CopyMessage::RequestKeyPage { source_voter_set: base, nonce, page_number: page } => {
-                self.on_key_page_request(ctx, view, (from, workload, session), (base, nonce, page));
+                self.on_key_page_request(ctx, source_status, (from, workload, session), (base, nonce, page));
             }
             CopyMessage::FetchRegisters(keys) => {
-                self.on_register_fetch_request(ctx, view, (from, workload, session), &keys)
+                self.on_register_fetch_request(ctx, source_status, (from, workload, session), &keys)
             }
             CopyMessage::KeyPage(page) => self.on_key_page(ctx, (from, &workload, session), *page),
             CopyMessage::Registers(entries) => {
                 self.on_copied_entries(ctx, (from, &workload, session), entries)
             }
-            CopyMessage::CloseSession => self.served_copy_sessions.close_session((from, &workload, session)),
+            CopyMessage::CloseSession => {
+                self.copies.served_copy_sessions.close_session((from, &workload, session))
+            }
             CopyMessage::RestartSession => {
                 let Some((copying, replica)) = self.copy_for_session(from, &workload, session) else {
                     return;
@@ -121,7 +109,7 @@ impl Registers {
         workload: &WorkloadName,
         session: u64,
     ) -> Option<(&mut IncomingStoreCopy, &mut Replica)> {
-        let copying = self.incoming_copies_by_workload.get_mut(workload)?;
+        let copying = self.copies.incoming_copies_by_workload.get_mut(workload)?;
         copying.sources.get(&from).filter(|source| source.session_id == session)?;
         Some((copying, self.replicas.get_mut(workload)?))
     }
@@ -158,13 +146,13 @@ impl Registers {
 
     /// Handles a page of a store copy from a node of an older release, which sends whole registers instead of
     /// a list of keys.
-    pub(in crate::registers) fn on_copy_page_from_older_release(
+    pub fn on_copy_page_from_older_release(
         &mut self,
         ctx: &mut Context,
         (from, session): (NodeId, u64),
         (entries, highest, has_more): (Vec<RegisterEntry>, Ballot, bool),
     ) {
-        let page = self.incoming_copies_by_workload.iter().find_map(|(workload, copying)| {
+        let page = self.copies.incoming_copies_by_workload.iter().find_map(|(workload, copying)| {
             let source = copying.sources.get(&from).filter(|source| source.session_id == session)?;
             Some((workload.clone(), source.page_from_legacy_response(&entries, has_more)?))
         });
@@ -187,7 +175,7 @@ impl Registers {
     /// does not continue until the next timer tick.
     pub fn record_object_fetched(&mut self, ctx: &Context, id: u64, outcome: &FetchOutcome) {
         for IncomingStoreCopy { object_copy: objects, plan, next_step_at: due, .. } in
-            self.incoming_copies_by_workload.values_mut()
+            self.copies.incoming_copies_by_workload.values_mut()
         {
             if objects.on_fetched(ctx, plan, id, outcome) {
                 *due = ctx.now.mono;
@@ -196,8 +184,8 @@ impl Registers {
     }
 
     /// Resumes the copies that were waiting for `batch` to become durable.
-    pub(in crate::registers) fn resume_copies_after_persist(&mut self, ctx: &mut Context, batch: BatchId) {
-        for copying in self.incoming_copies_by_workload.values_mut() {
+    pub fn resume_copies_after_persist(&mut self, ctx: &mut Context, batch: BatchId) {
+        for copying in self.copies.incoming_copies_by_workload.values_mut() {
             while copying
                 .unpersisted_bytes_by_batch
                 .pop_front_if(|(written_in, _)| *written_in <= batch)
@@ -209,8 +197,9 @@ impl Registers {
         self.advance_copies(ctx);
     }
 
-    pub(in crate::registers) fn advance_copies(&mut self, ctx: &mut Context) {
+    pub fn advance_copies(&mut self, ctx: &mut Context) {
         let due = self
+            .copies
             .incoming_copies_by_workload
             .iter()
             .filter(|(_, copying)| copying.next_step_at <= ctx.now.mono);
@@ -225,7 +214,7 @@ impl Registers {
     /// Advances the copying of a workload's keys, by sending the requests that are due to each source.
     fn advance_key_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
         let Some((copying, replica)) =
-            self.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get_mut(workload))
+            self.copies.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
@@ -253,14 +242,24 @@ impl Registers {
         let mut sources = std::mem::take(&mut copying.sources);
         for source in sources.values_mut().filter(|_| !catches_up || may_write) {
             let bit = source.mask_bit;
-            source.remove_copied_keys(|key, listed| {
+            source.remove_copied_keys(|key, listed, checksum| {
                 let is_copied = copying.has_up_to_date_register(replica, key, listed);
+                let own = replica.get_register_if_written(key).filter(|own| own.ballot == listed);
+                let unmerged = copying.unmerged_registers.get(key).filter(|(ballot, ..)| *ballot == listed);
+                let own = own
+                    .map(|own| own.content_checksum)
+                    .or(unmerged.map(|(_, content, _)| checksum_of(content)));
+                if own.zip(checksum).is_some_and(|(own, theirs)| own != theirs) {
+                    copying.disputed_registers.insert(key.clone(), listed);
+                    self.repairs.on_disputed((workload.clone(), key.clone()));
+                }
                 if is_copied {
                     replica.mark_listed_by_source(key, bit, listed);
                     if catches_up
+                        && !copying.disputed_registers.contains_key(key)
                         && copying.confirm_unmerged_register_ballot(ctx, replica, (key, listed), bit)
                     {
-                        self.served_copy_sessions.mark_key_written(workload, key);
+                        self.copies.served_copy_sessions.mark_key_written(workload, key);
                         let held = replica
                             .get_register_if_written(key)
                             .map(|held| register_disk_write(workload, key, listed, held.content.clone()));
@@ -276,12 +275,7 @@ impl Registers {
         copying.next_step_at = now + source::POLL_INTERVAL;
         for (node, source) in &mut sources {
             if copying.plan.sources.contains_key(node) && may_fetch {
-                source.send_next_request(
-                    now,
-                    (*node, workload, &copying.plan),
-                    &mut requested,
-                    &mut self.outbox,
-                );
+                source.send_next_request(now, (*node, workload, &copying.plan), &mut requested, self.outbox);
                 copying.next_step_at =
                     copying.next_step_at.min(source.next_due().max(now + source::FAST_POLL_INTERVAL));
             }
@@ -293,7 +287,7 @@ impl Registers {
     /// copy of the workload's stores is complete.
     fn advance_object_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) -> bool {
         let Some((copying, replica)) =
-            self.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get(workload))
+            self.copies.incoming_copies_by_workload.get_mut(workload).zip(self.replicas.get(workload))
         else {
             return false;
         };
@@ -310,11 +304,13 @@ impl Registers {
         for fetch in objects.advance(ctx, (workload, plan), (replica, stash)) {
             self.pending_events.push_back(StoreEvent::FetchObject(Box::new(fetch)));
         }
-        let skips = HandoverDefect::SkipsObjectCopy.is_on();
+        let skips = DataDefect::SkipsObjectCopy.is_on();
         if !copying.is_nearly_complete && (objects.is_nearly_complete() || skips) {
             copying.is_nearly_complete = true;
             if copying.plan.goal == CopyGoal::PrepareForVoterChange {
-                self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::NearlyComplete));
+                self.copies
+                    .unreported_copy_results
+                    .push((workload.clone(), StoreCopyOutcome::NearlyComplete));
             }
         }
         copying.completed_source_mask.is_some() && (copying.object_copy.is_complete() || skips)
@@ -322,7 +318,7 @@ impl Registers {
 
     fn finish_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
         let Some((copying, replica)) =
-            self.incoming_copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
+            self.copies.incoming_copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
         else {
             return;
         };
@@ -330,12 +326,13 @@ impl Registers {
             plan,
             sources,
             unmerged_registers: stash,
+            disputed_registers: disputed,
             highest_promised_ballot: highest,
             object_copy: objects,
             completed_source_mask: complete,
             ..
         } = copying;
-        self.lost_uploads.insert(workload.clone(), objects.into_lost_uploads());
+        self.copies.lost_uploads.insert(workload.clone(), objects.into_lost_uploads());
         if plan.goal == CopyGoal::CatchUp {
             for (node, source) in &sources {
                 self.outbox.send_copy_message(
@@ -344,7 +341,16 @@ impl Registers {
                     None,
                 );
             }
-            return self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::CaughtUp));
+            // No majority listed these. A tombstone matters only if this node still has the value.
+            for (key, (ballot, content, _)) in stash {
+                let has_value = |held: RegisterRef<'_>| held.content.value.is_some();
+                let matters =
+                    content.value.is_some() || replica.get_register_if_written(&key).is_some_and(has_value);
+                if matters && ballot > replica.accepted_ballot(&key) {
+                    self.repairs.request((workload.clone(), key));
+                }
+            }
+            return self.copies.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::CaughtUp));
         }
         let (base, voters) = &plan.source_voter_set;
         let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.accepted_ballot(key));
@@ -358,6 +364,20 @@ impl Registers {
             let bits = of_base.fold(0, |bits, (_, source)| bits | source.mask_bit);
             unconfirmed = replica.registers_without_source_quorum(bits, Quorum(voters).majority_size());
         }
+        let is_disputed = |key: &RegisterKey, ballot: &Ballot| disputed.get(key) == Some(ballot);
+        let copied = disputed.keys().filter(|_| !plan.keeps_local_replica);
+        let copied = copied.filter_map(|key| Some((key, replica.get_register_if_written(key)?)));
+        let mut doubtful: BTreeMap<_, _> = copied
+            .filter(|(key, held)| is_disputed(key, &held.ballot))
+            .map(|(key, held)| (key.clone(), (held.ballot, held.content.clone())))
+            .collect();
+        doubtful.extend(unconfirmed.extract_if(.., |(key, (ballot, _))| is_disputed(key, ballot)));
+        for (key, (ballot, content)) in doubtful {
+            // Under a lower ballot, a copy of the damaged value cannot outvote the sound one.
+            let lower = Ballot(ballot.0, ballot.1.saturating_sub(1));
+            ctx.queue_write(register_disk_write(workload, &key, lower, content.clone()));
+            replica.store_copied_register(key, lower, content, ctx.next_batch_id());
+        }
         for (key, (ballot, content)) in unconfirmed {
             Branch::CopyRewroteUnconfirmedValue.mark();
             let ballot = Ballot(
@@ -365,7 +385,7 @@ impl Registers {
                 ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_UNIQUENESS_OFFSET_MAX)),
             );
             ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
-            self.served_copy_sessions.mark_key_written(workload, &key);
+            self.copies.served_copy_sessions.mark_key_written(workload, &key);
             replica.store_copied_register(key, ballot, content, ctx.next_batch_id());
         }
         // Persist the floor, so that ballots that the sources had promised are rejected even after a restart.
@@ -374,6 +394,6 @@ impl Registers {
             replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
         ));
         let change = if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { *base };
-        self.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::ReadyToVote(change)));
+        self.copies.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::ReadyToVote(change)));
     }
 }

@@ -13,22 +13,24 @@
 mod serving;
 mod steps;
 
-pub(super) use serving::CopySessions;
-
-use super::voting::register_disk_write;
 use crate::common::Quorum;
 use crate::context::Context;
+use crate::durability::StoreEvent;
 use crate::durability::extension::CopySourceVoterState;
 use crate::durability::roster::CopyProgress;
+use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::register::{Ballot, RegisterEntry, STORE_BYTES_MAX};
-use crate::replica::objects::ObjectCopy;
-use crate::replica::plan::{CopyGoal, CopyPlan, UnmergedRegisters};
+use crate::replica::disk::register_disk_write;
+use crate::replica::objects::{self, ObjectCopy};
+use crate::replica::outbox::RegisterOutbox;
+use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome, UnmergedRegisters};
 use crate::replica::source::CopySource;
 use crate::replica::{RegisterKey, Replica, register_size};
-use orbweave_model::plant::HandoverDefect;
+use orbweave_model::plant::DataDefect;
 use orbweave_model::uses::STORES_MAX;
-use orbweave_model::{Branch, Mono, NodeId};
+use orbweave_model::{Branch, Mono, NodeId, UploadId, Wall, WorkloadName};
+use serving::CopySessions;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of copied bytes that may be waiting for the disk before fetching pauses.
@@ -42,14 +44,86 @@ const COPY_SOURCES_MAX: usize = u16::BITS as usize;
 /// added only if fewer than a majority of the source nodes reported that ballot.
 const BALLOT_UNIQUENESS_OFFSET_MAX: u64 = 1 << 24;
 
+/// The copies that this node receives and serves.
+#[derive(Debug, Default)]
+pub(crate) struct StoreCopies {
+    incoming_copies_by_workload: BTreeMap<WorkloadName, IncomingStoreCopy>,
+    unreported_copy_results: Vec<(WorkloadName, StoreCopyOutcome)>,
+    served_copy_sessions: CopySessions,
+    /// For each workload, the objects that were lost: no voter had their bytes when this node last copied the
+    /// workload's stores.
+    lost_uploads: BTreeMap<WorkloadName, Vec<(RegisterKey, UploadId)>>,
+}
+
+/// The copies, together with the state that copying changes.
+pub(crate) struct Copier<'a> {
+    pub copies: &'a mut StoreCopies,
+    pub process_started_at: Wall,
+    pub replicas: &'a mut BTreeMap<WorkloadName, Replica>,
+    pub outbox: &'a mut RegisterOutbox,
+    pub pending_events: &'a mut VecDeque<StoreEvent>,
+    pub repairs: &'a mut dyn RepairQueue,
+}
+
+/// Receives the registers that copying cannot bring up to date.
+pub(crate) trait RepairQueue {
+    fn request(&mut self, register: (WorkloadName, RegisterKey));
+    /// Reports that two copies of a register differ under the same ballot.
+    fn on_disputed(&mut self, register: (WorkloadName, RegisterKey));
+}
+
+/// Returns this node's status as the source of a voter set's data for a receiver, and whether it has that data.
+type SourceStatus<'a> = dyn Fn(&WorkloadName, NodeId, Change) -> Option<(CopySourceVoterState, bool)> + 'a;
+
+impl StoreCopies {
+    pub fn next_due(&self) -> Option<Mono> {
+        self.incoming_copies_by_workload.values().map(|copy| copy.next_step_at).min()
+    }
+
+    pub fn progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
+        let copy = self.incoming_copies_by_workload.get(workload);
+        copy.filter(|copy| copy.plan.goal != CopyGoal::CatchUp).map(IncomingStoreCopy::progress)
+    }
+
+    /// Returns the number of objects that no voter had when this node last copied a workload's stores.
+    pub fn lost_object_count(&self, workload: &WorkloadName, replica: &Replica) -> u64 {
+        self.lost_uploads.get(workload).map_or(0, |lost| objects::count_remaining_lost_objects(lost, replica))
+    }
+
+    pub fn take_results(&mut self) -> Vec<(WorkloadName, StoreCopyOutcome)> {
+        std::mem::take(&mut self.unreported_copy_results)
+    }
+
+    /// Returns whether this node receives or serves a copy of a workload's stores.
+    pub fn is_in_progress(&self, workload: &WorkloadName) -> bool {
+        self.served_copy_sessions.is_serving_copy(workload)
+            || self.incoming_copies_by_workload.contains_key(workload)
+    }
+
+    pub fn mark_key_written(&mut self, workload: &WorkloadName, key: &RegisterKey) {
+        self.served_copy_sessions.mark_key_written(workload, key);
+    }
+
+    pub fn on_replica_removed(&mut self, workload: &WorkloadName) {
+        self.served_copy_sessions.close_workload_sessions(workload);
+        self.lost_uploads.remove(workload);
+    }
+
+    pub fn close_idle_sessions(&mut self, now: Mono) {
+        self.served_copy_sessions.close_idle_sessions(now);
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct IncomingStoreCopy {
+struct IncomingStoreCopy {
     plan: CopyPlan,
     sources: BTreeMap<NodeId, CopySource>,
     /// Copied registers that are newer than the local ones. They are kept apart from the local replica while
     /// this node still votes, because merging them would break its Paxos promises.
     unmerged_registers: UnmergedRegisters,
     unmerged_register_bytes: u64,
+    /// The registers whose contents differ from a source's under the same ballot, each with that ballot.
+    disputed_registers: BTreeMap<RegisterKey, Ballot>,
     highest_promised_ballot: Ballot,
     unpersisted_bytes_by_batch: VecDeque<(BatchId, u64)>,
     object_copy: ObjectCopy,
@@ -61,10 +135,6 @@ pub(super) struct IncomingStoreCopy {
 }
 
 impl IncomingStoreCopy {
-    pub fn next_due(&self) -> Mono {
-        self.next_step_at
-    }
-
     /// Returns whether this node already has the register `key` with `ballot` or a newer ballot. A newer
     /// ballot from before this copy does not count, because it may come from voters excluded by the
     /// `store recover` command.
@@ -192,7 +262,7 @@ impl IncomingStoreCopy {
                 self.fully_copied_sources(|node, end| voters.contains(&node) && end.joined_voter_set == *base)
             }
             CopyGoal::JoinVoterSet(_)
-                if HandoverDefect::SkipsWritesAfterInitialCopy.is_on() && self.is_nearly_complete =>
+                if DataDefect::SkipsWritesAfterInitialCopy.is_on() && self.is_nearly_complete =>
             {
                 return Some(u16::MAX);
             }

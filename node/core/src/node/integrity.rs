@@ -1,0 +1,103 @@
+//! Handles a disk that is damaged, full, or has gone back in time.
+
+use super::Node;
+use super::voters::send_durability_message;
+use crate::durability::ValueDamageReport;
+use crate::durability::extension::DurabilityMessage;
+use crate::io::{BatchId, Write};
+use crate::progress::MARKS_PER_PEER_MAX;
+use crate::protocol::progress::{NodeEntry, ProgressMark};
+use orbweave_model::plant::DataDefect;
+use orbweave_model::{NodeId, Now, wire};
+
+const DAMAGE_MARKER_KEY: &[u8] = b"damaged";
+
+impl Node {
+    /// Restores the entries about this node and its peers, after all others.
+    pub(crate) fn restore_node_entries(&mut self, entries: &[NodeEntry]) {
+        self.progress.restore(&mut self.ctx, entries);
+        self.exclusive_admission.restore(entries);
+        if entries.contains(&NodeEntry::Damaged) {
+            self.on_state_lost();
+            self.ctx.queue_write(Write::DropEntry { key: DAMAGE_MARKER_KEY.to_vec() });
+        }
+        for name in self.catalogue.workloads().keys().cloned().collect::<Vec<_>>() {
+            self.align_data_with_spec(&name);
+        }
+        self.publish_draft_records();
+    }
+
+    /// Handles the marks of this node that a peer has seen. Returns whether they reveal a loss.
+    pub(super) fn on_own_progress_marks(&mut self, marks: &[ProgressMark]) -> bool {
+        let is_lost = !DataDefect::RollbackUndetected.is_on()
+            && marks.iter().take(MARKS_PER_PEER_MAX).any(|mark| self.progress.is_beyond_disk(*mark));
+        if is_lost {
+            self.on_state_lost();
+        }
+        is_lost
+    }
+
+    pub(super) fn remind_peer_of_progress(&mut self, peer: NodeId) {
+        if let Some(marks) = self.progress.on_link_up(peer).filter(|_| self.supports_rosters()) {
+            send_durability_message(&mut self.ctx, peer, &DurabilityMessage::SeenProgress(marks));
+        }
+    }
+
+    pub(super) fn tick_integrity(&mut self) {
+        if !self.supports_rosters() {
+            return;
+        }
+        for (peer, marks) in self.progress.take_reminders() {
+            send_durability_message(&mut self.ctx, peer, &DurabilityMessage::SeenProgress(marks));
+        }
+        if self.ctx.disk.is_writable() {
+            self.progress.save_peer_marks(&mut self.ctx, self.is_leaving);
+        } else if self.remote_voters.is_disk_status_due(self.ctx.now.mono) {
+            self.announce_disk_status();
+        }
+    }
+
+    /// Tells the linked nodes whether this node can write. A record could not, because it must be written first.
+    pub(crate) fn announce_disk_status(&mut self) {
+        let message = DurabilityMessage::DiskStatus(self.ctx.disk.is_writable());
+        let linked = self.links.linked_local_peers().chain(self.links.linked_remote_peers());
+        let supports_rosters = self.supports_rosters();
+        for peer in linked.filter(|peer| supports_rosters && !self.links.is_on_scheduled_links(*peer)) {
+            send_durability_message(&mut self.ctx, peer, &message);
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Node {
+    /// Returns the write that the driver adds to a database from which it has dropped damaged parts. A node that
+    /// starts with it distrusts its copies until it has restored them from other nodes.
+    pub fn damage_marker() -> Write {
+        Write::PutEntry { key: DAMAGE_MARKER_KEY.to_vec(), value: wire::encode(&NodeEntry::Damaged) }
+    }
+
+    /// Emits the node's whole persistent state from memory, as one batch. Together with the batches that are not
+    /// durable yet, it can replace a damaged database. Drain the outputs afterwards.
+    pub fn rewrite_persisted_state(&mut self, now: Now) -> BatchId {
+        self.advance_clock(now);
+        let (batch, ctx) = (self.ctx.next_batch_id(), &mut self.ctx);
+        self.records.rewrite(ctx, self.catalogue.records_of_revoked_authors());
+        self.catalogue.rewrite_displaced_records(ctx);
+        self.catalogue.rollback_guard().entries().for_each(|entry| ctx.queue_write(entry.into()));
+        self.exclusive_admission.writes().for_each(|write| ctx.queue_write(write));
+        self.progress.rewrite(ctx);
+        self.registers.rewrite(ctx);
+        self.leases.rewrite_slot_data(ctx);
+        self.jobs.rewrite(ctx);
+        self.relay.rewrite(ctx);
+        self.messages.rewrite(ctx);
+        ctx.is_node_state_entry_dirty = true;
+        self.flush_writes();
+        batch
+    }
+
+    /// Returns the values of stores whose copies this node found to differ under the same version.
+    pub fn value_damage(&self) -> Vec<ValueDamageReport> {
+        self.registers.value_damage()
+    }
+}

@@ -1,0 +1,46 @@
+//! The database entries of a voter's registers and promises.
+
+use super::RegisterKey;
+use crate::entry::{Entry, StoreEntry};
+use crate::io::Write;
+use crate::register::{Ballot, Content, RegisterEntry};
+use orbweave_model::{WorkloadName, wire};
+
+pub(crate) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
+    let value = wire::encode(&Entry::Store(StoreEntry::Promised(workload.clone(), ballot)));
+    Write::PutEntry { key: promise_limit_disk_key(workload), value }
+}
+
+/// Key prefix of all database entries of shared stores.
+pub const STORE_ENTRIES: &str = "store ";
+
+fn promise_limit_disk_key(workload: &WorkloadName) -> Vec<u8> {
+    format!("{STORE_ENTRIES}{workload}").into_bytes()
+}
+
+pub(crate) fn register_disk_key(workload: &WorkloadName, (store, key): &RegisterKey) -> Vec<u8> {
+    format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
+}
+
+pub(crate) fn register_disk_write(
+    workload: &WorkloadName,
+    key: &RegisterKey,
+    ballot: Ballot,
+    content: Content,
+) -> Write {
+    let entry = build_register_entry(workload, key, ballot, &content);
+    Write::PutEntry {
+        key: register_disk_key(workload, key),
+        value: wire::encode(&Entry::Store(StoreEntry::Register(entry))),
+    }
+}
+
+pub(crate) fn build_register_entry(
+    workload: &WorkloadName,
+    key: &RegisterKey,
+    ballot: Ballot,
+    content: &Content,
+) -> RegisterEntry {
+    let (store, key) = key.clone();
+    RegisterEntry { workload: workload.clone(), store, key, ballot, content: content.clone() }
+}

@@ -1,0 +1,150 @@
+//! Tests of changes that are made on both sides of a partition.
+
+use crate::secs;
+use orbweave_core::exclusive::Exclusive;
+use orbweave_core::lineage::ChangeIntent;
+use orbweave_core::register::StoreVoters;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_model::{Wall, WorkloadName};
+use orbweave_simnet::check::members_agree;
+use orbweave_simnet::{Cluster, Faults, HostOptions};
+use orbweave_state::membership::MemberState;
+
+type Version = (WorkloadSpec, WorkloadOptions);
+
+fn name() -> WorkloadName {
+    "shop".parse().unwrap()
+}
+
+fn mesh(zones: &[&str], seed: u64) -> Cluster {
+    let options = |zone: &&str| HostOptions { zone: (*zone).to_owned(), ..HostOptions::default() };
+    let mut cluster = Cluster::with(zones.iter().map(options).collect(), seed, Faults::default());
+    cluster.expect(secs(90), members_agree);
+    cluster.run(secs(40));
+    cluster
+}
+
+fn current(cluster: &Cluster, host: usize) -> Option<Version> {
+    let body = cluster.hosts[host].up()?.spec_of(&name())?;
+    Some((WorkloadSpec::decode(&body).unwrap(), WorkloadOptions::decode_lenient(&body)))
+}
+
+fn reply(cluster: &mut Cluster, host: usize, command: u64) -> Result<(), String> {
+    while !cluster.hosts[host].replies.contains_key(&command) {
+        cluster.run(secs(1) / 10);
+    }
+    cluster.hosts[host].replies[&command].clone()
+}
+
+fn submit(cluster: &mut Cluster, host: usize, (spec, options): Version) -> Result<(), String> {
+    let generation = current(cluster, host).map_or(1, |(spec, _)| spec.generation + 1);
+    let spec = WorkloadSpec { generation, ..spec };
+    let command = cluster.submit_change(host, &name(), (&spec, &options), ChangeIntent::default());
+    reply(cluster, host, command)
+}
+
+fn sole_voter(cluster: &Cluster, host: usize) -> Exclusive {
+    Exclusive { voters: vec![cluster.hosts[host].id], lease_ms: 2_000, next: None }
+}
+
+/// Returns the creation time of the new store.
+fn deploy_store(cluster: &mut Cluster, host: usize) -> Wall {
+    let (mut options, since) = (WorkloadOptions::default(), cluster.wall());
+    options.stores = Some(StoreVoters { voters: sole_voter(cluster, host), since });
+    submit(cluster, host, (cluster.spec("shop", 1), options)).unwrap();
+    since
+}
+
+fn deploy_exclusive(cluster: &mut Cluster, host: usize) -> Result<(), String> {
+    let spec = WorkloadSpec { exclusive: Some(sole_voter(cluster, host)), ..cluster.spec("shop", 1) };
+    submit(cluster, host, (spec, WorkloadOptions::default()))
+}
+
+fn delete_data(cluster: &mut Cluster, host: usize) {
+    let ((spec, before), mut options) = (current(cluster, host).unwrap(), WorkloadOptions::default());
+    (options.stores, options.drops_stores) = (before.stores, Some(true));
+    submit(cluster, host, (WorkloadSpec { exclusive: spec.exclusive, ..WorkloadSpec::deletion(0) }, options))
+        .unwrap();
+}
+
+fn heal_and_assert_store_in_use(cluster: &mut Cluster, created_at: Wall) {
+    cluster.heal();
+    cluster.run(secs(120));
+    for host in 0..cluster.hosts.len() {
+        let (spec, options) = current(cluster, host).unwrap();
+        assert_eq!((spec.deleted, options.stores.unwrap().since), (false, created_at), "host {host}");
+    }
+}
+
+#[test]
+fn store_of_the_majority_wins_while_the_cut_off_node_only_suspects_it() {
+    for seed in 0..3 {
+        let mut cluster = mesh(&["a"; 4], seed);
+        cluster.partition(&[3]);
+        let alive = |cluster: &Cluster| {
+            let members = cluster.hosts[3].up().unwrap().members();
+            members.iter().filter(|member| member.state == MemberState::Alive).count()
+        };
+        while alive(&cluster) > 1 {
+            cluster.run(secs(1));
+        }
+        deploy_store(&mut cluster, 3);
+        cluster.run(secs(3));
+        let established = deploy_store(&mut cluster, 0);
+        heal_and_assert_store_in_use(&mut cluster, established);
+    }
+}
+
+#[test]
+fn stale_deletion_of_earlier_data_spares_the_new_store() {
+    let mut cluster = mesh(&["a"; 4], 1);
+    deploy_store(&mut cluster, 0);
+    cluster.run(secs(30));
+    cluster.partition(&[3]);
+    cluster.run(secs(40));
+    delete_data(&mut cluster, 0);
+    cluster.run(secs(10));
+    let new = deploy_store(&mut cluster, 0);
+    delete_data(&mut cluster, 3);
+    heal_and_assert_store_in_use(&mut cluster, new);
+}
+
+#[test]
+fn change_without_a_lineage_cannot_bring_back_the_store_that_lost() {
+    let mut cluster = mesh(&["a"; 4], 2);
+    cluster.partition(&[3]);
+    cluster.run(secs(40));
+    deploy_store(&mut cluster, 3);
+    cluster.run(secs(5));
+    let established = deploy_store(&mut cluster, 0);
+    heal_and_assert_store_in_use(&mut cluster, established);
+    let (spec, options) = current(&cluster, 0).unwrap();
+    let command = cluster.submit_with(0, "shop", &WorkloadSpec { generation: 2, ..spec }, &options);
+    assert!(reply(&mut cluster, 0, command).unwrap_err().contains("which data stays in use"));
+    heal_and_assert_store_in_use(&mut cluster, established);
+}
+
+#[test]
+fn part_of_a_split_zone_does_not_make_a_majority_for_exclusive_work() {
+    let mut cluster = mesh(&["a", "a", "b", "b", "b", "b", "b"], 3);
+    cluster.partition(&[0, 1, 2]);
+    cluster.run(secs(180));
+    let error = deploy_exclusive(&mut cluster, 0).unwrap_err();
+    assert!(error.contains("of the 7 nodes"), "{error}");
+    deploy_exclusive(&mut cluster, 3).unwrap();
+}
+
+#[test]
+fn exclusive_name_is_not_reused_while_its_voters_in_another_zone_are_cut_off() {
+    let mut cluster = mesh(&["a", "a", "a", "a", "b"], 4);
+    deploy_exclusive(&mut cluster, 4).unwrap();
+    cluster.run(secs(30));
+    cluster.partition(&[4]);
+    cluster.run(secs(90));
+    delete_data(&mut cluster, 0);
+    let error = deploy_exclusive(&mut cluster, 0).unwrap_err();
+    assert!(error.contains("may still let it run"), "{error}");
+    cluster.heal();
+    cluster.run(secs(120));
+    deploy_exclusive(&mut cluster, 0).unwrap();
+}
