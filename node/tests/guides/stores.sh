@@ -1,8 +1,28 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 page docs/STORES.md
 mesh a b old
+
+# `old` deploys the service while the others are down, and then the others deploy it without `old`.
+cp "$work"/a/orbweave/{operator,publisher}.key "$work/old/orbweave/"
+on a; orbweave down
+on b; orbweave down
+on old; deploy_store shop '{ keyvalue: { default: mesh } }'
+request shop /from-old -X PUT -d value
+orbweave down
+on b; orbweave up -d
+on a; orbweave up -d
+eventually is_alive b
 deploy_store shop '{ keyvalue: { default: mesh } }'
 request shop /key -X PUT -d value
+on old; orbweave up -d
+on a; eventually expect shop@ orbweave store ls
+eventually expect 'not in effect' orbweave rollout history shop
+placeholders[shop@1767225600000]=$(orbweave store ls | grep -o 'shop@[0-9]*')
+doc 'orbweave rollout resolve' Kept
+doc 'orbweave store keys' from-old
+doc 'orbweave store export'
+doc 'orbweave store discard'
+eventually expect 3/3 orbweave store ls
 
 doc 'orbweave ticket create'
 placeholders[TICKET]=$(<"$work/output")

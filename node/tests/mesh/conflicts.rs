@@ -128,6 +128,43 @@ async fn deployments_on_both_sides_lose_no_data_and_wait_for_a_decision() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exclusive_work_is_recovered_from_its_third_copy_after_two_voters_are_wiped() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    for name in ["b", "c"] {
+        fleet.join(name, &[]).await;
+    }
+    fleet.wait_until_connected().await;
+    deploy_till(&fleet["a"], EXCLUSIVE, &["--wait"]).await.ok();
+    let wait_for_health = async |node: &Node, health: &str| {
+        wait_for(health, CHANGE_TIMEOUT, async || {
+            (node.get::<Value>("/v1/stores/till").await["health"] == health).then_some(())
+        })
+        .await;
+    };
+    // In the second round, the voters have grown from the recovered copy.
+    for _ in 0..2 {
+        let before = next_number(&fleet["a"]).await;
+        for name in ["b", "c"] {
+            fleet[name].kill();
+        }
+        for name in ["b", "c"] {
+            fleet[name].spawn(&["up", "--fresh-store"]);
+            fleet[name].wait_until_ready().await;
+        }
+        wait_for("both losses are reported", CHANGE_TIMEOUT, async || {
+            let voters = fleet["a"].run(&["voters", "till"]).await.stdout;
+            (voters.matches("restoring lost data").count() >= 2).then_some(())
+        })
+        .await;
+        wait_for_health(&fleet["a"], "unavailable").await;
+        fleet["a"].run(&["store", "recover", "till", "--yes"]).await.ok();
+        assert!(next_number(&fleet["a"]).await >= before);
+        wait_for_health(&fleet["a"], "healthy").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_exclusive_work_with_its_data_frees_its_name() {
     let _permit = acquire_permit().await;
     let mut fleet = Fleet::create("a", &[]).await;

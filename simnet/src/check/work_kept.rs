@@ -23,10 +23,10 @@ use super::knowledge::RecordScope;
 use super::yielding::HostView;
 use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::Output;
 use orbweave_core::claim::{Claim, ClaimRange};
 use orbweave_core::cordon::Service;
 use orbweave_core::io::Write;
+use orbweave_core::{Output, WorkloadSpec};
 use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rivals::{Phase, Reconcile};
 use orbweave_state::record::RecordKind;
@@ -105,11 +105,28 @@ impl WorkKept {
         if any(RecordScope::DurableAndPending)
             || any(RecordScope::Durable)
             || (is_cloned && any(RecordScope::PendingFromClone))
+            || is_deleted_until_a_submission_is_durable(cluster, host, name)
         {
             return Ok(());
         }
         Err(format!("the node released its running slot {name}/{slot} (epoch {}) for no reason", mine.epoch))
     }
+}
+
+/// Returns whether a peer's deletion is in effect while the host writes a later version. The host never writes
+/// that deletion, because it would replace the later version on disk.
+fn is_deleted_until_a_submission_is_durable(cluster: &Cluster, host: usize, name: &str) -> bool {
+    let generation = |scope| {
+        let authority = cluster.authority_on_host(host, scope)?;
+        Some(cluster.effective_spec_on_host(host, scope, name, &authority)?.generation)
+    };
+    let body =
+        cluster.hosts[host].node.as_ref().zip(name.parse().ok()).and_then(|(node, name)| node.spec_of(&name));
+    body.and_then(|body| WorkloadSpec::decode(&body).ok()).is_some_and(|spec| {
+        spec.deleted
+            && generation(RecordScope::Durable) < Some(spec.generation)
+            && Some(spec.generation) <= generation(RecordScope::DurableAndPending)
+    })
 }
 
 /// Returns whether a host's records justify releasing a slot that it runs.

@@ -148,3 +148,18 @@ fn exclusive_name_is_not_reused_while_its_voters_in_another_zone_are_cut_off() {
     cluster.run(secs(120));
     deploy_exclusive(&mut cluster, 0).unwrap();
 }
+
+#[test]
+fn new_stores_do_not_get_two_suspects_as_voters() {
+    let mut cluster = mesh(&["a"; 4], 5);
+    cluster.partition(&[0, 1]);
+    let suspects = |cluster: &Cluster| {
+        let members = cluster.hosts[0].up().unwrap().members().into_iter();
+        members.filter(|member| member.state == MemberState::Suspect).map(|of| of.node).collect::<Vec<_>>()
+    };
+    cluster.expect(secs(20), |cluster| (suspects(cluster).len() == 2).then_some(()).ok_or_else(String::new));
+    for name in ["a", "b", "c", "d", "e", "f"] {
+        let voters = cluster.hosts[0].up().unwrap().choose_initial_voters(&name.parse().unwrap(), false);
+        assert_eq!(voters.iter().filter(|voter| suspects(&cluster).contains(voter)).count(), 1, "{name}");
+    }
+}

@@ -98,6 +98,9 @@ pub(crate) async fn resolve(client: &Client, dir: &StateDir, args: ResolveArgs) 
     let change = Change { resolves: &versions, ..Change::default() };
     let spec = WorkloadSpec { generation, ..spec };
     let generation = submit_change(client, &operator, status.mesh, name, (&spec, &options), change).await?;
+    if versions.first() != Some(kept) && (spec.exclusive.is_some() || options.stores.is_some()) {
+        output::note("only the settings change: the data in use stays in use (`orbweave store ls`)");
+    }
     output::print(&format!("Kept version {} of {shown}, as generation {generation}\n", kept.id))
 }
 

@@ -124,8 +124,8 @@ impl Leases {
         }
     }
 
-    /// Trusts this node's copy of a workload's data, because an operator chose it at `recovered_at`. That choice
-    /// does not cover a later loss.
+    /// Trusts this node's copy of a workload's data, because an operator restarted its voters at `recovered_at`.
+    /// That does not cover a later loss.
     pub fn accept_recovery(&mut self, ctx: &mut Context, name: &WorkloadName, recovered_at: Wall) {
         if self.loss_detected_at().is_some_and(|lost_at| lost_at < recovered_at) && self.has_lost_slots(name)
         {

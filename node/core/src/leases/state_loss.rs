@@ -38,6 +38,8 @@ pub(crate) struct VoterStateLoss {
 
 /// A placeholder slot number for all of a workload's data: its shared stores, or all its slots.
 const ALL_SLOTS: u32 = u32::MAX;
+/// The difference within which the corrected clocks of two nodes agree.
+const CLOCK_DIFFERENCE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Tracks whether this node has lost voter state, and which of its grants and replicas are complete.
 #[derive(Debug)]
@@ -196,6 +198,25 @@ impl Leases {
     /// Returns whether this node has yet to restore any of a workload's data.
     pub(super) fn has_lost_slots(&self, name: &WorkloadName) -> bool {
         self.has_lost_slot(&(name.clone(), ALL_SLOTS)) && !DataDefect::WipedVoterCountsAsCopy.is_on()
+    }
+
+    pub(super) fn is_workload_complete(&self, ctx: &Context, name: &WorkloadName) -> bool {
+        self.is_replica_complete(ctx, &(name.clone(), ALL_SLOTS))
+    }
+
+    /// Handles the receipt of all slots from the previous voters. If a `majority` of those sealed after this node's
+    /// loss, it cannot have voted in the new set before, so it lacks nothing.
+    pub(super) fn on_slots_inherited(
+        &mut self,
+        ctx: &mut Context,
+        name: &WorkloadName,
+        seal_times: impl Iterator<Item = Wall>,
+        majority: usize,
+    ) {
+        let Some(lost_at) = self.loss_detected_at().filter(|_| self.has_lost_slots(name)) else { return };
+        if seal_times.filter(|sealed_at| *sealed_at > lost_at + CLOCK_DIFFERENCE_MAX).count() >= majority {
+            self.on_workload_restored(ctx, name);
+        }
     }
 
     pub(super) fn on_workload_restored(&mut self, ctx: &mut Context, name: &WorkloadName) {

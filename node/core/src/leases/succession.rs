@@ -27,7 +27,7 @@ use crate::context::Context;
 use crate::exclusive::{Change, EXCLUSIVE_REPLICAS_MAX, Exclusive, Successors, voter_lease_duration};
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
+use orbweave_model::{Branch, Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub(crate) struct VoterSetMembership {
     pub joined_voter_set: Change,
     /// The successor voters of each recent voter change for which this node stopped granting leases.
     pub sealed_successor_sets: Vec<Successors>,
+    /// The time of the last seal, unless this node has restarted since, or may have sealed earlier and forgotten it.
+    pub sealed_at: Option<Wall>,
 }
 
 impl VoterSetMembership {
@@ -57,6 +59,7 @@ impl VoterSetMembership {
         Self {
             joined_voter_set: votes.change.unwrap_or_default(),
             sealed_successor_sets: votes.seals.clone().unwrap_or_default(),
+            sealed_at: None,
         }
     }
 
@@ -280,10 +283,12 @@ impl Leases {
         if !voters.contains(&ctx.me) {
             return;
         }
+        let is_complete = self.is_workload_complete(ctx, name);
         let term = self.voter_set_memberships.entry(name.clone()).or_default();
         // A voter never seals for two different successor sets under the same change number.
         if term.last_sealed_voter_change_number() < next.change.number() {
             term.sealed_successor_sets.push(next.clone());
+            term.sealed_at = is_complete.then(|| ctx.wall_time());
             if term.sealed_successor_sets.len() > RETAINED_SUCCESSOR_SETS_MAX {
                 term.sealed_successor_sets.remove(0);
             }
@@ -324,6 +329,7 @@ impl Leases {
         let alive = sealed.keys().filter(|voter| **voter == ctx.me || view.queries.is_alive(**voter)).count();
         let inherits =
             alive >= majority && ctx.now.mono < succession.started_at + PREVIOUS_VOTER_DATA_TIMEOUT;
+        let mut has_inherited = false;
         let granted = if let Some((stores, _)) = self.shared_store_voters(name) {
             // Copying the stores has already established that a majority of the previous voters sealed.
             if !succession.has_copied_stores(next.change) && !stores.has_forced_voters() {
@@ -336,6 +342,7 @@ impl Leases {
             // has all the state, so every quorum includes one of them.
             BTreeMap::new()
         } else if sealed.len() >= majority {
+            has_inherited = true;
             latest_grants(&sealed, voters.len())
         } else {
             return;
@@ -349,6 +356,12 @@ impl Leases {
         let missing_slots: Vec<u32> = granted.keys().copied().filter(lacks).collect();
         if !missing_slots.is_empty() {
             return self.request_slot_data(ctx, name, &missing_slots, &sealed);
+        }
+        if has_inherited {
+            let is_last_seal = |votes: &Votes| votes.seals.iter().flatten().last() == Some(next);
+            let sealers = sealed.iter().filter(|(_, votes)| is_last_seal(votes));
+            let times = sealers.filter_map(|(voter, _)| view.queries.last_seal_time(name, *voter));
+            self.on_slots_inherited(ctx, name, times, majority);
         }
         let until = ctx.now.mono + grant_duration;
         // Increment the ballot so that holders reopen their stores: the data from the previous voters may

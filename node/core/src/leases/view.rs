@@ -1,7 +1,7 @@
 //! The read-only view that leases have of the rest of the node.
 
 use crate::voting::Votes;
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 
 /// The current state of the rest of the node, as needed by leases.
 pub(crate) struct LeasesView<'a> {
@@ -22,6 +22,8 @@ pub(crate) trait LeaseQueries {
     fn is_isolation_suspected(&self) -> bool;
     /// Returns the votes of each voter of a workload, from the vote records.
     fn votes_of(&self, name: &WorkloadName) -> Vec<(NodeId, Votes)>;
+    /// Returns when a voter last sealed, if its vote record says so.
+    fn last_seal_time(&self, name: &WorkloadName, voter: NodeId) -> Option<Wall>;
     /// Returns whether another live node is eligible to run a workload.
     fn can_run_elsewhere(&self, name: &WorkloadName) -> bool;
 }

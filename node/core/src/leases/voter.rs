@@ -144,14 +144,17 @@ impl Leases {
     }
 
     pub fn publish_votes(&mut self, ctx: &mut Context, name: &WorkloadName, after: Vec<AfterCommitAction>) {
-        let VoterSetMembership { joined_voter_set: change, sealed_successor_sets: seals } =
+        let VoterSetMembership { joined_voter_set: change, sealed_successor_sets: seals, sealed_at } =
             self.voter_set_memberships.get(name).cloned().unwrap_or_default();
         let votes = Votes {
             votes: self.votes_for_workload(name),
             change: (change > Change::default()).then_some(change),
             seals: (!seals.is_empty()).then_some(seals),
         };
-        let body = votes.encode_with_data_id(self.data_ids.get(name).copied());
+        let body = votes.encode_with(crate::voting::VoteExtensions {
+            data_id: self.data_ids.get(name).copied(),
+            sealed_at,
+        });
         ctx.publish_record(RecordKind::VOTE, name.as_str(), body, after);
     }
 

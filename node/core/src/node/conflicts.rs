@@ -110,9 +110,9 @@ impl Node {
             self.leases.on_stores_returned(&mut self.ctx, name);
             self.voter_manager.mark_for_review(name);
         }
-        let lineage = body.lineage.as_ref();
-        if let Some((_, at)) =
-            lineage.and_then(|of| of.recovery).filter(|(survivor, _)| *survivor == self.ctx.me)
+        // Later voters were chosen after the recovery, so no earlier loss of theirs matters either.
+        if let Some((survivor, at)) = body.lineage.as_ref().and_then(|lineage| lineage.recovery)
+            && (survivor == self.ctx.me || body.spec.exclusive.is_some())
         {
             self.leases.accept_recovery(&mut self.ctx, name, at);
         }

@@ -221,6 +221,12 @@ impl LeaseQueries for NodeStateForLeases<'_> {
         published_votes_for_workload(self.record_store, self.catalogue, name)
     }
 
+    fn last_seal_time(&self, name: &WorkloadName, voter: NodeId) -> Option<orbweave_model::Wall> {
+        let mut records = self.record_store.rivals(RecordKind::VOTE, name.as_str());
+        let record = records.find(|record| record.id().author == voter.into())?;
+        crate::voting::VoteExtensions::of_body(record.body()).sealed_at
+    }
+
     fn can_run_elsewhere(&self, name: &WorkloadName) -> bool {
         let Some(desired) = self.catalogue.workloads().get(name) else { return false };
         let is_eligible = |(node, info): (&NodeId, &Arc<NodeInfo>)| {

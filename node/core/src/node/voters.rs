@@ -364,8 +364,9 @@ pub(super) fn voter_records(
     let read = |record: &Record| Some((record.id().author.into(), record.read(Roster::decode).ok()?));
     let rosters = store.rivals(RecordKind::ROSTER, name.as_str()).filter_map(read).collect();
     let read = |record: &Record| Some((record.id().author.into(), Votes::decode(record.body()).ok()?));
-    let is_current =
-        |record: &&Record| !is_about_other_data(catalogue, name, Votes::data_id_of(record.body()));
+    let is_current = |record: &&Record| {
+        !is_about_other_data(catalogue, name, crate::voting::VoteExtensions::of_body(record.body()).data_id)
+    };
     let votes = store.rivals(RecordKind::VOTE, name.as_str()).filter(is_current).filter_map(read).collect();
     let mut seen = PublishedVoterRecords { rosters, votes };
     seen.rosters.retain(|_, roster| !is_about_other_data(catalogue, name, roster.data_id));

@@ -151,7 +151,7 @@ pub fn with_lineage(body: &[u8], field: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::voting::Votes;
+    use crate::voting::{VoteExtensions, Votes};
     use crate::workload::WorkloadSpec;
 
     fn version(generation: u64, branch: u64) -> VersionId {
@@ -199,10 +199,11 @@ mod tests {
             (Some(lineage), Ok(spec.clone()))
         );
         assert_eq!(with_lineage(&spec.encode(), &spec.encode()), None);
-        let votes = orbweave_golden::pinned!(
-            "votes-with-data-id",
-            &Votes::default().encode_with_data_id(Some(Wall(4)))
-        );
-        assert_eq!((Votes::decode(&votes), Votes::data_id_of(&votes)), (Ok(Votes::default()), Some(Wall(4))));
+        let extensions = VoteExtensions { data_id: Some(Wall(4)), sealed_at: Some(Wall(5)) };
+        let votes =
+            orbweave_golden::pinned!("votes-with-extensions", &Votes::default().encode_with(extensions));
+        let read = VoteExtensions::of_body(&votes);
+        assert_eq!(Votes::decode(&votes), Ok(Votes::default()));
+        assert_eq!((read.data_id, read.sealed_at), (Some(Wall(4)), Some(Wall(5))));
     }
 }

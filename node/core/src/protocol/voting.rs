@@ -36,25 +36,28 @@ pub struct Votes {
     pub seals: Option<Vec<Successors>>,
 }
 
-/// An extra field of a vote record: the creation time of the data that the votes are about. The voter sets of two
-/// stores of one workload can have the same IDs.
-#[derive(Encode, Decode)]
+/// The extra fields of a vote record.
+#[derive(Debug, Clone, Copy, Default, Encode, Decode)]
 #[cbor(map)]
-struct DataIdField {
+pub(crate) struct VoteExtensions {
+    /// The creation time of the data that the votes are about. The voter sets of two stores of one workload can
+    /// have the same IDs.
     #[n(16)]
-    data_id: Option<Wall>,
+    pub data_id: Option<Wall>,
+    /// The time of the last seal, if the author is sure of it.
+    #[n(17)]
+    pub sealed_at: Option<Wall>,
+}
+
+impl VoteExtensions {
+    pub fn of_body(body: &[u8]) -> Self {
+        wire::decode_open("a vote record", body, limit::RECORD_BYTES_MAX).unwrap_or_default()
+    }
 }
 
 impl Votes {
-    pub(crate) fn encode_with_data_id(&self, data_id: Option<Wall>) -> Vec<u8> {
-        match data_id {
-            Some(_) => wire::concat_cbor_maps(&self.encode(), &wire::encode(&DataIdField { data_id })),
-            None => self.encode(),
-        }
-    }
-
-    pub(crate) fn data_id_of(body: &[u8]) -> Option<Wall> {
-        wire::decode_open::<DataIdField>("a vote record", body, limit::RECORD_BYTES_MAX).ok()?.data_id
+    pub(crate) fn encode_with(&self, extensions: VoteExtensions) -> Vec<u8> {
+        wire::concat_cbor_maps(&self.encode(), &wire::encode(&extensions))
     }
 
     /// Returns whether the author has sealed its voter set, that is, stopped granting leases so that `next`

@@ -85,7 +85,8 @@ impl VoterGroup<'_> {
             || voters.iter().any(|voter| is_alive(voter) && self.has_joined_with_data(*voter));
         // A voter that merely joins copies from the previous set.
         let is_restoring = |node| self.copy_progress_of(node).is_some() && !self.has_joined_with_data(node);
-        let can_join = |node: &NodeId| is_alive(node) && !is_restoring(*node);
+        let must_restore_slots = |node| self.stores_created_at.is_none() && self.has_lost_state(node);
+        let can_join = |node: &NodeId| is_alive(node) && !is_restoring(*node) && !must_restore_slots(*node);
         !self.has_quorum_joined() && Quorum(voters).has_majority(can_join) && has_source
     }
 }

@@ -49,7 +49,8 @@ fn set_aside_finding(SetAsideReport { workload, created_at, holders, stores }: S
         "data-set-aside",
         format!("{name} has a second set of data, which is not in use: {keys} key(s), kept on {holders}"),
         format!(
-            "save it with `orbweave store export {name}@{id} FILE`; then: orbweave store discard {name}@{id}"
+            "save it with `orbweave store export {name}@{id} FILE`, resolve any concurrent changes, then: \
+             orbweave store discard {name}@{id}"
         ),
     )
 }

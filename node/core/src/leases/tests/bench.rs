@@ -48,6 +48,10 @@ impl LeaseQueries for Zone {
         self.votes.iter().map(|(node, votes)| (*node, votes.clone())).collect()
     }
 
+    fn last_seal_time(&self, _: &WorkloadName, _: NodeId) -> Option<orbweave_model::Wall> {
+        None
+    }
+
     fn can_run_elsewhere(&self, _: &WorkloadName) -> bool {
         true
     }

@@ -14,6 +14,7 @@ use crate::register::{STORE_BYTES, StoreRequest};
 use crate::voters::view::{VoterGroup, VoterNodeLookup};
 use crate::{migration, voters};
 use orbweave_model::{NodeId, Now, WorkloadName};
+use orbweave_state::membership::MemberState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -92,6 +93,12 @@ impl Node {
             if local.len() >= TARGET_COPY_COUNT || candidates.is_empty() {
                 candidates = local;
             }
+        }
+        // New stores cannot start without a quorum, so at most one voter is a suspect.
+        let suspects: Vec<NodeId> =
+            candidates.extract_if(.., |node| self.membership.state(*node) == MemberState::Suspect).collect();
+        if candidates.is_empty() || candidates.len() + 1 == TARGET_COPY_COUNT {
+            candidates.extend(suspects.first());
         }
         voters::choose_initial_voters(
             workload,
