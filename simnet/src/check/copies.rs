@@ -84,7 +84,7 @@ fn stored_registers(host: &Host, workload: &WorkloadName, must_be_sound: bool) -
             // The suffix distinguishes incarnations of a store.
             let store = entry.store.split('@').next()?.to_owned();
             let is_wrong = entry.key.starts_with("once-") && value[..] != *entry.key.as_bytes();
-            (!is_unfinished && !(is_wrong && must_be_sound)).then_some((store, entry.key))
+            (!(is_unfinished || (is_wrong && must_be_sound))).then_some((store, entry.key))
         }
         _ => None,
     };

@@ -19,6 +19,7 @@ impl Node {
         self.exclusive_admission.restore(entries);
         if entries.contains(&NodeEntry::Damaged) {
             self.on_state_lost();
+            self.await_forgotten_peers();
             self.ctx.queue_write(Write::DropEntry { key: DAMAGE_MARKER_KEY.to_vec() });
         }
         for name in self.catalogue.workloads().keys().cloned().collect::<Vec<_>>() {

@@ -118,6 +118,15 @@ impl Node {
         }
     }
 
+    /// Waits for a peer even if this node knows of none, because it may have forgotten them. Call it at startup.
+    #[doc(hidden)]
+    pub fn await_forgotten_peers(&mut self) {
+        if self.catalogue.initial_sync() == InitialSync::Done {
+            self.catalogue
+                .set_initial_sync(InitialSync::PendingUntil(self.ctx.now.mono + STARTUP_SYNC_TIMEOUT));
+        }
+    }
+
     /// Marks this node as caught up after a reconciliation with `peer` has finished.
     pub(crate) fn on_reconciled(&mut self, peer: NodeId) {
         // A node on scheduled links has only some of the workloads.

@@ -257,7 +257,11 @@ async fn run_node(
         timing: Timing::default(),
         check: Arc::new(Strict),
     };
+    let has_lost_database = restored.records.is_empty() && dir.blobs().exists();
     let mut node = storage.start_node(config, restored, now)??;
+    if has_lost_database {
+        node.await_forgotten_peers();
+    }
     if let Some(contacts) = &contacts {
         contacts.apply_to(&mut node, now);
     }
