@@ -14,7 +14,7 @@ deny_destination contains message if {
 	message := sprintf("%s is outside the region", [destination])
 }
 
-# The voters of `mesh` stores can be on any node, so such stores are denied too.
+# Nodes of releases before 0.4.0 choose voters without regard to labels, so `mesh` stores are denied too.
 deny_store contains message if {
 	some name, url in input.uses.keyvalue
 	not regex.match(`^(memory:|rediss?://[a-z0-9.-]+\.eu\.example\.com(:[0-9]+)?(/[0-9]+)?)$`, url)

@@ -1,6 +1,6 @@
 //! A workload's behaviour during a network partition: how long an unreachable holder keeps its slots, how it
 //! is replaced, and how long a holder that has lost contact with the majority keeps running.
-//! `docs/PARTITIONS.md` describes each situation.
+//! `docs/operate/PARTITIONS.md` describes each situation.
 
 use minicbor::{Decode, Encode};
 use schemars::JsonSchema;
@@ -101,7 +101,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// Covers the rows of `docs/PARTITIONS.md` about holders that other nodes cannot reach.
+    /// Covers the rows of `docs/operate/PARTITIONS.md` about holders that other nodes cannot reach.
     #[test]
     fn absent_holder_keeps_its_slots_according_to_the_contract() {
         let contract = |replace, minutes: u64| Contract {

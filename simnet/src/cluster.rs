@@ -14,6 +14,7 @@ pub(crate) mod network;
 pub(crate) mod observe;
 pub(crate) mod outputs;
 pub(crate) mod record_reader;
+mod spares;
 pub(crate) mod stability;
 mod step;
 mod stores;
@@ -41,6 +42,8 @@ use messages::MessageLog;
 use network::paths::PathNetwork;
 use network::{Packet, StreamId, SyncStream};
 use observe::{Checker, Violation};
+use orbweave_core::durability::StoreError;
+use orbweave_core::register::StoreOutcome;
 use orbweave_model::{Hash, Mono, NodeId, Resources};
 use record_reader::RecordCache;
 use stability::Calm;
@@ -136,12 +139,18 @@ pub struct Cluster {
     pub(crate) store_history: SharedStoreHistory,
     /// The storage clients, in runs with a `[data]` table.
     pub(crate) storage_clients: Option<Box<StorageClients>>,
+    /// The responses of stores, by command, in runs whose clients are outside the cluster.
+    pub(crate) store_responses: Option<BTreeMap<u64, Result<StoreOutcome, StoreError>>>,
+    /// If set, no other zone has an admission key.
+    pub(crate) admitting_zone: Option<String>,
     /// The queue of future events of each island.
     pub(crate) event_queues: Vec<Queue<QueuedEvent>>,
     pub(crate) event_count: u64,
     pub(crate) processing_timer: ProcessingTimer,
     pub(crate) last_command_id: u64,
     pub(crate) output_trace: OutputHasher,
+    /// How often each kind of input was passed to a node.
+    pub(crate) input_counts: Vec<(&'static str, u64)>,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     pub(crate) violations: Vec<Violation>,
     /// Whether the simulation stops at the first violation.
@@ -204,11 +213,14 @@ impl Cluster {
             message_log: MessageLog::default(),
             store_history: SharedStoreHistory::default(),
             storage_clients: None,
+            store_responses: None,
+            admitting_zone: None,
             event_queues: queues,
             event_count: 0,
             processing_timer: ProcessingTimer::default(),
             last_command_id: 0,
             output_trace: OutputHasher::default(),
+            input_counts: Vec::new(),
             checkers: Vec::new(),
             violations: Vec::new(),
             stop_on_violation: false,
@@ -221,13 +233,13 @@ impl Cluster {
     }
 
     /// Replaces the default checkers with `checkers`.
-    pub fn watched_by(mut self, checkers: Vec<Box<dyn Checker>>) -> Self {
+    pub fn with_checkers(mut self, checkers: Vec<Box<dyn Checker>>) -> Self {
         self.checkers = checkers;
         self
     }
 
     /// Adds a checker.
-    pub fn watched_also_by(&mut self, checker: Box<dyn Checker>) {
+    pub fn add_checker(&mut self, checker: Box<dyn Checker>) {
         self.checkers.push(checker);
     }
 
@@ -329,12 +341,14 @@ impl Cluster {
 
     /// Formats the last `lines` events of all nodes in chronological order.
     pub fn story(&self, lines: usize) -> String {
-        let all =
-            self.hosts.iter().flat_map(|h| h.events.iter().map(move |(at, event)| (*at, &h.name, event)));
+        let all = self
+            .hosts
+            .iter()
+            .flat_map(|h| h.recent_events.iter().map(move |(at, event)| (*at, &h.name, event)));
         let mut all: Vec<_> = all.collect();
         all.sort_by_key(|(at, ..)| *at);
         let tail = all.iter().skip(all.len().saturating_sub(lines));
-        let line = |(at, name, e): &(Mono, &String, &orbweave_core::Event)| {
+        let line = |(at, name, e): &(Mono, &String, &orbweave_core::interface::Event)| {
             let cause = e.cause.as_deref().unwrap_or_default();
             let ms = at.0 / 1_000_000;
             format!("{:5}.{:03} {name} {:?}: {} {cause}\n", ms / 1_000, ms % 1_000, e.kind, e.text)

@@ -5,8 +5,9 @@
 
 use crate::interner::BytesInterner;
 use orbweave_core::Restored;
+use orbweave_core::copies::Ledger;
 use orbweave_core::io::{BatchId, Write};
-use orbweave_model::{PublicKey, WorkloadName, wire};
+use orbweave_model::{Hash, PublicKey, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -53,6 +54,8 @@ pub struct Disk {
     key_value_entries: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The object uploads whose contents are stored on this disk, as workload and upload number.
     pub(crate) stored_uploads: BTreeSet<(WorkloadName, u64)>,
+    /// The entries of the audit log, and the tickets.
+    pub(crate) ledger_entries: BTreeSet<(Ledger, Hash)>,
     pending_batches: VecDeque<(BatchId, Vec<PendingWrite>)>,
     /// Number of pending batches, oldest first, that belong to the current transaction.
     batches_in_transaction: usize,

@@ -4,9 +4,10 @@ use crate::clock::ClockModel;
 use crate::dice::Dice;
 use crate::disk::Disk;
 use crate::peer_links::PeerLinks;
+use orbweave_core::Node;
 use orbweave_core::contacts::LinkCapacity;
+use orbweave_core::interface::{Event, Input};
 use orbweave_core::link_plan::LinkPlan;
-use orbweave_core::{Event, Input, Node};
 use orbweave_model::{Hash, InstanceId, Labels, Mono, NodeId, Now, Resources, WorkloadName};
 use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -115,7 +116,11 @@ pub struct Host {
     /// Responses to commands, by command id.
     pub replies: BTreeMap<u64, Result<(), String>>,
     /// The most recent events, with their virtual times.
-    pub events: VecDeque<(Mono, Event)>,
+    pub recent_events: VecDeque<(Mono, Event)>,
+    /// Like [`Host::recent_events`], without the kinds that the released type lacks.
+    #[deprecated(note = "use `recent_events`")]
+    #[expect(deprecated, reason = "a released field")]
+    pub events: VecDeque<(Mono, orbweave_core::Event)>,
     /// The node's current certificate.
     pub certificate: Vec<u8>,
     /// Maximum transaction latency while the disk is slow, or `None` at normal speed.
@@ -170,6 +175,8 @@ impl Host {
             started: Vec::new(),
             lots: BTreeMap::new(),
             replies: BTreeMap::new(),
+            recent_events: VecDeque::new(),
+            #[expect(deprecated, reason = "a released field")]
             events: VecDeque::new(),
             certificate,
             slow_disk: None,
@@ -225,9 +232,10 @@ impl Host {
     pub(crate) fn record_event(&mut self, time: Mono, event: Event, hosts: usize) {
         let kept = (EVENTS_KEPT_TOTAL / hosts.max(1))
             .clamp(EVENTS_KEPT_PER_HOST_RANGE.0, EVENTS_KEPT_PER_HOST_RANGE.1);
-        if self.events.len() >= kept {
-            self.events.pop_front();
+        if self.recent_events.len() >= kept {
+            self.recent_events.pop_front();
         }
-        self.events.push_back((time, event));
+        self.record_released_event(time, &event, kept);
+        self.recent_events.push_back((time, event));
     }
 }

@@ -7,12 +7,12 @@
 //! Most defects are detected with the first seed. One that needs more than a few dozen seeds indicates a weak
 //! checker.
 
-use crate::check::{self, Checker, Observed, Violation};
+use crate::check::{self, Violation};
 use crate::cluster::Cluster;
 use crate::cluster::data::CHECKER_NAME as DATA_CHECKER_NAME;
+use crate::hooks::{Checker, Observed};
 use crate::run::{Run, RunOptions};
 use crate::schedule::{Scenario, Schedule};
-use orbweave_core::messages::MessageOutput;
 use orbweave_model::plant::{self, DataDefect, Plant};
 use serde::Serialize;
 
@@ -103,7 +103,10 @@ pub enum Defect {
 impl Defect {
     /// Returns all defects.
     pub fn all() -> impl Iterator<Item = Self> {
-        Plant::ALL.into_iter().map(Self::General).chain(DataDefect::ALL.iter().copied().map(Self::StoredData))
+        Plant::ALL
+            .into_iter()
+            .map(Self::General)
+            .chain(DataDefect::ALL.iter().chain(DataDefect::OF_SITES).copied().map(Self::StoredData))
     }
 
     /// Returns the defect's name, as shown in reports.
@@ -123,6 +126,15 @@ impl Defect {
             Self::StoredData(DataDefect::ValuesUnverified) => (DATA_CHECKER_NAME, "a read returned Some"),
             Self::StoredData(DataDefect::WipedVoterCountsAsCopy) => ("liveness", "cannot reach its data"),
             Self::StoredData(DataDefect::ExclusiveWorkNeedsNoQuorum) => ("one-at-a-time", "and so does"),
+            Self::StoredData(DataDefect::MirrorFollowsOlderCopy | DataDefect::MirrorAppliesBeforeDisk) => {
+                ("mirror-order", "")
+            }
+            Self::StoredData(DataDefect::MirrorSkipsDigest) => ("mirror-age", ""),
+            Self::StoredData(DataDefect::MirrorValuesUnconfirmed) => ("mirror-truth", ""),
+            Self::StoredData(DataDefect::MirrorAcceptsWrites) => ("read-only", ""),
+            Self::StoredData(DataDefect::SiteDataLeavesHome) => ("home", ""),
+            Self::StoredData(DataDefect::ServesDuringRestore) => ("sales", ""),
+            Self::StoredData(DataDefect::ExpiryBreaksSite) => ("autonomy", ""),
             Self::StoredData(_) => (DATA_CHECKER_NAME, "a read returned None"),
         };
         Sign { checker, words }
@@ -149,9 +161,14 @@ impl Defect {
         };
         let run = |seed| Run::from_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
         DataDefect::inject(Some(defect));
-        let found = run_seeds_until_detected(start, seeds_max, |seed| {
-            find_violation(run(seed), self.expected_violation())
-        });
+        let sign = self.expected_violation();
+        let found =
+            run_seeds_until_detected(start, seeds_max, |seed| match DataDefect::OF_SITES.contains(&defect) {
+                true => {
+                    Some(crate::sites::run(seed).failure.filter(|of| of.checker == sign.checker)?.to_string())
+                }
+                false => find_violation(run(seed), sign),
+            });
         DataDefect::inject(None);
         found
     }
@@ -228,10 +245,10 @@ fn detect_defect_with_seed(defect: Plant, seed: u64, options: &RunOptions) -> Op
 
 /// Executes a run and returns the violation that matches `sign`, if any.
 fn find_violation(run: Run, sign: Sign) -> Option<String> {
-    let checker = check::with_an_end().into_iter().find(|checker| checker.name() == sign.checker);
+    let checker = check::invariants_and_liveness().into_iter().find(|checker| checker.name() == sign.checker);
     let watch =
         |checker| Box::new(FilteredChecker { checker, required_substring: sign.words }) as Box<dyn Checker>;
-    let run = run.watched_by(checker.into_iter().map(watch).collect());
+    let run = run.with_checkers(checker.into_iter().map(watch).collect());
     // Another expectation of the scenario may fail first, so do not stop at the first violation.
     let report = if sign.checker == EXPECTATION_CHECKER_NAME { run } else { run.until_broken() }.execute();
     let is_match =
@@ -241,7 +258,7 @@ fn find_violation(run: Run, sign: Sign) -> Option<String> {
 
 /// Detects nondeterminism by running a seed twice and comparing the traces.
 fn detect_nondeterminism(seed: u64, options: &RunOptions) -> Option<String> {
-    let trace = || Run::new(seed, options).watched_by(Vec::new()).execute().trace;
+    let trace = || Run::new(seed, options).with_checkers(Vec::new()).execute().trace;
     let (one, other) = (trace(), trace());
     (one != other).then(|| format!("seed {seed} produced trace {one} in one run and {other} in the next"))
 }
@@ -266,16 +283,6 @@ impl Checker for FilteredChecker {
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
         let outcome = self.checker.observe(cluster, host, event);
-        self.filter_outcome(outcome)
-    }
-
-    fn observe_message(
-        &mut self,
-        cluster: &Cluster,
-        host: usize,
-        output: &MessageOutput,
-    ) -> Result<(), String> {
-        let outcome = self.checker.observe_message(cluster, host, output);
         self.filter_outcome(outcome)
     }
 
@@ -309,8 +316,11 @@ mod tests {
 
     #[test]
     fn each_defect_names_an_existing_checker() {
-        let known: Vec<&str> = check::with_an_end().iter().map(|checker| checker.name()).collect();
-        for defect in Defect::all() {
+        let known: Vec<&str> =
+            check::invariants_and_liveness().iter().map(|checker| checker.name()).collect();
+        let is_of_sites =
+            |defect: &Defect| DataDefect::OF_SITES.iter().any(|of| *defect == Defect::StoredData(*of));
+        for defect in Defect::all().filter(|defect| !is_of_sites(defect)) {
             let Sign { checker, .. } = defect.expected_violation();
             let is_known = [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME, DATA_CHECKER_NAME]
                 .contains(&checker)

@@ -36,6 +36,6 @@ impl Cluster {
         seed: u64,
         faults: Faults,
     ) -> Self {
-        Self::without_checkers(topology, hosts, seed, faults).watched_by(check::always())
+        Self::without_checkers(topology, hosts, seed, faults).with_checkers(check::invariants())
     }
 }

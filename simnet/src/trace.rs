@@ -1,11 +1,8 @@
 //! Hashes all node outputs. Only fixed-size fields and wire bytes are hashed, so the result is the same on
 //! every machine.
 
-use orbweave_core::contacts::Transfer;
-use orbweave_core::durability::StoreEvent;
+use orbweave_core::interface::{Event, Output};
 use orbweave_core::io::Write;
-use orbweave_core::messages::MessageOutput;
-use orbweave_core::{Event, Output};
 use orbweave_model::{Hash, Mono};
 
 /// Number of bytes to buffer before hashing. BLAKE3 only processes data in parallel when given many kilobytes
@@ -45,17 +42,17 @@ impl OutputHasher {
         self.add_u64(u64::from(host));
         match output {
             Output::Datagram { to, bytes } => self.add_tag(0).add_id(to.as_bytes()).add_bytes(bytes),
-            Output::Letter { to, bytes } => self.add_tag(17).add_id(to.as_bytes()).add_bytes(bytes),
-            Output::RunLot(run) => {
+            Output::Message { to, bytes } => self.add_tag(17).add_id(to.as_bytes()).add_bytes(bytes),
+            Output::RunBatch(run) => {
                 self.add_tag(18).add_bytes(run.job.as_str().as_bytes());
                 self.add_u64(u64::from(run.lot) << 32 | u64::from(run.width));
                 self.add_bytes(run.release.bytes());
             }
-            Output::StopLot { job, lot: batch_index } => {
+            Output::StopBatch { job, lot: batch_index } => {
                 self.add_tag(19).add_bytes(job.as_str().as_bytes());
                 self.add_u64(u64::from(*batch_index));
             }
-            Output::Vault { id, result } => {
+            Output::SlotStoreResult { id, result } => {
                 self.add_tag(21).add_u64(id.0);
                 self.add_bytes(format!("{result:?}").as_bytes());
             }
@@ -117,47 +114,23 @@ impl OutputHasher {
             }
             Output::Notify(event) => self.add_event(event),
             Output::RoutesChanged => drop(self.add_tag(14)),
-        }
-        self.flush_if_full();
-    }
-
-    /// Adds a messaging output of a host's node to the hash.
-    pub fn add_message_output(&mut self, time: Mono, host: u32, output: &MessageOutput) {
-        self.output_count += 1;
-        self.add_u64(time.0);
-        self.add_u64(u64::from(host));
-        match output {
-            MessageOutput::Published { id, result } => {
+            Output::Published { id, result } => {
                 self.add_tag(22).add_u64(id.0);
                 self.add_bytes(format!("{result:?}").as_bytes());
             }
-            MessageOutput::Deliver(delivery) => {
+            Output::Deliver(delivery) => {
                 self.add_tag(23).add_u64(delivery.id.0);
                 self.add_id(delivery.message.0.as_bytes())
                     .add_bytes(format!("{:?}", delivery.instance).as_bytes());
             }
-            other => self.add_bytes(format!("{other:?}").as_bytes()),
+            Output::Transfer(transfer) => {
+                self.add_tag(25).add_id(transfer.hash.as_bytes()).add_id(transfer.from.as_bytes());
+                self.add_u64(transfer.size);
+                self.add_u64(transfer.bytes_max);
+            }
+            Output::Audit(record) => drop(self.add_tag(26).add_id(record.digest().as_bytes())),
+            other => self.add_tag(24).add_bytes(format!("{other:?}").as_bytes()),
         }
-        self.flush_if_full();
-    }
-
-    /// Adds a shared-store event of a host's node to the hash.
-    pub fn add_store_event(&mut self, time: Mono, host: u32, output: &StoreEvent) {
-        self.output_count += 1;
-        self.add_u64(time.0);
-        self.add_u64(u64::from(host));
-        self.add_tag(24).add_bytes(format!("{output:?}").as_bytes());
-        self.flush_if_full();
-    }
-
-    /// Adds a transfer request of a host's node to the hash.
-    pub fn add_transfer(&mut self, time: Mono, host: u32, transfer: &Transfer) {
-        self.output_count += 1;
-        self.add_u64(time.0);
-        self.add_u64(u64::from(host));
-        self.add_tag(25).add_id(transfer.hash.as_bytes()).add_id(transfer.from.as_bytes());
-        self.add_u64(transfer.size);
-        self.add_u64(transfer.bytes_max);
         self.flush_if_full();
     }
 

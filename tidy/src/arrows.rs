@@ -1,4 +1,4 @@
-//! Checks dependencies between crates against the diagram in `docs/ARCHITECTURE.md`.
+//! Checks dependencies between crates against the diagram in `docs/internals/ARCHITECTURE.md`.
 
 use crate::Finding;
 use crate::metadata::Metadata;

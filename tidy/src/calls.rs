@@ -1,7 +1,7 @@
 //! Checks for forbidden calls: IO in sans-IO code, system-specific calls, and placeholder macros.
 
 use crate::Finding;
-use crate::rust_text::{code_only, lines_with, without_tests};
+use crate::rust_text::{code_only, lines_with, product_code};
 
 /// The directories of the sans-IO crates.
 pub const SANS_IO: &[&str] = &[
@@ -68,7 +68,7 @@ pub fn ambient(path: &str, source: &str) -> Vec<Finding> {
     if !is_sans_io(path) || is_test(path) || path == INJECTED_DEFECTS_FILE {
         return Vec::new();
     }
-    let code = without_tests(&code_only(source));
+    let code = product_code(source);
     let found = |&(word, why): &(&str, &str)| {
         let message = format!("`{word}` in sans-IO code: {why}");
         lines_with(&code, word).into_iter().map(move |line| (line, message.clone()))
@@ -86,7 +86,7 @@ pub fn system_specific(path: &str, source: &str) -> Vec<Finding> {
     if !is_in_program || is_test(path) || PLATFORM_PATHS.iter().any(|allowed| path.starts_with(allowed)) {
         return Vec::new();
     }
-    let code = without_tests(&code_only(source));
+    let code = product_code(source);
     SYSTEM_SPECIFIC
         .iter()
         .flat_map(|word| lines_with(&code, word).into_iter().map(move |line| (line, word)))
@@ -109,7 +109,7 @@ fn is_sans_io(path: &str) -> bool {
     SANS_IO.iter().any(|dir| inside(dir)) && !BINARY_DIRS.iter().any(|program| path.starts_with(program))
 }
 
-fn is_test(path: &str) -> bool {
+pub(crate) fn is_test(path: &str) -> bool {
     path.ends_with("/tests.rs")
         || path.ends_with("_tests.rs")
         || path.contains("/tests/")

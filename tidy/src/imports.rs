@@ -1,10 +1,13 @@
 //! Finds the imports between the parts of a crate. A part is a top-level module.
 //!
-//! The analysis reads source text and follows `mod` declarations from the crate root. It skips
-//! comments, literals and items under `#[cfg(test)]`. It does not expand macros or resolve method calls.
+//! The analysis follows `mod` declarations from the crate root, and skips items under `#[cfg(test)]`. It reads the
+//! paths in the arguments of macros, but does not expand them or resolve method calls.
 
-use crate::rust_text::{code_only, is_word_char, without_tests};
+use crate::rust_text::{self, attributes, is_for_tests};
+use proc_macro2::{TokenStream, TokenTree};
 use std::collections::{BTreeMap, BTreeSet};
+use syn::visit::{self, Visit};
+use syn::{Item, UseTree, Visibility};
 
 /// A reference from one part of a crate to another.
 ///
@@ -39,9 +42,6 @@ pub fn between_parts(root: &str, sources: &[(String, String)]) -> Vec<Import> {
     imports
 }
 
-/// The keywords that are followed by the name of a new item.
-const ITEM_KEYWORDS: &[&str] = &["const", "enum", "fn", "mod", "static", "struct", "trait", "type", "union"];
-
 struct Crate<'a> {
     directory: &'a str,
     root_name: &'a str,
@@ -72,6 +72,13 @@ struct Path {
 }
 
 impl Path {
+    fn push(&mut self, segment: &syn::Ident) {
+        self.line = segment.span().start().line;
+        if segment != "self" || self.segments.is_empty() {
+            self.segments.push(segment.to_string());
+        }
+    }
+
     /// The name that a `use` of this path brings into scope.
     fn name(&self) -> &str {
         self.alias.as_ref().or(self.segments.last()).map_or("", String::as_str)
@@ -82,56 +89,32 @@ impl Crate<'_> {
     /// Loads a module and its descendants from the first of `files` that exists.
     fn load(&mut self, path: Vec<String>, files: &[String], sources: &[(String, String)]) {
         match sources.iter().find(|(file, _)| files.contains(file)) {
-            Some((file, text)) => {
-                let code = without_tests(&code_only(text));
-                self.parse(path, file, &mut Tokens::new(&code), sources);
-            }
+            Some((file, text)) => self.add(path, file, &rust_text::parse(text).items, sources),
             None => _ = self.modules.insert(path, Module::default()),
         }
     }
 
-    /// Parses a module up to its closing brace or the end of the file.
-    fn parse(&mut self, path: Vec<String>, file: &str, tokens: &mut Tokens, sources: &[(String, String)]) {
+    /// Adds a module with these items, and its descendants.
+    fn add(&mut self, path: Vec<String>, file: &str, items: &[Item], sources: &[(String, String)]) {
         let mut module = Module { file: file.to_owned(), ..Module::default() };
-        let (mut depth, mut is_public) = (0, false);
-        while !tokens.peek().is_empty() {
-            let token = tokens.peek();
-            if token == "mod" && depth == 0 {
-                tokens.next();
-                let name = tokens.next();
-                module.items.insert(name.to_owned(), std::mem::take(&mut is_public));
-                let child = [&path[..], &[name.to_owned()]].concat();
-                if tokens.next() == "{" {
-                    self.parse(child, file, tokens, sources);
-                } else {
-                    let stem = format!("{}/{}", self.directory, child.join("/"));
-                    self.load(child, &[format!("{stem}.rs"), format!("{stem}/mod.rs")], sources);
+        for item in items.iter().filter(|item| !is_for_tests(attributes(item))) {
+            module
+                .items
+                .extend(name_and_visibility(item).map(|(name, vis)| (name.to_string(), is_public(vis))));
+            match item {
+                Item::Mod(child) => {
+                    let path = [&path[..], &[child.ident.to_string()]].concat();
+                    let stem = format!("{}/{}", self.directory, path.join("/"));
+                    match &child.content {
+                        Some((_, items)) => self.add(path, file, items, sources),
+                        None => self.load(path, &[format!("{stem}.rs"), format!("{stem}/mod.rs")], sources),
+                    }
                 }
-            } else if token == "use" && depth == 0 {
-                tokens.next();
-                module.uses.extend(tokens.paths(Path { is_public, ..Path::default() }));
-                while !matches!(tokens.next(), "" | ";") {}
-                is_public = false;
-            } else if token == "pub" {
-                tokens.next();
-                is_public = true;
-            } else if ITEM_KEYWORDS.contains(&token) {
-                tokens.next();
-                if depth == 0 && !ITEM_KEYWORDS.contains(&tokens.peek()) {
-                    *module.items.entry(tokens.peek().to_owned()).or_default() |= is_public;
+                Item::Use(import) => {
+                    let start = Path { is_public: is_public(&import.vis), ..Path::default() };
+                    module.uses.extend(paths_in_use(start, &import.tree));
                 }
-            } else if is_identifier(token) {
-                module.paths.extend(tokens.paths(Path::default()));
-            } else {
-                match tokens.next() {
-                    "}" if depth == 0 => break,
-                    "}" => (depth, is_public) = (depth - 1, false),
-                    "{" => depth += 1,
-                    ";" => is_public = false,
-                    // Fields, methods, associated items and lifetimes are not looked up in the module.
-                    "." | "::" | "'" if is_identifier(tokens.peek()) => _ = tokens.next(),
-                    _ => {}
-                }
+                other => module.visit_item(other),
             }
         }
         self.modules.insert(path, module);
@@ -145,7 +128,10 @@ impl Crate<'_> {
             !at.is_empty()
                 && (module.items.contains_key(name) || module.uses.iter().any(|path| path.name() == name))
         };
-        let uses = module.uses.iter().filter(|_| !at.is_empty());
+        // A deprecated item is re-exported at its released path, which does not make that module depend on it.
+        let is_released_path =
+            |path: &Path| path.is_public && path.segments.iter().any(|name| name == "compat");
+        let uses = module.uses.iter().filter(|path| !at.is_empty() && !is_released_path(path));
         let part = |path: &Path| match self.absolute(at, path) {
             Some(absolute) if !at.is_empty() || path.segments.len() > 1 => self.owner(&absolute),
             // A lone lower-case identifier that matches a module name is a variable or a field.
@@ -219,67 +205,86 @@ impl Crate<'_> {
     }
 }
 
-/// The remaining tokens of a file in reverse order, each with its line.
-struct Tokens<'a>(Vec<(usize, &'a str)>);
+fn is_public(visibility: &Visibility) -> bool {
+    !matches!(visibility, Visibility::Inherited)
+}
 
-impl<'a> Tokens<'a> {
-    /// Splits code into words, `::`, `..` and single punctuation characters.
-    fn new(code: &'a str) -> Self {
-        let mut tokens = Vec::new();
-        for (index, line) in code.lines().enumerate() {
-            let mut rest = line.trim_start();
-            while let Some(first) = rest.chars().next() {
-                let length = match rest.find(|c| !is_word_char(c)).unwrap_or(rest.len()) {
-                    0 if rest.starts_with("::") || rest.starts_with("..") => 2,
-                    0 => first.len_utf8(),
-                    word => word,
-                };
-                tokens.push((index + 1, &rest[..length]));
-                rest = rest[length..].trim_start();
-            }
-        }
-        tokens.reverse();
-        Self(tokens)
-    }
-
-    /// Returns the next token, or an empty string at the end of the file.
-    fn peek(&self) -> &'a str {
-        self.0.last().map_or("", |&(_, token)| token)
-    }
-
-    fn next(&mut self) -> &'a str {
-        self.0.pop().map_or("", |(_, token)| token)
-    }
-
-    /// Consumes the next token if it is `token`.
-    fn accept(&mut self, token: &str) -> bool {
-        self.0.pop_if(|(_, next)| *next == token).is_some()
-    }
-
-    /// Parses the rest of `path`. A group such as `a::{b, c::d}` yields one path per member.
-    fn paths(&mut self, mut path: Path) -> Vec<Path> {
-        while let Some((line, segment)) = self.0.pop_if(|(_, next)| is_identifier(next) || *next == "*") {
-            path.line = line;
-            if segment != "self" || path.segments.is_empty() {
-                path.segments.push(segment.to_owned());
-            }
-            if !self.accept("::") {
-                path.alias = self.0.pop_if(|(_, next)| *next == "as").map(|_| self.peek().to_owned());
-                return vec![path];
-            }
-        }
-        if !self.accept("{") {
-            return vec![path];
-        }
-        let mut paths = Vec::new();
-        while !self.peek().is_empty() && !self.accept("}") {
-            paths.extend(self.paths(path.clone()));
-            while !matches!(self.peek(), "" | "}") && self.next() != "," {}
-        }
-        paths
+fn name_and_visibility(item: &Item) -> Option<(&syn::Ident, &Visibility)> {
+    match item {
+        Item::Const(syn::ItemConst { ident, vis, .. })
+        | Item::Enum(syn::ItemEnum { ident, vis, .. })
+        | Item::Fn(syn::ItemFn { sig: syn::Signature { ident, .. }, vis, .. })
+        | Item::Mod(syn::ItemMod { ident, vis, .. })
+        | Item::Static(syn::ItemStatic { ident, vis, .. })
+        | Item::Struct(syn::ItemStruct { ident, vis, .. })
+        | Item::Trait(syn::ItemTrait { ident, vis, .. })
+        | Item::Type(syn::ItemType { ident, vis, .. }) => Some((ident, vis)),
+        _ => None,
     }
 }
 
-fn is_identifier(token: &str) -> bool {
-    token.starts_with(is_word_char)
+/// Returns one path for each name that a `use` imports below `path`.
+fn paths_in_use(mut path: Path, tree: &UseTree) -> Vec<Path> {
+    match tree {
+        UseTree::Group(group) => {
+            return group.items.iter().flat_map(|tree| paths_in_use(path.clone(), tree)).collect();
+        }
+        UseTree::Path(parent) => {
+            path.push(&parent.ident);
+            return paths_in_use(path, &parent.tree);
+        }
+        UseTree::Name(name) => path.push(&name.ident),
+        UseTree::Rename(rename) => {
+            path.push(&rename.ident);
+            path.alias = Some(rename.rename.to_string());
+        }
+        UseTree::Glob(_) => path.segments.push("*".to_owned()),
+    }
+    vec![path]
+}
+
+impl Visit<'_> for Module {
+    fn visit_item_use(&mut self, import: &syn::ItemUse) {
+        self.paths.extend(paths_in_use(Path::default(), &import.tree));
+    }
+
+    fn visit_impl_item_fn(&mut self, method: &syn::ImplItemFn) {
+        if !is_for_tests(&method.attrs) {
+            visit::visit_impl_item_fn(self, method);
+        }
+    }
+
+    fn visit_attribute(&mut self, _: &syn::Attribute) {}
+
+    fn visit_visibility(&mut self, _: &Visibility) {}
+
+    fn visit_path(&mut self, source: &syn::Path) {
+        let mut path = Path::default();
+        source.segments.iter().for_each(|segment| path.push(&segment.ident));
+        self.paths.push(path);
+        visit::visit_path(self, source);
+    }
+
+    /// Collects the sequences of the form `a::b` in the arguments of a macro.
+    fn visit_token_stream(&mut self, tokens: &TokenStream) {
+        let mut before = String::new();
+        for token in tokens.clone() {
+            match &token {
+                TokenTree::Group(group) => self.visit_token_stream(&group.stream()),
+                TokenTree::Ident(name) if before == "::" => {
+                    self.paths.last_mut().into_iter().for_each(|path| path.push(name))
+                }
+                // Fields, methods and lifetimes are not looked up in the module.
+                TokenTree::Ident(name) if before != "." && before != "'" => {
+                    self.paths.push(Path::default());
+                    self.paths.last_mut().into_iter().for_each(|path| path.push(name));
+                }
+                _ => {}
+            }
+            match token {
+                TokenTree::Punct(punct) => before.push(punct.as_char()),
+                _ => before.clear(),
+            }
+        }
+    }
 }

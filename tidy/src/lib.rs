@@ -17,6 +17,7 @@
 
 pub mod arrows;
 pub mod calls;
+pub mod compat;
 pub mod cycles;
 pub mod docs;
 pub mod features;

@@ -1,6 +1,6 @@
 //! Checks the structure of the sans-IO core. Each part is a source directory with private state.
 
-use crate::rust_text::{code_only, lines_with, without_tests};
+use crate::rust_text::{lines_with, product_code};
 use crate::{Finding, imports};
 
 /// The core's source directory.
@@ -28,10 +28,12 @@ pub const PARTS: &[Part] = &[
     Part { name: "job", state: None, uses: &["common"] },
     Part { name: "messaging", state: None, uses: &[] },
     Part { name: "object", state: None, uses: &[] },
-    Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object"] },
+    Part { name: "schedule", state: None, uses: &["common", "job"] },
+    Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object", "schedule"] },
     Part { name: "durability", state: None, uses: &["common", "object", "protocol"] },
     // Deliberately shared by all other parts.
-    Part { name: "context", state: None, uses: &["job", "protocol"] },
+    Part { name: "interface", state: None, uses: &["durability", "messaging", "protocol"] },
+    Part { name: "context", state: None, uses: &["common", "job", "protocol"] },
     Part { name: "catalogue", state: Some("Catalogue"), uses: &["protocol", "context", "messaging"] },
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
     Part { name: "links", state: Some("Links"), uses: &["common", "protocol", "context"] },
@@ -44,7 +46,17 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "secrets",
         state: None,
-        uses: &["common", "job", "protocol", "context", "catalogue", "zones", "durability"],
+        uses: &[
+            "common",
+            "job",
+            "protocol",
+            "schedule",
+            "context",
+            "catalogue",
+            "zones",
+            "durability",
+            "copies",
+        ],
     },
     Part { name: "migration", state: Some("Participant"), uses: &[] },
     Part { name: "reconcile", state: Some("ReconcileQueue"), uses: &["catalogue"] },
@@ -80,8 +92,17 @@ pub const PARTS: &[Part] = &[
         state: Some("Voters"),
         uses: &["common", "object", "protocol", "context", "durability", "leases", "replica"],
     },
+    Part {
+        name: "mirrors",
+        state: Some("Mirrors"),
+        uses: &["common", "object", "protocol", "context", "durability", "replica"],
+    },
     Part { name: "contacts", state: Some("Contacts"), uses: &["job", "protocol", "links"] },
-    Part { name: "job_view", state: None, uses: &["job", "protocol", "context", "contacts", "links"] },
+    Part {
+        name: "job_view",
+        state: None,
+        uses: &["job", "protocol", "schedule", "context", "contacts", "links"],
+    },
     Part {
         name: "submitter",
         state: Some("Submitter"),
@@ -90,7 +111,12 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "schedules",
         state: Some("Schedules"),
-        uses: &["common", "job", "protocol", "context", "job_view"],
+        uses: &["common", "job", "protocol", "schedule", "context", "job_view"],
+    },
+    Part {
+        name: "copies",
+        state: Some("Spares"),
+        uses: &["common", "job", "protocol", "context", "durability"],
     },
     Part { name: "upstream", state: Some("SourceJobOutputs"), uses: &["job", "context"] },
     Part {
@@ -121,7 +147,7 @@ pub const PARTS: &[Part] = &[
 pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
     let core: Vec<(&str, &str, String)> = sources
         .iter()
-        .filter_map(|(path, text)| Some((&**path, path.strip_prefix(CORE)?, code_only(text))))
+        .filter_map(|(path, text)| Some((&**path, path.strip_prefix(CORE)?, product_code(text))))
         .collect();
     let imports = imports::between_parts(&format!("{CORE}lib.rs"), sources);
     let mut findings = Vec::new();
@@ -129,16 +155,16 @@ pub fn findings(parts: &[Part], sources: &[(String, String)]) -> Vec<Finding> {
         let mut lines = 0;
         let files = core.iter().filter(|(_, file, _)| file.split('/').next() == Some(part.name));
         for (path, _, code) in files.filter(|(_, file, _)| !is_test(file)) {
-            let code = without_tests(code);
             let count = code.trim_end().lines().count();
             lines += code.lines().filter(|line| !line.trim().is_empty()).count();
             if count > FILE_LINES_MAX {
                 findings.push(Finding::new(*path, format!("{count} lines, more than {FILE_LINES_MAX}")));
             }
-            findings.extend(part.state.iter().flat_map(|state| public_fields(path, &code, state)));
+            findings.extend(part.state.iter().flat_map(|state| public_fields(path, code, state)));
         }
         for import in imports.iter().filter(|import| import.from == part.name) {
-            if !part.uses.contains(&&*import.to) {
+            // Every part may emit outputs and events.
+            if import.to != "interface" && !part.uses.contains(&&*import.to) {
                 let what = format!("{} must not use {}", part.name, import.to);
                 findings.push(Finding::at(&import.file, import.line, what));
             }

@@ -36,7 +36,10 @@ fn every_sans_io_directory_contains_sources() {
 #[test]
 fn each_forbidden_call_is_reported_with_its_line() {
     for (word, _) in calls::FORBIDDEN_IN_SANS_IO {
-        let source = format!("//! A page.\n\nfn f() {{\n    let x = {word} ;\n}}\n");
+        let source = format!(
+            "//! A page.\n\nfn f() {{\n    m!({word}{});\n}}\n",
+            if word.ends_with('(') { ")" } else { "" }
+        );
         let findings = calls::ambient(CORE, &source);
         assert!(findings.iter().any(|f| f.location == format!("{CORE}:4")), "{word} was not reported");
     }

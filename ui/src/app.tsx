@@ -5,6 +5,7 @@ import type { LiveStream } from "./live";
 import type { Polled } from "./poller";
 import { failingWorkloads, findProblems, type Problem, reportProblems } from "./problems";
 import { StatusIcon } from "./shape";
+import type { Fleet } from "./sites";
 import { type Summary, summarize } from "./summary";
 import type { Traffic } from "./traffic/state";
 import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
@@ -19,6 +20,7 @@ import { AccessDenied, Notice } from "./views/notice";
 import { Passes } from "./views/passes";
 import { Problems } from "./views/problems";
 import { Secrets } from "./views/secrets";
+import { Sites } from "./views/sites";
 import { StorePage, Stores } from "./views/stores";
 import { Topology } from "./views/topology";
 import { NodeTraffic, Totals, WorkloadTraffic } from "./views/traffic";
@@ -30,6 +32,7 @@ interface Props {
   traffic: Traffic;
   secrets: Polled<SecretView[]>;
   queues: Polled<QueueView[]>;
+  fleet: Polled<Fleet>;
   sky: Sky | undefined;
   contacts: Contacts | undefined;
   jobs: JobView[];
@@ -91,6 +94,7 @@ function Overview({
   traffic,
   secrets,
   queues,
+  fleet,
   jobs,
   clock,
   problems,
@@ -101,6 +105,7 @@ function Overview({
       {traffic.now && <Totals activity={traffic.now} />}
       <Workloads mesh={mesh} traffic={traffic} problems={problems} />
       <div class="panels">
+        <Sites fleet={fleet} now={mesh.now(clock)} />
         <Stores mesh={mesh} />
         <Secrets secrets={secrets} now={mesh.now(clock)} />
         <Messages traffic={traffic} queues={queues} />

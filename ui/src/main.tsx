@@ -7,6 +7,7 @@ import { loadContacts } from "./contacts";
 import { LiveStream } from "./live";
 import { Poller } from "./poller";
 import { routeSegments } from "./router";
+import { loadFleet } from "./sites";
 import { Traffic } from "./traffic/state";
 import type { Activity } from "./traffic/types";
 import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
@@ -18,6 +19,7 @@ const ACTIVITY_MS = 1_500;
 const HISTORY_MS = 15_000;
 const ACTIVITY_TIMEOUT_MS = 8_000;
 const SECRETS_MS = 10_000;
+const SITES_MS = 10_000;
 const QUEUES_MS = 5_000;
 const JOBS_MS = 5_000;
 const CONTACTS_MS = 5_000;
@@ -35,6 +37,7 @@ function draw(): void {
         traffic={new Traffic(activity, lastHour)}
         secrets={secrets}
         queues={queues}
+        fleet={fleet}
         sky={sky.value}
         contacts={contacts.value}
         jobs={jobs.value ?? []}
@@ -68,9 +71,10 @@ const activity = new Poller<Activity>("/v1/activity", ACTIVITY_MS, draw, ACTIVIT
 const lastHour = new Poller<Activity>("/v1/activity?history=true", HISTORY_MS, draw);
 const secrets = new Poller<SecretView[]>("/v1/secrets", SECRETS_MS, draw);
 const queues = new Poller<QueueView[]>("/v1/messages", QUEUES_MS, draw);
+const fleet = new Poller(() => loadFleet(get), SITES_MS, draw);
 
 function refresh(): void {
-  for (const poller of [activity, lastHour, secrets, queues, jobs]) void poller.poll();
+  for (const poller of [activity, lastHour, secrets, queues, fleet, jobs]) void poller.poll();
 }
 
 root.id = "app";

@@ -287,3 +287,25 @@ export interface QueueView {
   oldestMs: number;
   way: "Here" | "Node" | "Contact" | "Nowhere";
 }
+
+export interface SiteView {
+  name: string;
+  inReach: boolean;
+  lastContactMs: number | null;
+}
+
+export interface SiteWorkloadView {
+  site: string;
+  template: string;
+  dataOnly: boolean;
+  version: string | null;
+  current: boolean;
+}
+
+export interface MirrorView {
+  site: string;
+  name: string;
+  current: boolean;
+  asOfMs: number | null;
+  inSync: boolean;
+}

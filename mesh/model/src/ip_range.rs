@@ -1,35 +1,18 @@
 //! Ranges of IP addresses.
 
+use ipnet::IpNet;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
 /// A CIDR range of IP addresses, such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IpRange {
-    network: IpAddr,
-    prefix_bits: u8,
-}
+pub struct IpRange(IpNet);
 
 impl IpRange {
     /// Returns whether `address` is in the range.
     pub fn contains(&self, address: IpAddr) -> bool {
-        network_address(address.to_canonical(), self.prefix_bits) == Some(self.network)
-    }
-}
-
-/// Clears all but the first `bits` bits of an address. Returns `None` if the address has fewer bits.
-fn network_address(address: IpAddr, bits: u8) -> Option<IpAddr> {
-    let bits = u32::from(bits);
-    match address {
-        IpAddr::V4(v4) => {
-            let host_bits = u32::BITS.checked_sub(bits)?;
-            Some(IpAddr::V4((v4.to_bits() & u32::MAX.checked_shl(host_bits).unwrap_or(0)).into()))
-        }
-        IpAddr::V6(v6) => {
-            let host_bits = u128::BITS.checked_sub(bits)?;
-            Some(IpAddr::V6((v6.to_bits() & u128::MAX.checked_shl(host_bits).unwrap_or(0)).into()))
-        }
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -44,28 +27,30 @@ impl FromStr for IpRange {
                  2001:db8::/32"
             )
         };
-        let (address, bits) = match text.split_once('/') {
-            Some((address, bits)) => (address, Some(bits.parse::<u8>().map_err(|_| invalid())?)),
-            None => (text, None),
-        };
+        let (address, bits) =
+            text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
         let address: IpAddr = address.parse().map_err(|_| invalid())?;
-        let prefix_bits = bits.unwrap_or(if address.is_ipv4() { 32 } else { 128 });
-        let network = network_address(address, prefix_bits).ok_or_else(invalid)?;
-        if network != address {
+        let range = match bits {
+            Some(bits) => {
+                bits.parse().ok().and_then(|bits| IpNet::new(address, bits).ok()).ok_or_else(invalid)?
+            }
+            None => IpNet::from(address),
+        };
+        if range.network() != address {
             // The input could mean the range or the single address. Do not guess, because the choice
             // determines which hosts the node trusts.
             return Err(format!(
-                "{text} is an address inside a range: write {network}/{prefix_bits} for the whole range, or \
-                 {address} for one address"
+                "{text} is an address inside a range: write {} for the whole range, or {address} for one address",
+                range.trunc()
             ));
         }
-        Ok(Self { network, prefix_bits })
+        Ok(Self(range))
     }
 }
 
 impl fmt::Display for IpRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix_bits)
+        self.0.fmt(f)
     }
 }
 

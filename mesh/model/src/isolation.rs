@@ -136,6 +136,8 @@ pub struct Isolation {
     pub namespaces: Namespaces,
     /// The `allow` section of each deployed workload that has one.
     pub permissions: BTreeMap<WorkloadName, Vec<Permission>>,
+    /// The template of each workload of a site. A permission for the template covers these.
+    pub template_by_workload: BTreeMap<String, WorkloadName>,
 }
 
 impl Isolation {
@@ -266,11 +268,14 @@ impl Isolation {
 
     fn permission_filter(&self, field: &str, caller: &str) -> impl Fn(&Permission) -> bool {
         let (namespace, name) = self.namespaces.split(caller);
+        let template = self.template_by_workload.get(caller).map(|of| self.namespaces.split(of.as_str()).1);
         move |permission| {
             let allowed =
                 permission.caller.strip_prefix(namespace).and_then(|rest| rest.strip_prefix(SEPARATOR));
             permission.field == field
-                && (allowed == Some("*") || (allowed == Some(name) && !caller.starts_with(JOB_PREFIX)))
+                && (allowed == Some("*")
+                    || template.is_some_and(|of| allowed == Some(of))
+                    || (allowed == Some(name) && !caller.starts_with(JOB_PREFIX)))
         }
     }
 

@@ -14,6 +14,7 @@
 mod backoff;
 mod branch;
 mod bucket_url;
+mod event_kind;
 mod id;
 mod ip_range;
 #[doc(hidden)]
@@ -33,11 +34,12 @@ pub mod uses;
 pub mod wire;
 mod word;
 
-#[doc(hidden)]
 pub use backoff::Backoff;
 #[doc(hidden)]
 pub use branch::Branch;
 pub use bucket_url::BucketUrl;
+#[doc(hidden)]
+pub use event_kind::EventKind;
 pub use id::{
     Hash, IdError, InstanceId, MeshId, Namespace, NodeId, PublicKey, Signature, UploadId, WorkloadName,
 };

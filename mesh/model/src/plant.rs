@@ -193,10 +193,38 @@ pub enum DataDefect {
     WipedVoterCountsAsCopy,
     /// Injected defect: new exclusive work is accepted however few nodes are reachable.
     ExclusiveWorkNeedsNoQuorum,
+    /// Injected defect: a mirror copies from another mirror even if that one is older.
+    MirrorFollowsOlderCopy,
+    /// Injected defect: a mirror takes itself for complete without comparing digests.
+    MirrorSkipsDigest,
+    /// Injected defect: a voter sends a mirror values that no quorum has confirmed.
+    MirrorValuesUnconfirmed,
+    /// Injected defect: a mirror shows changes before they are on its disk.
+    MirrorAppliesBeforeDisk,
+    /// Injected defect: a write to a mirror goes to its home.
+    MirrorAcceptsWrites,
+    /// Injected defect: a site's stores get voters in any zone.
+    SiteDataLeavesHome,
+    /// Injected defect: a store serves guests while it is being restored.
+    ServesDuringRestore,
+    /// Injected defect: the nodes of a zone refuse each other once their certificates have expired.
+    ExpiryBreaksSite,
 }
 
 impl DataDefect {
-    /// All variants of this enum.
+    /// The defects that runs with sites and mirrors expose.
+    pub const OF_SITES: &[Self] = &[
+        Self::MirrorFollowsOlderCopy,
+        Self::MirrorSkipsDigest,
+        Self::MirrorValuesUnconfirmed,
+        Self::MirrorAppliesBeforeDisk,
+        Self::MirrorAcceptsWrites,
+        Self::SiteDataLeavesHome,
+        Self::ServesDuringRestore,
+        Self::ExpiryBreaksSite,
+    ];
+
+    /// All other variants of this enum.
     pub const ALL: &[Self] = &[
         Self::SkipsWritesAfterInitialCopy,
         Self::SkipsObjectCopy,
@@ -217,6 +245,14 @@ impl DataDefect {
             Self::ValuesUnverified => "values-unverified",
             Self::WipedVoterVotesEarly => "wiped-voter-votes-early",
             Self::RollbackUndetected => "rollback-undetected",
+            Self::MirrorFollowsOlderCopy => "mirror-follows-older-copy",
+            Self::MirrorSkipsDigest => "mirror-skips-digest",
+            Self::MirrorValuesUnconfirmed => "mirror-values-unconfirmed",
+            Self::MirrorAppliesBeforeDisk => "mirror-applies-before-disk",
+            Self::MirrorAcceptsWrites => "mirror-accepts-writes",
+            Self::SiteDataLeavesHome => "site-data-leaves-home",
+            Self::ServesDuringRestore => "serves-during-restore",
+            Self::ExpiryBreaksSite => "expiry-breaks-site",
             Self::WipedVoterCountsAsCopy => "wiped-voter-counts-as-copy",
             Self::ExclusiveWorkNeedsNoQuorum => "exclusive-work-needs-no-quorum",
         }

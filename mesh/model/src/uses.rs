@@ -7,6 +7,7 @@ mod plugin;
 mod runtime;
 mod secret;
 mod shared;
+mod site;
 mod swap;
 
 pub use container::ContainerUse;
@@ -22,6 +23,11 @@ pub use runtime::{EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_
 pub use secret::SecretUse;
 #[doc(hidden)]
 pub use shared::{SHARED_STORE_ENTRY_NAME, SHARED_STORES_LABEL, SharedStoreName, SharedStoreNameError};
+#[doc(hidden)]
+pub use site::{
+    MIRROR_AGE_KEY, MIRROR_SUFFIX, PerSite, RESTORE_SUFFIX, SITE_CONFIG_KEY, SITE_LABEL, SiteOf,
+    name_at_site, workload_at_site,
+};
 pub use swap::{Migration, MigrationStage, Replaced};
 
 use crate::limit;
@@ -129,6 +135,18 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(19)]
     pub has_full_secret_names: Option<bool>,
+    /// Set if the workload is a template, from which each site derives its own.
+    #[doc(hidden)]
+    #[n(20)]
+    pub per_site: Option<PerSite>,
+    /// Set if the workload was derived from a template.
+    #[doc(hidden)]
+    #[n(21)]
+    pub site: Option<SiteOf>,
+    /// The label conditions of the nodes that keep a mirror of the workload's stores and containers.
+    #[doc(hidden)]
+    #[n(22)]
+    pub mirror_to: Option<String>,
 }
 
 /// The configuration of a workload's key-value store.

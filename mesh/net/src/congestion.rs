@@ -1,4 +1,4 @@
-//! Congestion control and flow-control windows of a link. `docs/CONGESTION.md` has the design.
+//! Congestion control and flow-control windows of a link. `docs/internals/CONGESTION.md` has the design.
 
 mod controller;
 mod rate;

@@ -6,8 +6,8 @@
 
 mod tcp;
 
-pub use tcp::configured_proxy_url;
 pub(crate) use tcp::listen;
+pub use tcp::{configured_proxy_url, remember_host_name};
 
 use crate::error::Failure;
 use crate::limit::{HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS};

@@ -73,24 +73,57 @@ impl RecordKind {
     /// coordinator; expires with its node record.
     #[doc(hidden)]
     pub const SCHEDULE_STATUS: Self = Self(17);
+    /// The record kind for an operator's permission to copy the secret named by the record's key into a backup. It
+    /// uses the record envelope but is not replicated as a record.
+    #[doc(hidden)]
+    pub const SECRET_EXPORT: Self = Self(18);
+    /// The record kind for the handovers of the schedule named by the record's key. Signed by a coordinator.
+    #[doc(hidden)]
+    pub const SCHEDULE_HANDOVERS: Self = Self(32);
+    /// The record kind for the version of a schedule that the author's site runs. Signed by a coordinator.
+    #[doc(hidden)]
+    pub const SCHEDULE_START: Self = Self(33);
+    /// The record kind for a node's part in the site's workload, or the mirror, that the record's key names. Signed
+    /// by the node; never expires.
+    #[doc(hidden)]
+    pub const SITE: Self = Self(128);
 
-    /// Returns how far records of this kind are replicated. Unknown kinds stay within the zone, where their
-    /// author has a node record.
+    /// Returns how far records of this kind are replicated.
     pub const fn scope(self) -> Scope {
+        self.replication().0
+    }
+
+    /// Returns the scope and the lifetime of this kind's records.
+    ///
+    /// A new kind takes a number from one of the four ranges, so nodes that do not know it still replicate and keep
+    /// it correctly. Releases up to 0.3.0 treat all kinds that they do not know like the first range.
+    pub(crate) const fn replication(self) -> (Scope, Lifetime) {
         match self {
-            Self::SUMMARY
+            Self(32..=63) => (Scope::Zone, Lifetime::WithNodeRecord),
+            Self(64..=95) | Self::CONTACT_PLAN => (Scope::Zone, Lifetime::Permanent),
+            Self(96..=127) | Self::SUMMARY | Self::ALLOTMENT => (Scope::Mesh, Lifetime::WithZoneSummary),
+            Self(128..=159)
             | Self::WORKLOAD
-            | Self::ALLOTMENT
             | Self::TRUST
             | Self::CERTIFICATE
             | Self::CORDON
             | Self::QUOTA
             | Self::SECRET
             | Self::ROSTER
-            | Self::VOTER_CHANGE_REQUEST => Scope::Mesh,
-            _ => Scope::Zone,
+            | Self::VOTER_CHANGE_REQUEST => (Scope::Mesh, Lifetime::Permanent),
+            _ => (Scope::Zone, Lifetime::WithNodeRecord),
         }
     }
+}
+
+/// How long records are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lifetime {
+    /// Until the author's node record expires.
+    WithNodeRecord,
+    /// Until the author's zone summary expires.
+    WithZoneSummary,
+    Permanent,
 }
 
 /// The replication scope of a record or a reconciliation. Nodes in the same zone compare all their records;
@@ -215,6 +248,12 @@ impl Record {
             Some(record) => Ok(record),
             None => UnverifiedRecord::decode(bytes, digest)?.verify(mesh, opener),
         }
+    }
+
+    /// Returns whether the record was created by [`Record::derived`].
+    #[doc(hidden)]
+    pub fn is_derived(&self) -> bool {
+        self.0.derived_body.is_some()
     }
 
     /// Creates a record that its author authorised by signing another one. `bytes` is the proof from which any

@@ -7,7 +7,7 @@
 pub mod index;
 pub mod view;
 
-use crate::record::{Record, RecordId, RecordKind, Scope};
+use crate::record::{Lifetime, Record, RecordId, RecordKind, Scope};
 use index::{Entry, Index, Key};
 use minicbor::{Decode, Encode};
 use orbweave_model::plant::{self, Plant};
@@ -518,21 +518,12 @@ enum ExpiryRule {
 }
 
 fn expiry_rule(kind: RecordKind) -> ExpiryRule {
-    match kind {
-        RecordKind::NODE => ExpiryRule::OwnTtl(ExpiryAnchor::NodeRecord),
-        RecordKind::SUMMARY => ExpiryRule::OwnTtl(ExpiryAnchor::ZoneSummary),
-        RecordKind::ALLOTMENT => ExpiryRule::ExpiresWith(ExpiryAnchor::ZoneSummary),
-        RecordKind::WORKLOAD
-        | RecordKind::TRUST
-        | RecordKind::CERTIFICATE
-        | RecordKind::CORDON
-        | RecordKind::QUOTA
-        | RecordKind::SECRET
-        | RecordKind::ROSTER
-        | RecordKind::CONTACT_PLAN
-        | RecordKind::VOTER_CHANGE_REQUEST => ExpiryRule::Never,
-        // Claims, and kinds from a newer version.
-        _ => ExpiryRule::ExpiresWith(ExpiryAnchor::NodeRecord),
+    match (kind, kind.replication().1) {
+        (RecordKind::NODE, _) => ExpiryRule::OwnTtl(ExpiryAnchor::NodeRecord),
+        (RecordKind::SUMMARY, _) => ExpiryRule::OwnTtl(ExpiryAnchor::ZoneSummary),
+        (_, Lifetime::WithNodeRecord) => ExpiryRule::ExpiresWith(ExpiryAnchor::NodeRecord),
+        (_, Lifetime::WithZoneSummary) => ExpiryRule::ExpiresWith(ExpiryAnchor::ZoneSummary),
+        (_, Lifetime::Permanent) => ExpiryRule::Never,
     }
 }
 

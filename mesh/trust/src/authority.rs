@@ -45,6 +45,8 @@ pub struct Authority {
     revocation_count: usize,
     revoked_keys: BTreeSet<PublicKey>,
     delegations_by_key: BTreeMap<PublicKey, Vec<(Roles, Wall)>>,
+    /// The zones to which each key with [`Roles::ADMIT_TO_ZONE`] may admit nodes, each with its expiry.
+    zones_by_key: BTreeMap<PublicKey, Vec<(String, Wall)>>,
     access: Access,
 }
 
@@ -66,6 +68,7 @@ impl Authority {
             revocation_count: 0,
             revoked_keys: BTreeSet::new(),
             delegations_by_key: BTreeMap::new(),
+            zones_by_key: BTreeMap::new(),
         }
     }
 
@@ -103,6 +106,32 @@ impl Authority {
     /// work to resume if it was admitted under a delegation that has since expired.
     pub fn was_entrusted(&self, key: &PublicKey, roles: Roles) -> bool {
         self.has_roles(key, roles, |_| true)
+    }
+
+    /// Returns whether a key may admit nodes, to the whole mesh or to one zone.
+    #[doc(hidden)]
+    pub fn may_admit(&self, key: &PublicKey, now: Wall) -> bool {
+        self.may(key, Roles::ADMIT, now) || self.is_site_key(key, now)
+    }
+
+    /// Returns whether a key may admit nodes, but only to certain zones.
+    #[doc(hidden)]
+    pub fn is_site_key(&self, key: &PublicKey, now: Wall) -> bool {
+        !self.may(key, Roles::ADMIT, now) && self.may(key, Roles::ADMIT_TO_ZONE, now)
+    }
+
+    /// Returns whether a node with a certificate from `issuer` may be in `zone`.
+    #[doc(hidden)]
+    pub fn admits_to_zone(&self, issuer: &PublicKey, zone: &str, now: Wall) -> bool {
+        !self.is_site_key(issuer, now)
+            || self.site_keys().any(|(key, granted, until)| key == issuer && granted == zone && now <= until)
+    }
+
+    /// Returns each unrevoked key that was given a zone to admit nodes to, with the zone and the expiry.
+    #[doc(hidden)]
+    pub fn site_keys(&self) -> impl Iterator<Item = (&PublicKey, &str, Wall)> {
+        let keys = self.zones_by_key.iter().filter(|(key, _)| !self.is_revoked(key));
+        keys.flat_map(|(key, zones)| zones.iter().map(move |(zone, until)| (key, zone.as_str(), *until)))
     }
 
     /// Returns the namespaces, scoped grants and policies.
@@ -216,15 +245,22 @@ impl Authority {
             .chain(self.revoked_keys.iter().copied())
             .collect();
         let mut delegated: BTreeMap<PublicKey, Vec<(Roles, Wall)>> = BTreeMap::new();
+        let mut zones: BTreeMap<PublicKey, Vec<(String, Wall)>> = BTreeMap::new();
         for (statement, signed) in statements() {
             if let TrustStatement::Delegate { key, roles, not_after } = statement {
                 let endorsers = signed.signatures.iter().filter(|by| !revoked.contains(&by.key)).count();
                 if endorsers >= usize::from(self.genesis.threshold) {
                     delegated.entry(key).or_default().push((roles, not_after));
+                    if roles.contains(Roles::ADMIT_TO_ZONE) {
+                        zones
+                            .entry(key)
+                            .or_default()
+                            .extend(document::zone_of(signed).map(|zone| (zone, not_after)));
+                    }
                 }
             }
         }
         self.access.set_revoked(&revoked);
-        (self.revoked_keys, self.delegations_by_key) = (revoked, delegated);
+        (self.revoked_keys, self.delegations_by_key, self.zones_by_key) = (revoked, delegated, zones);
     }
 }

@@ -160,7 +160,9 @@ impl Certificate {
         serial: u64,
     ) -> Result<Self, CertificateError> {
         let min = Self::life_min(authority);
-        let lifetime = lifetime.unwrap_or(min);
+        // Only a site's own key can renew its certificates, and the machine that has it may be lost.
+        let lifetime =
+            lifetime.unwrap_or(if authority.is_site_key(&issuer, now) { CERTIFICATE_LIFE_MAX } else { min });
         if lifetime < min {
             return Err(CertificateError::TooShort { min });
         }
@@ -209,6 +211,14 @@ impl Certificate {
         field.map(|field| field.labels).unwrap_or_default()
     }
 
+    /// Returns the node's name in a certificate, which the caller must verify.
+    #[doc(hidden)]
+    pub fn name_unchecked(bytes: &[u8]) -> Option<String> {
+        let (what, max) = (DOCUMENT_NAME_IN_ERRORS, CERTIFICATE_BYTES_MAX);
+        let signed = SignedEnvelope::decode(what, bytes, max, 1).ok()?;
+        Some(wire::decode_open::<Self>(what, &signed.payload, max).ok()?.name)
+    }
+
     /// Verifies a certificate at the time `now`. [`CertificateError::Expired`] is returned only if the
     /// certificate is otherwise valid.
     ///
@@ -239,7 +249,8 @@ impl Certificate {
         if authority.is_revoked(&node.into()) {
             return Err(CertificateError::Revoked { node });
         }
-        if !authority.may(&issuer, Roles::ADMIT, now) {
+        let is_for_site = || authority.is_site_key(&issuer, now) && Self::labels_unchecked(bytes).is_empty();
+        if !authority.may(&issuer, Roles::ADMIT, now) && !is_for_site() {
             return Err(CertificateError::UntrustedIssuer { issuer });
         }
         if now < not_before {
@@ -272,8 +283,19 @@ impl Certificate {
         issuer: PublicKey,
         now: Wall,
     ) -> Result<Self, CertificateError> {
+        if !self.may_be_renewed_by(authority, &issuer, now) {
+            return Err(CertificateError::UntrustedIssuer { issuer: self.issuer });
+        }
         let serial = self.serial.max(now.0).saturating_add(1);
         Self::draft(authority, self.node, &self.name, issuer, now, None, serial)
+    }
+
+    /// Returns whether a certificate from `issuer` may replace this one. A renewal neither binds a node to a site
+    /// nor frees it.
+    #[doc(hidden)]
+    pub fn may_be_renewed_by(&self, authority: &Authority, issuer: &PublicKey, now: Wall) -> bool {
+        *issuer == self.issuer
+            || !(authority.is_site_key(issuer, now) || authority.is_site_key(&self.issuer, now))
     }
 
     /// Returns when the node should start to request a renewal: halfway through the certificate's lifetime.

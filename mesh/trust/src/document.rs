@@ -96,6 +96,9 @@ struct TrustDocumentPayload {
     roles: Option<Roles>,
     #[n(4)]
     not_after: Option<Wall>,
+    /// The zone of [`Roles::ADMIT_TO_ZONE`].
+    #[n(5)]
+    zone: Option<String>,
 }
 
 impl TrustDocumentPayload {
@@ -117,6 +120,12 @@ impl TrustStatement {
     /// Signs the statement for one mesh with each of the given root keys. Does not check that the keys meet
     /// the mesh's signature threshold; [`TrustStatement::verify`] does.
     pub fn sign(&self, mesh: MeshId, roots: &[&SecretKey]) -> Vec<u8> {
+        self.sign_for_zone(mesh, roots, None)
+    }
+
+    /// Like [`TrustStatement::sign`], and names the zone of a delegation of [`Roles::ADMIT_TO_ZONE`].
+    #[doc(hidden)]
+    pub fn sign_for_zone(&self, mesh: MeshId, roots: &[&SecretKey], zone: Option<String>) -> Vec<u8> {
         let body = match *self {
             Self::Delegate { key, roles, not_after } => TrustDocumentPayload {
                 mesh,
@@ -124,6 +133,7 @@ impl TrustStatement {
                 subject_key: Some(key),
                 roles: Some(roles),
                 not_after: Some(not_after),
+                zone,
             },
             Self::Revoke { key } => TrustDocumentPayload {
                 mesh,
@@ -131,6 +141,7 @@ impl TrustStatement {
                 subject_key: Some(key),
                 roles: None,
                 not_after: None,
+                zone: None,
             },
         };
         SignedEnvelope::new(Domain::TrustDocument, wire::encode(&body), roots).encode()
@@ -179,6 +190,13 @@ impl TrustStatement {
             Self::Delegate { key, .. } | Self::Revoke { key } => key,
         }
     }
+}
+
+/// Returns the zone that a verified document names.
+pub(crate) fn zone_of(signed: &SignedEnvelope) -> Option<String> {
+    wire::decode_open::<TrustDocumentPayload>(DOCUMENT_NAME_IN_ERRORS, &signed.payload, DOCUMENT_BYTES_MAX)
+        .ok()?
+        .zone
 }
 
 /// Verifies a document, and returns its envelope and its statement. The inner result is an error if this

@@ -26,6 +26,9 @@ impl Roles {
     pub const PUBLISH: Self = Self(1 << 1);
     /// The role that permits signing workload records.
     pub const OPERATE: Self = Self(1 << 2);
+    /// The role that permits admitting nodes to the zone that its delegation names. [`Roles::ALL`] omits it.
+    #[doc(hidden)]
+    pub const ADMIT_TO_ZONE: Self = Self(1 << 16);
     /// All roles.
     pub const ALL: Self = Self(0b111);
 
@@ -59,7 +62,7 @@ impl BitOr for Roles {
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
-        for (role, name) in Self::ROLE_NAMES {
+        for (role, name) in Self::ROLE_NAMES.into_iter().chain([(Self::ADMIT_TO_ZONE, "admit to one zone")]) {
             if self.contains(role) {
                 write!(f, "{separator}{name}")?;
                 separator = ",";

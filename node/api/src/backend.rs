@@ -1,8 +1,13 @@
 //! The interface between the admin API and the node. The server depends on nothing else, so it can be tested
 //! without a node.
 
+#![expect(
+    deprecated,
+    reason = "`Backend` is released, and its default methods adapt earlier implementations"
+)]
+
 use crate::error::ApiError;
-use crate::event::Event;
+use crate::event::{Event, NodeEvent};
 use crate::finding::Finding;
 use crate::job::JobView;
 use crate::log::LogEntry;
@@ -12,7 +17,7 @@ use crate::secret::{SecretView, SetSecret};
 use crate::sky::{LinkView, Sky};
 use crate::types::{
     CallRequest, CallResponse, Describe, InstanceView, LogLine, NodeView, Plan, QuotaView, Status, Why,
-    WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+    WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use crate::uses::MigrationView;
 use crate::voters::GroupView;
@@ -131,6 +136,22 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Returns the details of one workload.
     fn describe(&self, workload: &WorkloadName) -> impl Future<Output = Option<Describe>> + Send;
+    /// The successor of [`describe`](Self::describe) and [`describe_everywhere`](Self::describe_everywhere).
+    #[doc(hidden)]
+    fn details(
+        &self,
+        workload: &WorkloadName,
+        everywhere: bool,
+    ) -> impl Future<Output = Option<WorkloadDetails>> + Send {
+        async move {
+            let described = if everywhere {
+                self.describe_everywhere(workload).await
+            } else {
+                self.describe(workload).await
+            };
+            described.map(Into::into)
+        }
+    }
     /// Like [`describe`](Self::describe), but also queries the nodes that hold the workload's replicas.
     fn describe_everywhere(&self, workload: &WorkloadName) -> impl Future<Output = Option<Describe>> + Send {
         self.describe(workload)
@@ -146,6 +167,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         workload: &WorkloadName,
         _across_zones: bool,
+        _requires: orbweave_model::Selector,
     ) -> impl Future<Output = Vec<NodeId>> + Send {
         self.store_voters(workload)
     }
@@ -153,6 +175,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// hold the copies of a workload's stored data.
     #[doc(hidden)]
     fn voter_groups(&self) -> impl Future<Output = Vec<GroupView>> + Send {
+        async { Vec::new() }
+    }
+    /// Describes the sites, their workloads and the mirrors.
+    #[doc(hidden)]
+    fn sites(&self) -> impl Future<Output = crate::sites::Sites> + Send {
+        async { crate::sites::Sites::default() }
+    }
+    /// Describes the copies of the data that the node knows of.
+    #[doc(hidden)]
+    fn copy_reports(&self) -> impl Future<Output = Vec<orbweave_core::copies::CopyReport>> + Send {
         async { Vec::new() }
     }
     /// Returns the state of the node's ingress, which includes its telemetry.
@@ -229,6 +261,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Returns the recent events and a receiver for new ones.
     fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>);
+    /// The successor of [`events`](Self::events).
+    #[doc(hidden)]
+    fn node_events(&self) -> (Vec<NodeEvent>, broadcast::Receiver<NodeEvent>) {
+        convert_stream(self.events())
+    }
+    /// Responds with events. It reads them without a conversion, which would hide those that a slow reader misses.
+    #[doc(hidden)]
+    fn respond_with_events(&self, query: crate::line::EventQuery) -> axum::response::Response {
+        query.respond(self.events())
+    }
     /// Fetches a workload's logs or events from the other nodes that hold its replicas.
     fn elsewhere(
         &self,
@@ -266,4 +308,16 @@ where
         }
     });
     receiver
+}
+
+/// Converts the recent items of a stream, and those that follow.
+#[doc(hidden)]
+pub fn convert_stream<A, B>(
+    (recent, later): (Vec<A>, broadcast::Receiver<A>),
+) -> (Vec<B>, broadcast::Receiver<B>)
+where
+    A: Clone + Send + 'static,
+    B: From<A> + Clone + Send + 'static,
+{
+    (recent.into_iter().map(B::from).collect(), map_receiver(later, B::from))
 }

@@ -16,6 +16,9 @@ pub struct DrainView {
     /// may not have seen a new node yet, or a component is still being copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_improve: bool,
+    /// Whether a note names something that may exist only on the node's disk, such as keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_disk: bool,
 }
 
 /// A reason not to stop a node.

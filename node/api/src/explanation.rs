@@ -1,7 +1,8 @@
 //! Admin API types that explain placement and change: the placement of a slot, the effect of a manifest, and
 //! the progress of a rollout.
 
-use crate::event::Event;
+#![expect(deprecated, reason = "`Why::last_failure` is a released field")]
+
 use crate::instance::InstanceView;
 use orbweave_model::{NodeId, WorkloadName};
 use schemars::JsonSchema;
@@ -43,7 +44,8 @@ pub struct Why {
     /// The slot's most recent failure on any node, if it is not running. `orbweave why` fills this in by
     /// querying all nodes; a single node's response omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_failure: Option<Event>,
+    #[schemars(with = "Option<crate::event::NodeEvent>")]
+    pub last_failure: Option<crate::event::Event>,
 }
 
 /// A node's id and name.

@@ -2,7 +2,7 @@
 //! optionally on a loopback address with a bearer token.
 //!
 //! This crate has the request and response types, the [`Client`], and the [`Backend`] trait that the server
-//! in `orbweave-host` calls. The section "The admin API" of `docs/CLI.md` lists the routes.
+//! in `orbweave-host` calls. The section "The admin API" of `docs/reference/CLI.md` lists the routes.
 //!
 //! An error is `{"error": …, "fix": …}` with a status of 400 or more.
 
@@ -12,6 +12,7 @@ pub mod access;
 pub mod activity;
 pub mod backend;
 pub mod client;
+mod compat;
 #[doc(hidden)]
 pub mod conflicts;
 #[doc(hidden)]
@@ -40,6 +41,8 @@ pub mod schedule;
 pub mod secret;
 #[doc(hidden)]
 pub mod shutdown;
+#[doc(hidden)]
+pub mod sites;
 pub mod sky;
 #[doc(hidden)]
 pub mod store_data;

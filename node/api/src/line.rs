@@ -1,11 +1,12 @@
 //! Newline-delimited JSON responses: recent values first, optionally followed by new ones.
 
+use crate::event::NodeEvent;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use http::header::CONTENT_TYPE;
-use orbweave_model::NodeId;
+use orbweave_model::{NodeId, WorkloadName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -100,6 +101,40 @@ where
         last.chain(end_of_history_marker(follow.as_ref()))
             .chain(stream::select(stream_new_values(follow, keep, stop), remote)),
     )
+}
+
+/// A request for a node's events.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct EventQuery {
+    pub workload: Option<WorkloadName>,
+    /// Maximum number of this node's past events.
+    pub last: Option<usize>,
+    pub follows: bool,
+    pub is_marked: bool,
+    pub elsewhere: Option<Elsewhere>,
+    pub stop: CancellationToken,
+}
+
+impl EventQuery {
+    /// Responds from the recent events of a backend, and those that follow.
+    pub fn respond<E>(self, (recent, receiver): (Vec<E>, broadcast::Receiver<E>)) -> Response
+    where
+        E: Into<NodeEvent> + Serialize + Clone + Send + 'static,
+    {
+        let Self { workload, last, follows, is_marked, elsewhere, stop } = self;
+        let keep = move |event: &E| workload.is_none() || event.clone().into().workload == workload;
+        let mut recent: Vec<E> = recent.into_iter().filter(&keep).collect();
+        recent.drain(..recent.len().saturating_sub(last.unwrap_or(usize::MAX)));
+        let follow = follows.then_some(Following { receiver, is_marked });
+        match elsewhere {
+            None => stream(recent, follow, keep, stop),
+            Some(elsewhere) => {
+                let timed = recent.into_iter().map(|event| (event.clone().into().at_ms, event));
+                merged(timed.collect(), elsewhere, follow, keep, stop)
+            }
+        }
+    }
 }
 
 fn end_of_history_marker<T>(

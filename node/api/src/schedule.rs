@@ -13,7 +13,7 @@ pub struct ScheduleView {
     pub name: WorkloadName,
     /// The generation of the version in effect. Absent if the key that signed it is revoked.
     pub generation: Option<u64>,
-    /// The zone of the coordinators.
+    /// The zone of the coordinators, or `each site` where a schedule for sites does not run.
     pub zone: Option<String>,
     /// The names of the nodes that start and coordinate the jobs.
     pub coordinators: Vec<String>,

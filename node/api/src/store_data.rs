@@ -52,3 +52,14 @@ pub struct KeyInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
 }
+
+/// The value of the query parameter `access`.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum StoreAccess {
+    /// Reads the mirror in this node's zone.
+    Mirror,
+    /// Fills a store that is being restored.
+    Restore,
+}

@@ -3,7 +3,9 @@
 //!
 //! Readers ignore fields that they do not know. Fields may be added, but never change their meaning.
 
-use crate::event::Event;
+#[allow(deprecated)]
+pub use crate::compat::Describe;
+use crate::event::NodeEvent;
 pub use crate::explanation::*;
 use crate::finding::Finding;
 pub use crate::instance::{InstanceView, Phase};
@@ -215,8 +217,10 @@ pub struct RouteView {
 
 /// The full details of one workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Describe")]
 #[serde(rename_all = "camelCase")]
-pub struct Describe {
+#[doc(hidden)]
+pub struct WorkloadDetails {
     /// The workload's summary, as shown by `orbweave get`.
     pub workload: WorkloadView,
     /// The labels that a node must have to run the workload.
@@ -258,7 +262,7 @@ pub struct Describe {
     /// For each node, the reason why it does or does not hold a replica of the workload.
     pub verdicts: Vec<Verdict>,
     /// The responding node's recent events for the workload, oldest first.
-    pub events: Vec<Event>,
+    pub events: Vec<NodeEvent>,
 }
 
 /// The lease duration and voters of a workload that runs as exclusive work.

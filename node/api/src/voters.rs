@@ -61,6 +61,30 @@ pub struct GroupView {
     /// Other data of the same workload, which is kept read-only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<SetAsideView>,
+    /// Where the data belongs.
+    #[serde(default)]
+    pub home: HomeView,
+}
+
+/// Where the data of a voter group belongs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HomeView {
+    /// The zones from which a missing voter of a store is replaced. Empty if that excludes no zone.
+    pub zones: Vec<String>,
+    /// The conditions on trusted labels that a voter must meet.
+    pub trusted_labels: Vec<String>,
+    /// The voters that are in the wrong zone, or lack a required trusted label.
+    pub stray_voters: Vec<NodeId>,
+    /// The voters that would bring the data home. Empty if there is no stray voter, or no node to take over.
+    pub voters_at_home: Vec<NodeId>,
+}
+
+impl HomeView {
+    /// Describes the nodes that can become voters, in words that follow "add a node". Empty if any node can.
+    pub fn describe_suitable_nodes(&self) -> String {
+        durability::describe_suitable_nodes(&self.zones, &self.trusted_labels)
+    }
 }
 
 /// Data that was created concurrently with the data in use.
@@ -303,6 +327,23 @@ impl GroupView {
         advice::advice_for_obstacle(self, obstacle)
     }
 
+    /// Returns what to do first if the data cannot be brought home with all its copies.
+    pub fn advice_for_small_home(&self) -> Option<String> {
+        let (name, home) = (&self.name, &self.home.voters_at_home);
+        let ids: Vec<String> = home.iter().map(NodeId::short).collect();
+        match home.len() {
+            0 => Some(format!(
+                "start a node with the required labels, then run `orbweave voters {name} --home`"
+            )),
+            count if count < self.voters.len().min(durability::TARGET_COPY_COUNT) => Some(format!(
+                "only {count} suitable node(s) run: start more and run `orbweave voters {name} --home`, or accept \
+                 fewer copies: orbweave voters {name} --to {}",
+                ids.join(",")
+            )),
+            _ => None,
+        }
+    }
+
     /// Fetches all voter groups from a node. Returns an empty list if the node's version of Orbweave lacks
     /// this API endpoint.
     pub async fn fetch_all(client: &Client) -> Result<Vec<Self>, ClientError> {
@@ -362,6 +403,12 @@ impl From<durability::VoterGroupReport> for GroupView {
             lost_objects: report.lost_object_count,
             can_delete_data: report.can_delete_data,
             set_aside: Vec::new(),
+            home: HomeView {
+                zones: report.home.zones,
+                trusted_labels: report.home.trusted_labels,
+                stray_voters: report.home.stray_voters,
+                voters_at_home: report.home.voters_at_home,
+            },
         }
     }
 }

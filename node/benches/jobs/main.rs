@@ -2,7 +2,7 @@
 //! same work with GNU parallel and `wasmtime run` if both are installed.
 //!
 //! Run manually with `cargo bench -p orbweave --bench jobs [-- --json --tasks N --bytes N]`; results are in
-//! docs/PERFORMANCE.md. Fails if an output is wrong.
+//! docs/reference/PERFORMANCE.md. Fails if an output is wrong.
 
 #[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]

@@ -2,7 +2,7 @@
 //! it alone. Also measures that time on a second node of the same machine, which should not need to compile.
 //!
 //! Run manually with `cargo bench -p orbweave --bench large_component -- FILE`, where FILE is an HTTP service
-//! such as `python-service.wasm` from `components/toolchains/build`; results are in docs/PERFORMANCE.md.
+//! such as `python-service.wasm` from `components/toolchains/build`; results are in docs/reference/PERFORMANCE.md.
 //! Fails if the limit is exceeded or the second node compiled.
 
 #[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
@@ -10,7 +10,7 @@
 mod support;
 
 use clap::Parser;
-use orbweave_node::api::event::{Event, EventKind};
+use orbweave_node::api::event::{NodeEvent, NodeEventKind};
 use serde::Serialize;
 use std::fmt;
 use std::path::PathBuf;
@@ -122,11 +122,11 @@ async fn time_to_first_response(
     started.elapsed()
 }
 
-fn used_compile_cache(events: &[Event], workload: &str) -> bool {
+fn used_compile_cache(events: &[NodeEvent], workload: &str) -> bool {
     let is_for_workload =
-        |event: &&Event| event.workload.as_ref().is_some_and(|name| name.as_str() == workload);
+        |event: &&NodeEvent| event.workload.as_ref().is_some_and(|name| name.as_str() == workload);
     let mut compiled =
-        events.iter().filter(is_for_workload).filter(|event| event.kind == EventKind::Compiled);
+        events.iter().filter(is_for_workload).filter(|event| event.kind == NodeEventKind::Compiled);
     compiled.all(|event| event.text.contains("loaded from the cache"))
 }
 

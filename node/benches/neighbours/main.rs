@@ -1,7 +1,7 @@
 //! Noisy-neighbour benchmark: measures the latency of paced requests to one service, alternately alone and
 //! while other guests on the same node try to exceed their resource limits.
 //!
-//! Run manually with `cargo bench -p orbweave --bench neighbours`; results are in docs/PERFORMANCE.md.
+//! Run manually with `cargo bench -p orbweave --bench neighbours`; results are in docs/reference/PERFORMANCE.md.
 
 #[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]

@@ -1,7 +1,7 @@
 //! Compares a remote call of 64 bytes, in the same run, with a baseline: a quinn server whose handler makes
 //! the same call directly in wasmtime.
 //!
-//! Run manually with `cargo bench -p orbweave --bench remote_call`; results are in docs/PERFORMANCE.md.
+//! Run manually with `cargo bench -p orbweave --bench remote_call`; results are in docs/reference/PERFORMANCE.md.
 //!
 //! The Orbweave case uses the network stacks of two linked nodes and the node's own call path: routing,
 //! replica selection, stream, framing and service. Both pairs run in this process, on loopback. All clients

@@ -198,6 +198,7 @@ fn isolation(workload: &WorkloadName) -> Isolation {
     Isolation {
         namespaces: Namespaces((0..100).map(|n| (format!("team{n}"), Default::default())).collect()),
         permissions: [(workload.clone(), (1..=4).map(allow).collect())].into(),
+        ..Isolation::default()
     }
 }
 

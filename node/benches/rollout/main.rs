@@ -2,7 +2,7 @@
 //! becomes healthy and must be rolled back automatically.
 //!
 //! Run manually with `cargo bench -p orbweave --bench rollout [-- --json --replicas N]`; results are in
-//! docs/PERFORMANCE.md. The benchmark fails if a request fails, if too many replicas are unavailable, or if
+//! docs/reference/PERFORMANCE.md. The benchmark fails if a request fails, if too many replicas are unavailable, or if
 //! an update ends in an unexpected state.
 
 mod load;
@@ -14,7 +14,7 @@ mod watch;
 
 use clap::Parser;
 use load::Load;
-use orbweave_node::api::types::{Describe, RolloutState};
+use orbweave_node::api::types::{RolloutState, WorkloadDetails};
 use outcome::Outcome;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -117,7 +117,7 @@ async fn deploy(mesh: &Mesh, replicas: u32, generation: u64, component: &str) ->
     let file = mesh.root.path().join("hello.yaml").display().to_string();
     std::fs::write(&file, manifest(WORKLOAD, component, &spec)).expect("the manifest is written");
     let deploying = async { node.run(&["deploy", "-f", &file]).await.ok() };
-    let is_done = |described: &Describe| {
+    let is_done = |described: &WorkloadDetails| {
         let in_progress = described.rollout.as_ref().is_some_and(|r| r.state == RolloutState::Progressing);
         described.workload.generation == generation && described.workload.running == replicas && !in_progress
     };

@@ -1,7 +1,7 @@
 //! Tracks the minimum number of running replicas during a phase, as seen by one node.
 
 use crate::support::{Node, secs, wait_for};
-use orbweave_node::api::types::{Describe, RolloutState};
+use orbweave_node::api::types::{RolloutState, WorkloadDetails};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -28,12 +28,12 @@ impl Span {
 
 /// Polls the workload until `is_done` returns true. Every phase polls, so that the load of polling affects
 /// all measurements equally.
-pub async fn watch(node: &Node, description: &str, is_done: impl Fn(&Describe) -> bool) -> Span {
+pub async fn watch(node: &Node, description: &str, is_done: impl Fn(&WorkloadDetails) -> bool) -> Span {
     let (started, mut min_running) = (Instant::now(), u32::MAX);
     let path = format!("/v1/workloads/{WORKLOAD}");
     let last = wait_for(description, TIME_MAX, async || {
         // The request fails until the workload is first deployed.
-        let described: Describe = node.client.get(&path).await.ok()?;
+        let described: WorkloadDetails = node.client.get(&path).await.ok()?;
         min_running = min_running.min(described.workload.running);
         is_done(&described).then_some(described)
     })

@@ -2,7 +2,6 @@
 
 pub(crate) mod audit;
 pub(crate) mod grants;
-pub(crate) mod history;
 pub(crate) mod invitation;
 pub(crate) mod namespace;
 pub(crate) mod policy;

@@ -1,6 +1,7 @@
 //! The commands and flags of the command line.
 
 pub(crate) mod access;
+pub(crate) mod backup;
 mod compile;
 pub(crate) mod contacts;
 pub(crate) mod convert;
@@ -23,6 +24,7 @@ mod quota;
 #[cfg(test)]
 mod reference;
 pub(crate) mod schedule;
+pub(crate) mod settings;
 pub(crate) mod start;
 pub(crate) mod store;
 pub(crate) mod telemetry;
@@ -34,8 +36,7 @@ mod work;
 pub use compile::{CompileMemory, CompileTime};
 pub use job::*;
 pub use network::RelayRateLimit;
-pub use node::{Forget, InterfaceArg, NodeArgs, PeerArg, ZoneArg};
-pub(crate) use node_flags::{DelayArg, ForgettableNodeFlag, NodeFlags};
+pub use node::NodeArgs;
 pub use path_mapping::{AssetArg, FolderArg};
 pub use quota::{QuotaCommand, QuotaListArgs, QuotaRemoveArgs, QuotaSetArgs};
 pub use trust::{GrantArgs, RevokeArgs};
@@ -43,32 +44,16 @@ pub use uses::*;
 pub use work::*;
 
 use crate::output::Format;
-use clap::{Args, Parser, Subcommand};
-use clap_complete::Shell;
+use clap::{Args, Subcommand};
 use orbweave_api::Client;
-use orbweave_demo::DemoArgs;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::component::registry::PlainHttp;
-use orbweave_input::manifest::SchemaOf;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::uses::SharedStoreName;
-use orbweave_model::{MeshId, WorkloadName};
-use orbweave_trust::Ticket;
+use orbweave_model::{Label, MeshId, Namespace, WorkloadName};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-
-/// Runs signed WebAssembly components over a fleet of nodes, with no broker and no control plane.
-#[derive(Debug, Parser)]
-#[command(name = "orbweave", version = orbweave_api::version::current(), max_term_width = 100)]
-pub struct Cli {
-    /// Flags that apply to every command.
-    #[command(flatten)]
-    pub global: GlobalArgs,
-    /// The subcommand.
-    #[command(subcommand)]
-    pub command: Command,
-}
 
 /// The heading of the global flags in help.
 const NODE_SELECTION_HEADING: &str = "Node selection";
@@ -97,6 +82,18 @@ pub struct GlobalArgs {
         help_heading = NODE_SELECTION_HEADING
     )]
     pub admin: Option<SocketAddr>,
+    /// Work in this namespace [default: the context's, or else all]
+    #[arg(short = 'n', long = "namespace", global = true, env = "ORBWEAVE_NAMESPACE", value_name = "NAME")]
+    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
+    pub selected_namespace: Option<Namespace>,
+    /// Work remotely with this context, or on this machine's node with `local`
+    #[arg(long, global = true, env = "ORBWEAVE_CONTEXT", value_name = "NAME")]
+    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
+    pub context: Option<WorkloadName>,
+    /// With a context, use this node, through other members if necessary
+    #[arg(long, global = true, env = "ORBWEAVE_VIA", value_name = "NODE")]
+    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
+    pub via: Option<String>,
 }
 
 impl GlobalArgs {
@@ -119,102 +116,6 @@ impl GlobalArgs {
         };
         Ok(Client::over_tcp(address, token.trim().to_owned()))
     }
-}
-
-/// The subcommands of `orbweave`.
-#[derive(Debug, Subcommand)]
-pub enum Command {
-    /// Create a mesh, with its keys and its first node
-    Init(InitArgs),
-    /// Start this node
-    Up(UpArgs),
-    /// Join a mesh with a ticket, and start the node
-    Join(JoinArgs),
-    /// Create, list or remove the tickets that let other nodes join
-    #[command(subcommand)]
-    Ticket(TicketCommand),
-    /// Deploy a service or an application from a manifest
-    Deploy(DeployArgs),
-    /// Sign a release of a component
-    Sign(SignArgs),
-    /// Push a component to a registry
-    Push(PushArgs),
-    /// Delete workloads or applications
-    Delete(DeleteArgs),
-    /// List replicas and their nodes
-    Ps(PsArgs),
-    /// List workloads
-    Get(GetArgs),
-    /// List nodes
-    Nodes(ListArgs),
-    /// List zones
-    Zones(ListArgs),
-    /// List the messages queued on this node, and their destinations
-    Messages(ListArgs),
-    /// Show the details of a workload or a node
-    Describe(DescribeArgs),
-    /// Explain a replica's placement, or what a job is waiting for
-    Why(WhyArgs),
-    /// Preview a deploy; exits with 0 for no changes, 1 for changes, 255 on error
-    Plan(PlanArgs),
-    /// Change the number of replicas of a workload
-    Scale(ScaleArgs),
-    /// Show or replace the voters of a store or of exclusive work
-    Voters(VotersArgs),
-    /// Watch, pause, resume or undo an update
-    #[command(subcommand)]
-    Rollout(RolloutCommand),
-    /// List, set or remove the resource quotas of namespaces
-    #[command(subcommand)]
-    Quota(QuotaCommand),
-    /// Set, list or delete secrets
-    #[command(subcommand)]
-    Secret(SecretCommand),
-    /// List or change the providers of a workload's stores
-    #[command(subcommand)]
-    Provider(ProviderCommand),
-    /// Run batch jobs and get their results
-    #[command(subcommand)]
-    Job(JobCommand),
-    /// Stop placing new work on a node
-    Cordon(CordonArgs),
-    /// Cordon a node, and move its replicas, messages and data to other nodes
-    Drain(DrainArgs),
-    /// Return a cordoned or drained node to service
-    Uncordon(CordonArgs),
-    /// Permanently ban a node or a key from the mesh
-    Revoke(RevokeArgs),
-    /// Allow a key to publish releases, operate workloads or admit nodes
-    Grant(GrantArgs),
-    /// Call an exported function, with arguments and result in WAVE syntax
-    Call(CallArgs),
-    /// Print a workload's logs, or all logs of this node
-    Logs(LogsArgs),
-    /// Print a workload's events, or all events of this node
-    Events(EventsArgs),
-    /// Print the dashboard's address, and open it in a browser
-    Ui(UiArgs),
-    /// Show this node's addresses, peers, capacity and problems
-    Status(ListArgs),
-    /// Diagnose problems and suggest fixes; exits with 1 if one is serious
-    Doctor(ListArgs),
-    /// Create a diagnostic report that contains no secrets
-    SupportBundle(SupportBundleArgs),
-    /// Stop this node
-    Down,
-    /// Run a demo of clouds, ground stations and satellites on this machine
-    Demo(DemoArgs),
-    /// Print the JSON Schema of manifests
-    Schema {
-        /// Kind of manifest
-        #[arg(value_enum, default_value_t)]
-        kind: SchemaOf,
-    },
-    /// Print a shell completion script: source <(orbweave completion bash)
-    Completion {
-        /// Shell
-        shell: Shell,
-    },
 }
 
 /// Arguments of `orbweave init`.
@@ -251,29 +152,15 @@ pub struct UpArgs {
     pub node: NodeArgs,
 }
 
-/// Arguments of `orbweave join`.
-#[derive(Debug, Args)]
-pub struct JoinArgs {
-    /// Ticket, from `orbweave ticket create` on a member
-    #[arg(value_name = "TICKET")]
-    pub ticket: Ticket,
-    /// Name of this node [default: the host name]
-    #[arg(long, value_name = "NAME")]
-    pub name: Option<WorkloadName>,
-    /// Join as a new node with a new key, after a disk was cloned or the key was lost. The former node's state moves
-    /// to former-ID in the state directory, and the settings are kept
-    #[arg(long)]
-    pub new_key: bool,
-    /// The flags of `up`.
-    #[command(flatten)]
-    pub up: UpArgs,
-}
-
 /// Subcommands of `orbweave ticket`.
 #[derive(Debug, Subcommand)]
 pub enum TicketCommand {
     /// Create a ticket; anyone who has it can join until it is used up or expires
     Create(TicketCreateArgs),
+    /// List the tickets that have not expired, including used and removed ones, without their secrets
+    Ls(OutputArg),
+    /// Invalidate a ticket on all admitting nodes; nodes that joined with it remain members
+    Rm(ticket::TicketRemoveArgs),
 }
 
 /// Arguments of `orbweave ticket create`.
@@ -288,6 +175,9 @@ pub struct TicketCreateArgs {
     /// Output format
     #[command(flatten)]
     pub output: OutputArg,
+    /// Fix a label in the certificates of the joining nodes; its key starts with trusted.orbweave.dev/
+    #[arg(long = "label", value_name = "KEY=VALUE")]
+    pub labels: Vec<Label>,
 }
 
 /// Arguments of `orbweave sign`.

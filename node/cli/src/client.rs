@@ -57,3 +57,14 @@ pub async fn is_isolated(client: &Client, namespace: &str) -> Result<bool, Failu
                 .await?
                 .is_some_and(|all| all.namespaces.iter().any(|of| of.name == namespace))))
 }
+
+pub(crate) fn percent_encode(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        if byte.is_ascii_alphanumeric() {
+            encoded.push(byte.into());
+        } else {
+            encoded += &format!("%{byte:02X}");
+        }
+        encoded
+    })
+}

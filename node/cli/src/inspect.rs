@@ -9,6 +9,7 @@ pub(crate) mod messages;
 pub(crate) mod paths;
 pub(crate) mod preferences;
 pub(crate) mod redact;
+pub(crate) mod sites;
 pub(crate) mod status;
 pub(crate) mod support;
 pub(crate) mod top;

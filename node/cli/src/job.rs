@@ -6,8 +6,7 @@ pub(crate) mod json;
 pub(crate) mod submit;
 pub(crate) mod task_output;
 
-use crate::args::line::ExtensionFlags;
-use crate::args::{JobCancelArgs, JobCommand, JobExtensionCommand, JobGetArgs, JobLogsArgs, ListArgs};
+use crate::args::{JobCancelArgs, JobCommand, JobFilesArgs, JobGetArgs, JobLogsArgs, ListArgs};
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::job_not_found_error;
 use crate::output::{self, Format, TextColour, cell, format_table};
@@ -38,24 +37,18 @@ const COORDINATORS_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 const EXIT_JOB_FAILED: u8 = 1;
 
 /// Runs a `job` subcommand.
-pub async fn run(
-    client: &Client,
-    dir: &StateDir,
-    command: JobCommand,
-    flags: &ExtensionFlags,
-) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, command: JobCommand) -> Result<(), Failure> {
     match command {
-        JobCommand::Run(args) => submit::run(client, dir, *args, flags.parse()?).await,
+        JobCommand::Run(args) => submit::run(client, dir, *args).await,
         JobCommand::Ls(args) => list_jobs(client, args).await,
         JobCommand::Get(args) => show_job(client, args).await,
         JobCommand::Logs(args) => print_job_output(client, args).await,
         JobCommand::Cancel(args) => cancel_job(client, dir, args).await,
+        JobCommand::Files(args) => list_or_save_files(client, args).await,
     }
 }
 
-/// Runs a `job` subcommand that was added after the first release.
-pub(crate) async fn run_extension(client: &Client, command: JobExtensionCommand) -> Result<(), Failure> {
-    let JobExtensionCommand::Files(args) = command;
+async fn list_or_save_files(client: &Client, args: JobFilesArgs) -> Result<(), Failure> {
     let job = fetch_job(client, &args.name).await?;
     ensure_task_exists(&job, args.task)?;
     let files = files::fetch(client, &job, args.task, args.save_to.as_deref()).await?;

@@ -14,7 +14,8 @@ pub(crate) use output_tail::OutputTail;
 use crate::args::project::BuildArgs;
 use crate::output;
 use orbweave_failure::Failure;
-use orbweave_input::manifest::{self, FileSource, ManifestFile, Uses};
+use orbweave_input::manifest::model::{Jobs, ManifestFile, Uses};
+use orbweave_input::manifest::{self, FileSource};
 use orbweave_platform::{SignalKind, signal};
 use std::collections::BTreeSet;
 use std::fs;
@@ -86,7 +87,7 @@ impl Project {
         let (mut components, mut data) = (BTreeSet::new(), Vec::new());
         let is_job = describes_jobs(&path);
         if is_job {
-            for job in manifest::read_jobs(&path)?.0.spec.jobs.into_values() {
+            for job in Jobs::read(&path, None)?.0.spec.jobs.into_values() {
                 data.extend(
                     bundled_files(&job.uses).chain(&job.input).chain(&job.lines).map(|p| dir.join(p)),
                 );

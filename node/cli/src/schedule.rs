@@ -1,17 +1,21 @@
 //! `schedule`: starts a job at each tick of a cron expression.
 
 use crate::args::ListArgs;
-use crate::args::schedule::{Missed, Overlap, ScheduleChangeArgs, ScheduleCommand, ScheduleSetArgs};
+use crate::args::schedule::{Missed, Overlap, ScheduleCommand, ScheduleSetArgs};
 use crate::job::submit::template;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use orbweave_api::Client;
 use orbweave_api::schedule::{NextVersion, ScheduleView, Timing};
 use orbweave_api::types::Status;
-use orbweave_core::schedules::{Calendar, CalendarError, Plan, SCHEDULE_BYTES_MAX, Schedule, Term};
+use orbweave_core::schedules::{
+    Calendar, CalendarError, Plan, SCHEDULE_BYTES_MAX, SITE_SCHEDULE_BYTES_MAX, Schedule, ScheduleChange,
+    Term,
+};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_model::{Wall, wire};
+use orbweave_model::{Wall, WorkloadName, wire};
+use orbweave_trust::SecretKey;
 use std::time::{Duration, Instant};
 
 /// Exit code for a usage error.
@@ -31,7 +35,9 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, command: ScheduleComman
         ScheduleCommand::Set(args) => set(client, dir, &args).await,
         ScheduleCommand::Ls(args) => list(client, args).await,
         ScheduleCommand::Rm(args) => {
-            change(client, dir, &args, None).await?;
+            let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+            let removal = ScheduleChange { is_removal: true, is_forced: args.force, is_per_site: false };
+            change(client, &operator, (&args.name, removal), None).await?;
             output::print(&format!("Removed {}\n", args.name))
         }
     }
@@ -46,7 +52,9 @@ async fn set(client: &Client, dir: &StateDir, args: &ScheduleSetArgs) -> Result<
         );
     }
     // Fail before the upload if the schedule cannot be changed.
-    next_term(client, &args.change, false).await?;
+    let kind = ScheduleChange { is_removal: false, is_forced: args.change.force, is_per_site: args.per_site };
+    let target = (&args.change.name, kind);
+    next_term(client, target).await?;
     let (job, options, deadline) = template::prepare(client, dir, args).await?;
     if deadline < DEADLINE_MIN {
         let what = "the deadline is too short: a job may start up to a minute after its tick";
@@ -61,10 +69,11 @@ async fn set(client: &Client, dir: &StateDir, args: &ScheduleSetArgs) -> Result<
         job,
         options: wire::encode(&options).into(),
     };
-    let schedule = change(client, dir, &args.change, Some(plan)).await?;
+    let operator = signing::load_operator_key(dir, args.change.operator_key.as_deref())?;
+    let schedule = change(client, &operator, target, Some(plan)).await?;
     if let [only] = &schedule.coordinators[..] {
         output::note(&format!(
-            "only the node {only} starts the jobs, because fewer than three nodes can: repeat this command once \
+            "only the node {only} starts the jobs, because fewer than three nodes can: two more take part once \
              there are three"
         ));
     }
@@ -73,7 +82,8 @@ async fn set(client: &Client, dir: &StateDir, args: &ScheduleSetArgs) -> Result<
         Format::Json => output::print_json(&schedule),
         Format::Text => {
             let next = schedule.next_tick_ms.map_or("-".to_owned(), |tick| calendar.format(Wall(tick)));
-            output::print(&format!("Scheduled {}; next tick: {next}\n", schedule.name))
+            let place = if args.per_site { " in each site" } else { "" };
+            output::print(&format!("Scheduled {}{place}; next tick: {next}\n", schedule.name))
         }
     }
 }
@@ -96,37 +106,51 @@ fn checked_calendar(cron: &str, time_zone: &str) -> Result<Calendar, Failure> {
     Ok(calendar)
 }
 
-async fn next_term(client: &Client, args: &ScheduleChangeArgs, is_removal: bool) -> Result<Term, Failure> {
-    let path = format!("/v1/schedules/{}/next?remove={is_removal}&force={}", args.name, args.force);
+async fn next_term(
+    client: &Client,
+    (name, change): (&WorkloadName, ScheduleChange),
+) -> Result<Term, Failure> {
+    let ScheduleChange { is_removal, is_forced, is_per_site } = change;
+    // An earlier release refuses the last parameter.
+    let per_site = if is_per_site { "&perSite=true" } else { "" };
+    let path = format!("/v1/schedules/{name}/next?remove={is_removal}&force={is_forced}{per_site}");
     let NextVersion { generation, starts_after_ms, zone, origin, coordinators, predecessors } =
         client.get(&path).await?;
-    Ok(Term { generation, starts_after: Wall(starts_after_ms), zone, origin, coordinators, predecessors })
+    Ok(Term {
+        generation,
+        starts_after: Wall(starts_after_ms),
+        zone,
+        origin,
+        coordinators,
+        predecessors,
+        is_per_site: is_per_site.then_some(true),
+    })
 }
 
 /// Signs and submits the next version of a schedule, and waits until it is in effect. No `plan` removes it.
-async fn change(
+pub(crate) async fn change(
     client: &Client,
-    dir: &StateDir,
-    args: &ScheduleChangeArgs,
+    operator: &SecretKey,
+    target @ (name, _): (&WorkloadName, ScheduleChange),
     plan: Option<Plan>,
 ) -> Result<ScheduleView, Failure> {
-    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let mesh = client.get::<Status>("/v1/status").await?.mesh;
-    let mut term = next_term(client, args, plan.is_none()).await?;
+    let mut term = next_term(client, target).await?;
     let all: Vec<ScheduleView> = client.get("/v1/schedules").await?;
-    let known = all.iter().find(|known| known.name == args.name).and_then(calendar_of);
+    let known = all.iter().find(|known| known.name == *name).and_then(calendar_of);
     let now = Wall(term.generation);
     let near =
         known.and_then(|known| known.next_after(now - TICK_MARGIN)).filter(|at| *at <= now + TICK_MARGIN);
     if let Some(tick) = near {
         output::note(&format!("waiting a few seconds for the tick of {tick} UTC to pass"));
         tokio::time::sleep(Duration::from_millis((tick + TICK_MARGIN).0.saturating_sub(now.0))).await;
-        term = next_term(client, args, plan.is_none()).await?;
+        term = next_term(client, target).await?;
     }
-    let schedule = Schedule { name: args.name.clone(), term, plan };
-    let record = schedule.sign(&operator, mesh);
-    if record.len() > SCHEDULE_BYTES_MAX {
-        let what = format!("the schedule has {} bytes, and the limit is {SCHEDULE_BYTES_MAX}", record.len());
+    let schedule = Schedule { name: name.clone(), term, plan };
+    let record = schedule.sign(operator, mesh);
+    let bytes_max = if schedule.term.is_template() { SITE_SCHEDULE_BYTES_MAX } else { SCHEDULE_BYTES_MAX };
+    if record.len() > bytes_max {
+        let what = format!("the schedule has {} bytes, and the limit is {bytes_max}", record.len());
         return Err(Failure::new(what)
             .fix("shorten the job's arguments and environment variables, or pass them as input"));
     }

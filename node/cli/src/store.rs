@@ -4,6 +4,7 @@ pub(crate) mod data;
 mod discard;
 pub(crate) mod listing;
 pub(crate) mod recover;
+pub(crate) mod restore;
 pub(crate) mod voters;
 
 use crate::args::store::StoreCommand;
@@ -16,6 +17,7 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, command: StoreCommand) 
         StoreCommand::Ls(args) => listing::run(client, args).await,
         StoreCommand::Data(command) => data::run(client, dir, command).await,
         StoreCommand::Discard(args) => discard::run(client, dir, args).await,
+        StoreCommand::Restore(args) => restore::run(client, dir, args).await,
         StoreCommand::Recover(args) => recover::run(client, dir, args).await,
     }
 }

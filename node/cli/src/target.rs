@@ -1,8 +1,7 @@
 //! Selects the node, the key and the namespace that a command works with.
 
-use crate::args::access::TargetArgs;
-use crate::args::line::{CommandLine, ExtensionCommand, ParsedSubcommand};
-use crate::args::{Command, GlobalArgs};
+use crate::args::GlobalArgs;
+use crate::args::line::{Command, CommandLine};
 use crate::client::{fetch_access, nodes};
 use crate::output::hints;
 use crate::remote::contexts::{Contexts, LOCAL};
@@ -29,9 +28,10 @@ pub(crate) struct Target {
 
 impl Target {
     /// Flags override variables, which override the current context.
-    pub fn select(line: CommandLine) -> Result<(Self, ParsedSubcommand), Failure> {
-        let CommandLine { global, target, names_local_node, subcommand } = line;
-        let TargetArgs { selected_namespace, context, via } = target;
+    pub fn select(line: CommandLine) -> Result<(Self, Command), Failure> {
+        let CommandLine { mut global, names_local_node, command: subcommand } = line;
+        let (selected_namespace, context, via) =
+            (global.selected_namespace.take(), global.context.take(), global.via.take());
         context.iter().for_each(|context| hints::set_context_flag_value(context.as_str()));
         let load = |name: Option<WorkloadName>| -> Result<_, Failure> {
             let Some(name) = name.filter(|name| name.as_str() != LOCAL) else { return Ok(None) };
@@ -130,22 +130,12 @@ fn parse_variable(text: &str) -> Result<Credentials, Failure> {
 }
 
 /// Returns whether a command works only on this machine.
-fn ignores_contexts(command: &ParsedSubcommand) -> bool {
-    use ExtensionCommand::{Accept, Build, Context, Convert, Dev, Inspect, Man, New};
-    match command {
-        ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) => true,
-        ParsedSubcommand::PublicApi(command, _) => {
-            matches!(
-                **command,
-                Command::Init(_) | Command::Up(_) | Command::Demo(_) | Command::Completion { .. }
-            )
-        }
-        ParsedSubcommand::Extension(command) => {
-            matches!(
-                command,
-                Accept(_) | Build(_) | Context(_) | Convert(_) | Dev(_) | Inspect(_) | Man { .. } | New(_)
-            )
-        }
-        _ => false,
-    }
+fn ignores_contexts(command: &Command) -> bool {
+    use Command::{
+        Accept, Build, Completion, Context, Convert, Demo, Dev, Init, Inspect, Join, Man, New, Restore,
+        Start, Up,
+    };
+    matches!(command, Init(_) | Up(_) | Join(_) | Start(_) | Demo(_) | Completion { .. } | Man { .. })
+        || matches!(command, Accept(_) | Build(_) | Context(_) | Convert(_) | Dev(_) | Inspect(_) | New(_))
+        || matches!(command, Restore(_))
 }

@@ -1,8 +1,9 @@
-use crate::args::line::{self, CommandLine, ExtensionFlags, ParsedSubcommand};
-use crate::args::{Cli, Command, JobCommand, NodeArgs, NodeFlags, TicketCommand, UpArgs, ZoneArg};
-use crate::node::settings::Settings;
+use crate::args::line::{self, Command, CommandLine};
+use crate::args::node::ZoneArg;
+use crate::args::settings::Settings;
+use crate::args::{JobCommand, NodeArgs, TicketCommand, UpArgs};
 use clap::CommandFactory;
-use orbweave_input::manifest::jobs::Job;
+use orbweave_input::manifest::model::Job;
 use orbweave_model::NodeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,50 +13,45 @@ fn try_parse(line: &str) -> Result<CommandLine, clap::Error> {
     CommandLine::from_matches(&line::build_command().try_get_matches_from(line.split(' '))?)
 }
 
-fn parse_released(line: &str) -> (Command, ExtensionFlags) {
-    match try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).subcommand {
-        ParsedSubcommand::PublicApi(command, flags) => (*command, flags),
-        other => panic!("{other:?}"),
-    }
-}
-
 fn parse(line: &str) -> Command {
-    parse_released(line).0
+    try_parse(line).unwrap_or_else(|e| panic!("{line}: {e}")).command
 }
 
 fn parse_error(line: &str) -> String {
     try_parse(line).unwrap_err().to_string()
 }
 
-fn up_with_flags(line: &str) -> (UpArgs, NodeFlags) {
-    match parse_released(line) {
-        (Command::Up(args), flags) => (args, *flags.node_flags),
+fn up(line: &str) -> UpArgs {
+    match parse(line) {
+        Command::Up(args) => *args,
         other => panic!("{other:?}"),
     }
 }
 
-fn up(line: &str) -> UpArgs {
-    up_with_flags(line).0
-}
-
 fn apply_flags(before: Settings, line: &str) -> Settings {
-    let (args, flags) = up_with_flags(line);
-    before.with_overrides(&args.node, &flags)
+    before.with_overrides(&up(line).node)
 }
 
 #[test]
 fn the_clap_definition_is_consistent() {
-    Cli::command().debug_assert();
     line::build_command().debug_assert();
 }
 
 #[test]
-fn added_subcommands_and_flags_have_help_and_suggestions() {
-    let (released, whole) = (Cli::command(), line::build_command());
-    assert_eq!(whole.get_about(), released.get_about());
-    for command in released.get_subcommands() {
-        assert_eq!(whole.find_subcommand(command.get_name()).unwrap().get_about(), command.get_about());
-    }
+#[expect(deprecated, reason = "it tests the released parser")]
+fn the_released_parser_still_parses_its_commands() {
+    crate::Cli::command().debug_assert();
+    let whole = line::build_command();
+    assert!(
+        crate::Cli::command().get_subcommands().all(|old| whole.find_subcommand(old.get_name()).is_some())
+    );
+    let parsed =
+        <crate::Cli as clap::Parser>::parse_from(["orbweave", "up", "--port", "9000", "--forget", "zone"]);
+    assert!(matches!(parsed.command, crate::Command::Up(args) if args.node.port == Some(9_000)));
+}
+
+#[test]
+fn subcommands_and_flags_have_help_and_suggestions() {
     for (line, expected) in [
         ("orbweave --help", "  store "),
         ("orbweave join --help", "--replace-voters-after <DURATION>"),
@@ -83,13 +79,12 @@ fn flags_of_up_reach_the_background_process_unchanged() {
          --allow-folder photos=/srv/a=b --scratch 10Gi --peer {node}@seed.example:8081 --advertise seed.example \
          --advertise [2001:db8::1]:443 --relay-limit 2Mi --fallback-port 443 --port-mapping --replace-voters-after 1h --reclaim-after 2h --shutdown-delay 1500ms --forget no-relay"
     );
-    let (parent, flags) = up_with_flags(&line);
+    let parent = up(&line);
     assert!(parent.detach && !parent.detached);
-    let args = parent.node.to_args().into_iter().map(|arg| arg.into_string().unwrap()).chain(flags.to_args());
-    let (child, child_flags) =
-        up_with_flags(&format!("orbweave up --detached {}", args.collect::<Vec<_>>().join(" ")));
+    let args = parent.node.to_args().into_iter().map(|arg| arg.into_string().unwrap());
+    let child = up(&format!("orbweave up --detached {}", args.collect::<Vec<_>>().join(" ")));
     assert!(child.detached && !child.detach);
-    assert_eq!((child.node, child_flags), (parent.node, flags));
+    assert_eq!(child.node, parent.node);
     let plain: NodeArgs = up("orbweave up").node;
     assert_eq!((plain.port, plain.instances), (None, None), "omitted flags must not override saved values");
     assert!(plain.to_args().is_empty());
@@ -111,7 +106,7 @@ fn network_flags_are_validated_saved_and_reset() {
         told(&Settings::default(), "--advertise seed.example --no-relay --fallback-port 443 --port-mapping");
     assert_eq!((first.relay, first.fallback_port, first.port_mapping), (Some(false), Some(443), Some(true)));
     assert_eq!(told(&first, "-d"), first);
-    assert_eq!(up_with_flags("orbweave up --no-relay").1.to_args(), ["--no-relay"]);
+    assert_eq!(up("orbweave up --no-relay").node.to_args(), ["--no-relay"]);
     let limited = told(&first, "--relay-limit 1Mi/s");
     assert_eq!(told(&first, "--relay-limit 1MiB"), limited);
     assert_eq!((limited.relay, limited.relay_limit.map(|limit| limit.0)), (None, Some(1 << 20)));

@@ -2,8 +2,8 @@
 
 use crate::cordon::{Cordon, Service};
 use crate::job::ticket::JobSpec;
-use crate::protocol::job_schedule::Schedule;
 use crate::protocol::scope;
+use crate::schedule::record::Schedule;
 use crate::secrets::Secret;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::isolation::DEFAULT;
@@ -44,15 +44,7 @@ type Description = (&'static str, String, String);
 
 /// Returns the entries for records with verified signatures, oldest first.
 pub fn entries(mesh: MeshId, genesis: Genesis, records: &[Record]) -> Vec<Entry> {
-    // Revocations are entries of their own. They do not undo the fact that a change was authorised.
-    let mut authority = Authority::new(mesh, genesis);
-    for body in records.iter().filter(|record| record.id().kind == RecordKind::TRUST).map(Record::body) {
-        match (Document::open(body, mesh, &Strict), TrustStatement::decode_unchecked(body)) {
-            (Some(document), _) => authority.apply_access(document),
-            (_, Some(TrustStatement::Delegate { .. })) => drop(authority.apply(body, &Strict)),
-            _ => {}
-        }
-    }
+    let authority = authority_without_revocations(mesh, genesis, records);
     let sorted: BTreeMap<_, _> =
         records.iter().map(|record| ((record.hlc(), record.digest()), record)).collect();
     let mut previous = BTreeMap::new();
@@ -72,6 +64,20 @@ pub fn entries(mesh: MeshId, genesis: Genesis, records: &[Record]) -> Vec<Entry>
         })
     };
     sorted.into_values().filter_map(entry).collect()
+}
+
+/// Returns the trust state in which [`was_authorised`] evaluates past changes.
+pub fn authority_without_revocations(mesh: MeshId, genesis: Genesis, records: &[Record]) -> Authority {
+    // Revocations are entries of their own. They do not undo the fact that a change was authorised.
+    let mut authority = Authority::new(mesh, genesis);
+    for body in records.iter().filter(|record| record.id().kind == RecordKind::TRUST).map(Record::body) {
+        match (Document::open(body, mesh, &Strict), TrustStatement::decode_unchecked(body)) {
+            (Some(document), _) => authority.apply_access(document),
+            (_, Some(TrustStatement::Delegate { .. })) => drop(authority.apply(body, &Strict)),
+            _ => {}
+        }
+    }
+    authority
 }
 
 /// Returns the namespaces that a record applies to.
@@ -105,7 +111,8 @@ fn access_document<'a>(authority: &'a Authority, record: &Record) -> Option<&'a 
     authority.access().documents().get(&id).map(AsRef::as_ref)
 }
 
-fn was_authorised(authority: &Authority, record: &Record) -> bool {
+/// Returns whether the author of a record had the right to make its change at its time.
+pub fn was_authorised(authority: &Authority, record: &Record) -> bool {
     let (author, at, genesis) = (&record.id().author, record.hlc().wall, authority.genesis());
     match (record.id().kind, access_document(authority, record)) {
         (_, Some(document)) => {

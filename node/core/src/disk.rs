@@ -2,7 +2,7 @@
 //! commitments.
 
 use crate::context::disk::DiskStateChange;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::node::Node;
 
 impl Node {

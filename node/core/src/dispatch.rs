@@ -1,10 +1,8 @@
 //! Dispatches incoming messages from other nodes to the subsystem that handles them.
 
-use crate::durability::extension::DurabilityMessage;
 use crate::io::BatchId;
-use crate::job::assignment::AssignmentMessage;
-use crate::letter::Letter;
 use crate::node::Node;
+use crate::peer_message::PeerMessage;
 use orbweave_model::NodeId;
 
 impl Node {
@@ -12,7 +10,7 @@ impl Node {
     pub(crate) fn send_messages_awaiting_batch(&mut self, batch: BatchId) -> bool {
         let Some(messages) = self.ctx.take_messages_awaiting_batch(batch) else { return false };
         for (to, peer_message) in messages {
-            if let Letter::Job(message) = &peer_message {
+            if let PeerMessage::Job(message, _) = &peer_message {
                 self.jobs.on_write_committed(&mut self.ctx, message);
             }
             self.ctx.send(to, peer_message);
@@ -26,55 +24,52 @@ impl Node {
     /// A message that cannot be decoded is corrupt or from a newer version, and is ignored. A peer that needs
     /// a response retries.
     pub(crate) fn on_peer_message(&mut self, from: NodeId, bytes: &[u8]) -> bool {
-        let letter = Letter::decode_with_mark(bytes).map(|(letter, mark)| {
-            mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
-            letter
-        });
-        match letter {
-            Ok(Letter::Registers(messages)) => {
-                self.with_registers(|registers, ctx, view| {
-                    registers.handle_messages(ctx, view, from, messages);
-                });
-                false
-            }
-            Ok(peer_message) => {
-                self.dispatch_message(from, peer_message);
-                true
-            }
-            Err(_) => match DurabilityMessage::decode(bytes) {
-                Ok(message) => self.on_durability_message(from, message),
-                Err(_) => AssignmentMessage::decode(bytes)
-                    .map(|message| self.on_assignment_message(from, message))
-                    .is_ok(),
-            },
+        let Ok(mut message) = PeerMessage::decode(bytes) else { return false };
+        if let Some(Some(mark)) = message.mark_mut() {
+            self.progress.on_peer_mark(from, *mark);
         }
+        self.dispatch_message(from, message)
     }
 
-    fn dispatch_message(&mut self, from: NodeId, peer_message: Letter) {
-        match peer_message {
-            Letter::Job(message) => self.on_job_message(from, message),
-            Letter::Vault(message) => {
+    fn dispatch_message(&mut self, from: NodeId, message: PeerMessage) -> bool {
+        match message {
+            PeerMessage::Job(message, _) => self.on_job_message(from, message),
+            PeerMessage::SlotStore(message, _) => {
                 self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message));
             }
-            Letter::Custody(message) => {
+            PeerMessage::Custody(message, _) => {
                 self.with_messages(|messages, ctx, view| messages.handle_message(ctx, view, from, message));
             }
-            // Messages about store registers that this node sends to itself are delivered through a separate
-            // path.
-            Letter::Registers(_) => {}
+            PeerMessage::Registers(messages, _) => {
+                self.with_registers(|registers, ctx, view| {
+                    registers.handle_messages(ctx, view, from, messages)
+                });
+                return false;
+            }
+            PeerMessage::Spares(message) => self.on_spare_message(from, message),
+            PeerMessage::Mirror(name, id, message) => self.on_mirror_message(from, (name, id), message),
+            PeerMessage::Copy(..)
+            | PeerMessage::SignedRecord(_)
+            | PeerMessage::Ping
+            | PeerMessage::Pong
+            | PeerMessage::StoreDigest(..)
+            | PeerMessage::Progress(_)
+            | PeerMessage::SeenProgress(_)
+            | PeerMessage::DiskStatus(_) => return self.on_voter_message(from, message),
+            PeerMessage::BatchesAssigned(_)
+            | PeerMessage::StageBatch(..)
+            | PeerMessage::OfferBatch(_)
+            | PeerMessage::BatchReports(_)
+            | PeerMessage::BatchEnded(..)
+            | PeerMessage::PassFailing(..) => self.on_assignment_message(from, message),
         }
+        true
     }
 
     /// Handles the messages that this node sent to itself, until none are left.
     pub(crate) fn drain_loopback_messages(&mut self) {
-        loop {
-            if let Some(peer_message) = self.ctx.next_loopback_message() {
-                self.dispatch_message(self.ctx.me, peer_message);
-            } else if let Some(message) = self.ctx.next_loopback_assignment_message() {
-                self.on_assignment_message(self.ctx.me, message);
-            } else {
-                return;
-            }
+        while let Some(message) = self.ctx.next_loopback_message() {
+            self.dispatch_message(self.ctx.me, message);
         }
     }
 }

@@ -1,10 +1,8 @@
 //! Restores, at startup, the persisted state that is not stored as records: jobs, slot stores, messages and
 //! shared stores.
 
-use crate::entry::Entry;
-use crate::job::assignment::OnboardEntry;
+use crate::entry::DatabaseEntry;
 use crate::node::Node;
-use crate::protocol::progress::NodeEntry;
 use orbweave_model::{limit, wire};
 
 impl Node {
@@ -13,18 +11,24 @@ impl Node {
         let (what, bytes_max) = ("an entry", 2 * limit::LETTER_BYTES_MAX);
         let (mut jobs, mut messages, mut own) = (Vec::new(), Vec::new(), Vec::new());
         for bytes in entries {
-            let Ok(entry) = wire::decode_open(what, &bytes, bytes_max) else {
-                if let Ok(entry) = wire::decode_open::<OnboardEntry>(what, &bytes, bytes_max) {
-                    self.with_relay(|relay, ctx, view| relay.restore(ctx, view, entry));
-                }
-                own.extend(wire::decode_open::<NodeEntry>(what, &bytes, bytes_max));
-                continue;
-            };
+            let Ok(entry) = wire::decode_open(what, &bytes, bytes_max) else { continue };
             match entry {
-                Entry::Job(kept) => jobs.push(kept),
-                Entry::Vault(entry) => self.leases.restore_replica(entry),
-                Entry::Message(entry) => messages.push(entry),
-                Entry::Store(entry) => self.registers.restore(entry),
+                DatabaseEntry::Job(kept) => jobs.push(kept),
+                DatabaseEntry::SlotStore(entry) => self.leases.restore_replica(entry),
+                DatabaseEntry::Message(entry) => messages.push(entry),
+                DatabaseEntry::Store(entry) => self.registers.restore(entry),
+                DatabaseEntry::OnboardBatch(order, receipt) => {
+                    self.with_relay(|relay, ctx, view| relay.restore(ctx, view, order, receipt));
+                }
+                DatabaseEntry::FinishedJob(job) => self.spares.restore_job(&mut self.ctx, *job),
+                DatabaseEntry::MirrorValue(value) => self.mirrors.restore_value(value),
+                DatabaseEntry::Mirror(..)
+                | DatabaseEntry::Progress(..)
+                | DatabaseEntry::EarlierRuns(..)
+                | DatabaseEntry::PeerProgress(..)
+                | DatabaseEntry::Damaged
+                | DatabaseEntry::LastComponent(..)
+                | DatabaseEntry::Zone(..) => own.push(entry),
             }
         }
         self.with_jobs(|part, ctx, view| part.restore(ctx, view, jobs));

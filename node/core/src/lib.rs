@@ -3,24 +3,16 @@
 //!
 //! # The driver's loop
 //!
-//! 1. Call [`Node::handle`] with an input, or [`Node::handle_timeout`] if a timer is due.
-//! 2. Drain the three output queues in this order, each until it returns `None`:
-//!    1. [`Node::poll_output`]: network traffic, disk writes, replicas, jobs, replies and events.
-//!    2. [`Node::poll_message_output`]: results and deliveries of publish-subscribe messages.
-//!    3. [`Node::poll_store_output`]: results of operations on shared stores.
+//! 1. Call [`Node::handle_input`] with an [`Input`](interface::Input), or [`Node::handle_timeout`] if a timer is due.
+//! 2. Call [`Node::poll`] until it returns `None`, and carry out each [`Output`](interface::Output).
 //! 3. Sleep until [`Node::next_timeout`] or the next input.
-//!
-//! Drain the queues after every other call that changes the node, too. Orbweave's own drivers read the third queue
-//! with the unstable `poll_store_event`, which also returns typed errors and requests to fetch objects. Use only one
-//! of the two methods: they remove items from the same queue. They also drain `poll_transfer`, without which no job
-//! reaches a node on scheduled links.
 //!
 //! # Guarantees
 //!
 //! - **Determinism.** Time and the random seed are arguments, so the same seed and inputs produce the same outputs,
 //!   byte for byte.
 //! - **Durability before visibility.** A claim or an accepted submission is hidden from peers, and from the node
-//!   itself, until the driver reports its batch of writes with [`Input::Persisted`].
+//!   itself, until the driver reports its batch of writes with [`Input::Persisted`](interface::Input::Persisted).
 //!
 //! # Parts
 //!
@@ -43,6 +35,8 @@
 //! | `replica` | holds one voter's copy of those stores |
 //! | `copying` | copies those stores between voters |
 //! | `voters` | replaces voters |
+//! | `mirrors` | keeps read-only copies of those stores outside their home |
+//! | `copies` | plans the copies of all data, keeps the spare ones, and decides whether a node can stop |
 //! | [`object`] | describes the objects in containers |
 //! | [`migration`] | moves a store to another provider |
 //! | [`secrets`] | decides which nodes hold and receive secrets |
@@ -72,11 +66,16 @@
 mod agent;
 #[doc(hidden)]
 pub mod audit;
+#[doc(hidden)]
+pub mod backup;
 mod catalogue;
 mod common;
+mod compat;
 #[doc(hidden)]
 pub mod contacts;
 mod context;
+#[doc(hidden)]
+pub mod copies;
 mod copying;
 mod cut_off;
 #[cfg(feature = "plants")]
@@ -87,6 +86,7 @@ mod dispatch;
 pub mod durability;
 mod entries;
 pub mod identity;
+pub mod interface;
 pub mod job;
 mod job_view;
 mod jobs;
@@ -95,6 +95,7 @@ mod links;
 pub mod messages;
 mod messaging;
 pub mod migration;
+mod mirrors;
 mod node;
 pub mod object;
 mod partition;
@@ -108,6 +109,7 @@ mod registers;
 mod relay;
 mod replica;
 pub mod report;
+mod schedule;
 #[doc(hidden)]
 pub mod schedules;
 pub mod secrets;
@@ -125,23 +127,28 @@ mod worker;
 mod zones;
 
 pub use agent::rollout;
-pub use event::{Event, EventKind};
-pub use io::{ExecutorEvent, Input, Output};
+#[allow(deprecated)]
+pub use compat::{
+    event,
+    event::{Event, EventKind},
+    io::{Input, Output, StoreOutput},
+    letter,
+};
+pub use io::ExecutorEvent;
 pub use links::{fleet, standing};
 #[doc(hidden)]
-pub use node::ContactProfileError;
+pub use node::{ContactProfileError, MirrorReport, SiteReport, ZoneMembers};
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
 pub use protocol::{
-    allotment, claim, cordon, entry, event, exclusive, io, letter, link_plan, message, node_info, quota,
-    register, summary, vault, voting, workload,
+    allotment, claim, cordon, entry, exclusive, io, link_plan, message, node_info, quota, register, summary,
+    vault, voting, workload,
 };
 #[doc(hidden)]
-pub use protocol::{lineage, scope};
-pub use registers::StoreOutput;
+pub use protocol::{lineage, peer_message, scope};
 pub use replica::disk::STORE_ENTRIES;
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};
 
 #[doc(hidden)]
-pub use agent::serving::ServingReport;
+pub use protocol::reports::ServingReport;

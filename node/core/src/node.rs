@@ -4,6 +4,7 @@ mod absence;
 mod access;
 mod agent;
 mod attachment;
+mod backup;
 mod blobs;
 mod capacity;
 mod catalogue;
@@ -11,14 +12,18 @@ mod config;
 mod conflicts;
 mod contact_plans;
 mod coordinates;
+mod copies;
+mod drain;
 mod exclusive_admission;
 mod holders;
 mod incarnations;
 mod integrity;
 mod jobs;
+mod known_zones;
 mod leases;
 mod links;
 mod messages;
+mod mirrors;
 mod objects;
 mod placer;
 mod reachability;
@@ -31,6 +36,7 @@ mod restoring;
 mod revoking;
 mod schedules;
 mod secrets;
+mod sites;
 mod start;
 mod submissions;
 mod sync;
@@ -42,14 +48,19 @@ pub(crate) use config::PersistedNodeState;
 pub use config::{NodeConfig, Restored, StartError};
 pub use contact_plans::ContactProfileError;
 pub use coordinates::RoundTrip;
+pub use mirrors::MirrorReport;
 pub use objects::ContainerReport;
+pub use renewal::ZoneMembers;
+pub use sites::SiteReport;
 
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::contacts::Contacts;
 use crate::context::{AfterCommitAction, Context};
+use crate::copies::{HeldKey, Spares};
 use crate::identity::IdentityTracker;
-use crate::io::{BatchId, Input, Output, Write};
+use crate::interface::{Input, Output};
+use crate::io::{BatchId, Write};
 use crate::jobs::Jobs;
 use crate::leases::Leases;
 use crate::links::Links;
@@ -67,8 +78,7 @@ use crate::sync::RecordSync;
 use crate::voters::{RemoteVoterTracker, VoterManager};
 use crate::worker::Worker;
 use crate::zones::Zones;
-use orbweave_model::wire;
-use orbweave_model::{Mono, NodeId, Now};
+use orbweave_model::{Mono, NodeId, Now, WorkloadName, wire};
 use orbweave_state::membership::Membership;
 use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Authority, Certificate, SecretKey};
@@ -82,12 +92,10 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// time indicates a suspension.
 const SUSPENSION_DETECTION_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// One node of the mesh. Feed it with [`Node::handle`] and [`Node::handle_timeout`],
-/// then drain [`Node::poll_output`], then sleep until [`Node::next_timeout`].
+/// One node of the mesh. Feed it with [`Node::handle_input`] and [`Node::handle_timeout`], then drain [`Node::poll`],
+/// then sleep until [`Node::next_timeout`].
 pub struct Node {
     pub(crate) ctx: Context,
-    /// The changes by users since the driver last took them, once it has started to.
-    pub(crate) changes_to_audit: Option<Vec<orbweave_state::record::Record>>,
     pub(crate) admission_key: Option<SecretKey>,
     pub(crate) own_node_info: NodeInfo,
     pub(crate) wire_version: WireVersion,
@@ -111,11 +119,19 @@ pub struct Node {
     pub(crate) catalogue: Catalogue,
     displaced_version_push: conflicts::DisplacedVersionPush,
     exclusive_admission: exclusive_admission::ExclusiveAdmission,
+    known_zones: known_zones::KnownZones,
     pub(crate) replica_agent: Agent,
     pub(crate) record_sync: RecordSync,
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
     pub(crate) registers: Registers,
+    pub(crate) mirrors: crate::mirrors::Mirrors,
+    /// The stores of which this node's records may still report a mirror.
+    published_mirrors: BTreeSet<WorkloadName>,
+    /// The stores that satellites have asked this node for.
+    satellite_demand_until: BTreeMap<WorkloadName, Mono>,
+    site_duties: sites::SiteDuties,
+    renewal_requests: renewal::RenewalRequests,
     voter_manager: VoterManager,
     remote_voters: RemoteVoterTracker,
     /// Known nodes that run an older release without support for rosters.
@@ -125,6 +141,8 @@ pub struct Node {
     own_contact_plan: contact_plans::OwnContactPlan,
     relay: Relay,
     schedules: Schedules,
+    pub(crate) spares: Spares,
+    held_keys: Vec<HeldKey>,
     pub(crate) messages: Messages,
 
     pub(crate) placer: Placer,
@@ -136,28 +154,55 @@ pub struct Node {
 }
 
 impl Node {
-    /// Handles one input. Drain [`Node::poll_output`] afterwards.
-    pub fn handle(&mut self, now: Now, input: Input) {
+    /// Handles one input. Drain [`Node::poll`] afterwards.
+    pub fn handle_input(&mut self, now: Now, input: Input) {
         self.advance_clock(now);
-        // Most inputs are heartbeats or completions of writes that nothing waits for, and need no full pass.
-        let needs_full_pass = match input {
-            Input::Datagram { from, bytes } => self.on_datagram(from, &bytes),
-            Input::Persisted { batch } => self.on_persisted(batch),
-            Input::Letter { from, bytes } => self.on_peer_message(from, &bytes),
-            Input::Store { id, request } => {
-                self.start_store_operation(id, *request, None);
-                false
-            }
-            input => {
-                self.dispatch_input(input);
-                true
-            }
-        };
+        let needs_full_pass = self.dispatch_input(input);
         self.run_pending_work(needs_full_pass);
     }
 
-    fn dispatch_input(&mut self, input: Input) {
+    /// Passes an input to its part. Returns whether all parts must run. Most inputs are heartbeats, operations on
+    /// stores, or completions of writes that nothing waits for, and need no such pass.
+    fn dispatch_input(&mut self, input: Input) -> bool {
         match input {
+            Input::Datagram { from, bytes } => return self.on_datagram(from, &bytes),
+            Input::Persisted { batch } => return self.on_persisted(batch),
+            Input::Message { from, bytes } => return self.on_peer_message(from, &bytes),
+            Input::Store { id, request } => {
+                self.start_store_operation(id, *request, None);
+                return false;
+            }
+            Input::FinishUpload { id, request, holders } => {
+                self.start_store_operation(id, *request, Some(holders));
+                return false;
+            }
+            Input::ObjectFetched { id, outcome } => {
+                if self.mirrors.on_object_fetched(&mut self.ctx, id, &outcome) {
+                    return true;
+                }
+                self.with_registers(|registers, ctx, _| {
+                    registers.copier().on_object_fetched(ctx, id, &outcome)
+                });
+                return false;
+            }
+            Input::SpareFetched { fetch, is_stored } => self.on_spare_fetched(fetch, is_stored),
+            Input::LedgerChanged { ledger } => self.spares.on_ledger_changed(ledger),
+            Input::Keys { keys } => self.set_held_keys(keys),
+            Input::Served { reports } => return self.on_serving_reports(&reports),
+            Input::Addresses { addresses } => return self.set_addresses(addresses),
+            Input::PeerSeenIndirectly { peer } => return self.on_peer_seen_indirectly(peer),
+            Input::RewriteState => {
+                self.rewrite_persisted_state();
+                return false;
+            }
+            Input::Discovered { peer, addresses } => self.on_peer_discovered(peer, addresses),
+            Input::TransferEnded { hash, outcome } => {
+                self.relay.on_transfer_ended(&mut self.ctx, hash, &outcome)
+            }
+            Input::ContactProfile { id, profile, written_at } => {
+                let result = self.set_contact_profile(*profile, written_at);
+                self.ctx.reply(id, result.map_err(|error| error.to_string()));
+            }
             Input::LinkUp { peer, rtt } => self.on_link_up(peer, rtt),
             Input::LinkDown { peer } => self.on_link_down(peer),
             Input::Rtt { peer, rtt } => self.on_rtt(peer, rtt),
@@ -174,12 +219,12 @@ impl Node {
             Input::Blob { hash, outcome } => self.on_blob_fetched(hash, &outcome),
             Input::Executor { instance, event } => self.on_executor_event(instance, event),
             Input::Submit { id, bytes } => self.on_submit(id, &bytes),
-            Input::Lot { job, lot, outcome } => {
+            Input::BatchFinished { job, lot, outcome } => {
                 self.with_worker(|worker, ctx, view| {
                     worker.on_batch_execution_finished(ctx, view, job, lot, outcome)
                 });
             }
-            Input::Vault { id, workload, slot, operation } => {
+            Input::SlotStore { id, workload, slot, operation } => {
                 self.with_leases(|leases, ctx, view| {
                     leases.submit_operation(ctx, view, id, (workload, slot), operation)
                 });
@@ -190,9 +235,8 @@ impl Node {
             Input::Delivered { id, outcome } => self.messages.on_delivered(&mut self.ctx, id, outcome),
             Input::Disk { writes } => self.on_disk_status(writes),
             Input::Leave => self.on_leave(),
-            Input::Datagram { .. } | Input::Persisted { .. } | Input::Letter { .. } | Input::Store { .. } => {
-            }
         }
+        true
     }
 
     /// Runs the work that is due. It is safe to call this early or late.
@@ -203,10 +247,21 @@ impl Node {
         self.run_pending_work(false);
     }
 
-    /// Returns the next item of the main output queue. Once this returns `None`, drain
-    /// [`Node::poll_message_output`] and then [`Node::poll_store_output`].
-    pub fn poll_output(&mut self) -> Option<Output> {
-        self.ctx.poll_output().or_else(|| self.poll_register_output())
+    /// Returns the next output, in the order in which the node produced them.
+    pub fn poll(&mut self) -> Option<Output> {
+        self.poll_matching(|_| true)
+    }
+
+    pub(crate) fn poll_matching(&mut self, matches: impl Fn(&Output) -> bool) -> Option<Output> {
+        // Messages about stores are encoded last, so that all those for one peer share a packet.
+        let mut output = self.ctx.take_output(&matches).or_else(|| {
+            self.send_next_register_message();
+            self.ctx.take_output(&matches)
+        })?;
+        if let Output::Deliver(delivery) = &mut output {
+            delivery.translate_topics(self.catalogue.isolation());
+        }
+        Some(output)
     }
 
     /// Returns when [`Node::handle_timeout`] must next be called.
@@ -232,6 +287,7 @@ impl Node {
             zones_due,
             self.messages.next_timeout(),
             self.registers.next_due(),
+            self.mirrors.next_due(),
             self.jobs.next_planning_at(),
             self.relay.next_due(),
             self.voter_manager.has_groups_to_review().then_some(self.ctx.now.mono),
@@ -310,6 +366,7 @@ impl Node {
         self.with_leases(Leases::advance_slot_stores);
         self.with_leases(Leases::advance_voter_handovers);
         self.drain_loopback_messages();
+        self.mirrors.advance(&mut self.ctx);
         self.advance_scheduled_jobs();
         self.publish_contact_plan_if_changed();
         self.advance_changed_voter_groups();
@@ -338,6 +395,9 @@ impl Node {
         self.publish_addresses();
         self.tick_records();
         self.renew_due_certificates();
+        self.request_overdue_renewal();
+        self.note_zones_in_reach();
+        self.dial_absent_zones();
         self.with_links(Links::dial_unlinked_peers);
         self.with_catalogue(Catalogue::recheck_refused_releases);
         self.with_links(Links::tick_fleet);
@@ -350,9 +410,11 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.tick_jobs();
+        self.tick_spares();
         self.tick_schedules();
         self.contacts.expire(self.ctx.wall_time());
         self.voter_manager.tick(self.ctx.now.mono);
+        self.tick_sites();
         self.maintain_links_to_remote_voters();
         self.tick_integrity();
         self.tick_displaced_versions();
@@ -395,8 +457,10 @@ impl Node {
         // The first batch contains this incarnation's generation, which is therefore durable now.
         self.leases.on_node_generation_durable(&self.ctx);
         self.progress.on_persisted(&mut self.ctx, batch);
+        self.spares.on_persisted(batch);
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
         let was_awaited = self.send_messages_awaiting_batch(batch)
+            | self.mirrors.on_persisted(&mut self.ctx, batch)
             | self.messages.on_write_batch_persisted(&mut self.ctx, batch);
         let Some(committed) = self.records.take_persisted_batch(batch) else { return was_awaited };
         committed.into_iter().for_each(|staged| self.apply_durable_record(staged));

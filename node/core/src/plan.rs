@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::why::explain_unplaceable_slot;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::uses::{SharedStoreName, Uses};
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{Namespace, NodeId, WorkloadName};
 use orbweave_scheduler::candidate::{Choice, Need};
 use orbweave_scheduler::rivals::{self, Phase};
 use orbweave_scheduler::verdict::Verdict;
@@ -190,22 +190,32 @@ impl Node {
     /// and shared stores that do not exist.
     #[doc(hidden)]
     pub fn granted_external_resources(&self, name: &WorkloadName) -> Option<Uses> {
-        let mut uses = Uses::clone(self.uses_of(name)?);
-        let workloads = self.catalogue.workloads();
-        let namespace = workloads.get(name)?.spec.namespace();
-        let isolation = self.catalogue.isolation();
+        let namespace = self.catalogue.workloads().get(name)?.spec.namespace();
+        Some(self.granted_to(name, Some(&namespace), Uses::clone(self.uses_of(name)?)))
+    }
+
+    /// Like [`Node::granted_external_resources`], for what a job on this node asks for.
+    #[doc(hidden)]
+    pub fn granted_job_resources(&self, job: &WorkloadName, uses: Uses) -> Uses {
+        self.granted_to(job, None, uses)
+    }
+
+    /// A job has no `namespace` other than the isolated one in its name.
+    fn granted_to(&self, name: &WorkloadName, namespace: Option<&Namespace>, mut uses: Uses) -> Uses {
+        let (workloads, isolation) = (self.catalogue.workloads(), self.catalogue.isolation());
         // `doctor` reports the reason.
         let _ = isolation.restrict(name.as_str(), &mut uses);
+        self.localise_shared_stores(&mut uses);
         let owner_of = |name: &WorkloadName| isolation.namespaces.owner(name.as_str()).to_owned();
         uses.retain_shared_stores(|shared: &SharedStoreName| {
             let owner = workloads
                 .get(shared.owner_workload())
                 .filter(|owner| owner.spec.deleted && !owner.deletes_stores_with_workload);
             let has_permission = owner_of(shared.owner_workload()) != owner_of(name);
-            (has_permission || *shared.namespace() == namespace)
+            (has_permission || namespace.is_none_or(|own| shared.namespace() == own))
                 && owner.is_some_and(|owner| owner.spec.namespace() == *shared.namespace())
         });
-        Some(uses)
+        uses
     }
 
     /// Returns the encoded specification that is in effect for a workload, updated with its current voters. A

@@ -5,8 +5,9 @@
 //! what the disk holds proves that acknowledged writes are missing.
 
 use crate::context::Context;
+use crate::entry::DatabaseEntry;
 use crate::io::{BatchId, Write};
-use crate::protocol::progress::{NodeEntry, ProgressMark};
+use crate::protocol::progress::ProgressMark;
 use orbweave_model::{Hash, Mono, NodeId, Wall, limit, wire};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn start_time(run: u64) -> Wall {
     Wall(run >> RUN_RANDOM_BITS)
 }
 
-fn put(key: &[u8], entry: &NodeEntry) -> Write {
+fn put(key: &[u8], entry: &DatabaseEntry) -> Write {
     Write::PutEntry { key: key.to_vec(), value: wire::encode(entry) }
 }
 
@@ -61,16 +62,18 @@ impl ProgressTracker {
     }
 
     /// Restores the entries of earlier runs.
-    pub fn restore(&mut self, ctx: &mut Context, entries: &[NodeEntry]) {
+    pub fn restore(&mut self, ctx: &mut Context, entries: &[DatabaseEntry]) {
         let mut last_run = None;
         for entry in entries {
             match entry {
-                NodeEntry::Progress(run, count) => last_run = Some((*run, *count)),
-                NodeEntry::EarlierRuns(runs, until) => {
+                DatabaseEntry::Progress(run, count) => last_run = Some((*run, *count)),
+                DatabaseEntry::EarlierRuns(runs, until) => {
                     (self.earlier_runs, self.forgotten_until) = (runs.clone(), *until)
                 }
-                NodeEntry::PeerProgress(peer, marks) => drop(self.marks_by_peer.insert(*peer, marks.clone())),
-                NodeEntry::Damaged | NodeEntry::Zone(..) => {}
+                DatabaseEntry::PeerProgress(peer, marks) => {
+                    drop(self.marks_by_peer.insert(*peer, marks.clone()))
+                }
+                _ => {}
             }
         }
         let Some(last_run) = last_run.filter(|run| !self.earlier_runs.contains(run)) else { return };
@@ -82,7 +85,7 @@ impl ProgressTracker {
     }
 
     fn persist_earlier_runs(&self, ctx: &mut Context) {
-        let entry = NodeEntry::EarlierRuns(self.earlier_runs.clone(), self.forgotten_until);
+        let entry = DatabaseEntry::EarlierRuns(self.earlier_runs.clone(), self.forgotten_until);
         ctx.queue_write(put(EARLIER_RUNS_KEY, &entry));
     }
 
@@ -104,7 +107,7 @@ impl ProgressTracker {
     pub fn advance(&mut self, ctx: &mut Context) {
         self.batch_count += 1;
         self.counts_awaiting_disk.push_back((ctx.next_batch_id(), self.batch_count));
-        ctx.queue_write(put(PROGRESS_KEY, &NodeEntry::Progress(self.run, self.batch_count)));
+        ctx.queue_write(put(PROGRESS_KEY, &DatabaseEntry::Progress(self.run, self.batch_count)));
     }
 
     pub fn on_persisted(&mut self, ctx: &mut Context, batch: BatchId) {
@@ -196,7 +199,7 @@ impl ProgressTracker {
             if let Some(marks) = self.marks_by_peer.get(&peer) {
                 ctx.queue_uncounted_write(put(
                     &peer_key(peer),
-                    &NodeEntry::PeerProgress(peer, marks.clone()),
+                    &DatabaseEntry::PeerProgress(peer, marks.clone()),
                 ));
             }
         }
@@ -206,10 +209,10 @@ impl ProgressTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::Output;
+    use crate::interface::Output;
     use crate::testing::TestMesh;
 
-    type Disk = BTreeMap<Vec<u8>, NodeEntry>;
+    type Disk = BTreeMap<Vec<u8>, DatabaseEntry>;
 
     struct Process {
         ctx: Context,

@@ -2,13 +2,14 @@
 //! the node's records.
 
 use crate::context::clock::Verdict;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::links::Links;
 use crate::node::Node;
 use crate::placer::PLACEMENT_PAUSE_AFTER_FIRST_PEERS;
 use crate::trouble::span_in_words;
 use orbweave_model::{Branch, HlcClock, NodeId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
+use orbweave_trust::CERTIFICATE_LIFE_MAX;
 use std::time::Duration;
 
 /// Time after a process pause during which the times reported by peers are ignored, because those messages
@@ -83,8 +84,11 @@ impl Node {
         }
         let partition_max = self.authority.genesis().partition_max();
         let spared = self.partition_detector.expiry_exemption_predicate(self.ctx.wall_time(), partition_max);
+        // A site that has been alone for longer than planned has no other way to recognise its nodes.
+        let is_of_site = self.is_renewal_overdue() || self.was_admitted_by_site();
+        let retention = if is_of_site { CERTIFICATE_LIFE_MAX } else { partition_max };
         for record in self.records.take_expired(&self.ctx, spared) {
-            self.records.drop_expired(&mut self.ctx, &record, partition_max);
+            self.records.drop_expired(&mut self.ctx, &record, retention);
             self.unindex_record(record.id());
         }
     }

@@ -44,6 +44,8 @@ pub struct NodeProcess {
     pub node_id: NodeId,
     /// Additional flags passed when the node starts.
     pub extra_flags: Vec<String>,
+    /// When the node's current process was started, in milliseconds since the Unix epoch.
+    pub started_at_ms: u64,
     log_path: PathBuf,
     child: Option<Child>,
     is_frozen: bool,
@@ -83,6 +85,7 @@ impl Fleet {
                 extra_flags: Vec::new(),
                 log_path: root.path().join(format!("{name}.log")),
                 child: None,
+                started_at_ms: 0,
                 is_frozen: false,
             });
         }
@@ -258,6 +261,7 @@ impl Fleet {
             .open(&node.log_path)
             .map_err(DemoError::io(what.clone()))?;
         let stderr_log = log.try_clone().map_err(DemoError::io(what.clone()))?;
+        node.started_at_ms = crate::timeline::now_ms();
         let mut command = Command::new(executable);
         // Ctrl-C in the terminal must reach only the demo, which then stops its nodes.
         orbweave_platform::use_own_process_group(&mut command);

@@ -1,8 +1,9 @@
 //! Collects the events of all nodes from their admin APIs.
 
 use super::timeline::Timeline;
-use orbweave_api::client::{Client, Item};
-use orbweave_api::event::{Event, EventKind};
+use crate::fleet::NodeProcess;
+use orbweave_api::client::Item;
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_model::NodeId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,23 +20,24 @@ const EVENT_STREAM_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The events received from all nodes so far.
 #[derive(Default)]
 pub struct EventJournal {
-    events: Mutex<Vec<Event>>,
+    events: Mutex<Vec<NodeEvent>>,
 }
 
 impl EventJournal {
-    /// Collects all of a node's events, past and future, until the returned handle is dropped. Also prints
-    /// the events to `timeline`, if given.
+    /// Collects a node's events since its current process started, until the returned handle is dropped. Also
+    /// prints the events to `timeline`, if given.
     pub fn follow_node_events(
         self: &Arc<Self>,
-        client: Client,
+        node: &NodeProcess,
         timeline: Option<Arc<Timeline>>,
     ) -> AbortOnDropHandle<()> {
-        let journal = self.clone();
+        let (journal, client, since_ms) = (self.clone(), node.client.clone(), node.started_at_ms);
         AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 if let Ok(mut lines) = client.lines("/v1/events?follow=true").await {
-                    while let Ok(Some(item)) = lines.next::<Event>().await {
+                    while let Ok(Some(item)) = lines.next::<NodeEvent>().await {
                         match item {
+                            Item::Value(event) if event.at_ms < since_ms => {}
                             Item::Value(event) => journal.add_event(event, timeline.as_deref()),
                             // `Missing` lists other nodes that did not respond, but this request queries no
                             // other node.
@@ -55,7 +57,7 @@ impl EventJournal {
         }))
     }
 
-    fn add_event(&self, event: Event, timeline: Option<&Timeline>) {
+    fn add_event(&self, event: NodeEvent, timeline: Option<&Timeline>) {
         let mut events = self.lock_events();
         // A reopened stream repeats recent events.
         if events.len() < EVENTS_MAX && !events.contains(&event) {
@@ -67,7 +69,7 @@ impl EventJournal {
     }
 
     /// Returns the earliest event, by timestamp, that matches `predicate`.
-    pub fn find_earliest(&self, predicate: impl Fn(&Event) -> bool) -> Option<Event> {
+    pub fn find_earliest(&self, predicate: impl Fn(&NodeEvent) -> bool) -> Option<NodeEvent> {
         self.lock_events().iter().filter(|e| predicate(e)).min_by_key(|e| e.at_ms).cloned()
     }
 
@@ -77,23 +79,23 @@ impl EventJournal {
         count_restarts(&self.lock_events(), workload, faulted)
     }
 
-    fn lock_events(&self) -> MutexGuard<'_, Vec<Event>> {
+    fn lock_events(&self) -> MutexGuard<'_, Vec<NodeEvent>> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn count_restarts(events: &[Event], workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
+fn count_restarts(events: &[NodeEvent], workload: &str, faulted: &BTreeSet<NodeId>) -> u64 {
     let mut running: BTreeSet<(NodeId, u32)> = BTreeSet::new();
     let mut restarts = 0;
-    let is_relevant = |e: &&Event| {
+    let is_relevant = |e: &&NodeEvent| {
         e.workload.as_ref().is_some_and(|w| w.as_str() == workload) && !faulted.contains(&e.node)
     };
     for event in events.iter().filter(is_relevant) {
         let key = (event.node, event.slot.unwrap_or_default());
         match event.kind {
-            EventKind::Started => restarts += u64::from(!running.insert(key)),
+            NodeEventKind::Started => restarts += u64::from(!running.insert(key)),
             // The slot moved to another node, and may return to this one later.
-            EventKind::Drained => drop(running.remove(&key)),
+            NodeEventKind::Drained => drop(running.remove(&key)),
             _ => {}
         }
     }
@@ -104,12 +106,12 @@ fn count_restarts(events: &[Event], workload: &str, faulted: &BTreeSet<NodeId>) 
 mod tests {
     use super::*;
 
-    fn started(node: u8, slot: u32, at_ms: u64) -> Event {
-        event(EventKind::Started, node, slot, at_ms)
+    fn started(node: u8, slot: u32, at_ms: u64) -> NodeEvent {
+        event(NodeEventKind::Started, node, slot, at_ms)
     }
 
-    fn event(kind: EventKind, node: u8, slot: u32, at_ms: u64) -> Event {
-        let mut event = Event::new(at_ms, NodeId([node; 32]), kind, "");
+    fn event(kind: NodeEventKind, node: u8, slot: u32, at_ms: u64) -> NodeEvent {
+        let mut event = NodeEvent::new(at_ms, NodeId([node; 32]), kind, "");
         event.workload = Some("w".parse().unwrap());
         event.slot = Some(slot);
         event
@@ -125,7 +127,7 @@ mod tests {
     }
     #[test]
     fn a_slot_that_went_to_another_node_and_came_back_was_not_restarted() {
-        let drained = event(EventKind::Drained, 1, 0, 2);
+        let drained = event(NodeEventKind::Drained, 1, 0, 2);
         assert_eq!(count_restarts(&[started(1, 0, 1), drained, started(1, 0, 3)], "w", &BTreeSet::new()), 0);
     }
 }

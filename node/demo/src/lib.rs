@@ -1,6 +1,6 @@
 //! `orbweave demo`: runs a mesh of clouds, ground stations and satellites as real node processes on this
 //! machine, and injects failures. The demo drives the real executable as a user would, and measures from
-//! outside, using the results that arrive and the events that each node reports. See `docs/DEMO.md`.
+//! outside, using the results that arrive and the events that each node reports. See `docs/start/DEMO.md`.
 
 mod args;
 mod assets;

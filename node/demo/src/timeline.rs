@@ -2,7 +2,7 @@
 //! terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_model::NodeId;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -67,7 +67,7 @@ impl Timeline {
     }
 
     /// Prints a node's event if its kind is relevant to the demo.
-    pub fn print_event(&self, event: &Event) {
+    pub fn print_event(&self, event: &NodeEvent) {
         if is_event_shown(event.kind) {
             self.print_timestamped(event.at_ms, &self.node_name(event.node), &self.format_event(event));
         }
@@ -87,7 +87,7 @@ impl Timeline {
         }
     }
 
-    fn format_event(&self, event: &Event) -> String {
+    fn format_event(&self, event: &NodeEvent) -> String {
         let mut text = format!("{:<15} {}", event.kind.to_string(), event.text);
         if let Some(about) = event.about {
             text.push_str(&format!(" [{}]", self.node_name(about)));
@@ -104,8 +104,8 @@ impl Timeline {
 
 /// Returns whether the timeline shows events of this kind: those about slot ownership, failure detection,
 /// placement, fetching, compilation, starts, first responses, retries and rejections.
-fn is_event_shown(kind: EventKind) -> bool {
-    use EventKind::*;
+fn is_event_shown(kind: NodeEventKind) -> bool {
+    use NodeEventKind::*;
     matches!(
         kind,
         MemberSuspect

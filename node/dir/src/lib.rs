@@ -255,6 +255,12 @@ impl StateDir {
         self.root.join("ended")
     }
 
+    /// Returns the directory of the saved events and guest logs.
+    #[doc(hidden)]
+    pub fn journal(&self) -> PathBuf {
+        self.root.join("journal")
+    }
+
     /// Returns the path where the tickets issued by this node are stored.
     pub fn tickets(&self) -> PathBuf {
         self.root.join("tickets")

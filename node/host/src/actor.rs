@@ -5,26 +5,24 @@ use crate::executor::jobs::{BatchExecutor, JobContext};
 use crate::executor::leases::{ExclusiveInstances, LeaseWatchdog};
 use crate::executor::messaging::Messages;
 use crate::executor::{Executor, ReplicaContext};
-use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher, Report};
+use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher};
 use crate::ingress::{LocalReplicaRegistry, SharedRouteTable};
 use crate::journal::{EventLog, SharedFailureReason};
-use crate::peers;
 use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::ReconciliationStreams;
 use crate::policy::StartCheck;
 use crate::storage::{Progress, Refusal, Writer};
-use crate::view;
+use crate::{peers, view};
 use bytes::Bytes;
-use orbweave_core::durability::{ObjectFetch, StoreError, StoreEvent};
-use orbweave_core::event::{Event, EventKind};
-use orbweave_core::io::{BatchId, CommandId, Output};
-use orbweave_core::messages::MessageOutput;
+use orbweave_core::durability::{ObjectFetch, StoreError};
+use orbweave_core::interface::{Event, EventKind, Input, Output};
+use orbweave_core::io::{BatchId, CommandId};
 use orbweave_core::register::StoreOutcome;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::Outcome;
-use orbweave_core::{ExecutorEvent, Input, Node};
+use orbweave_core::{ExecutorEvent, Node};
 use orbweave_data::StoreDriver;
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall};
@@ -62,7 +60,7 @@ pub struct ActorContext {
     pub clock: MeshClock,
     /// The shared cell that holds the error message while the node's database rejects writes.
     pub disk_fault: SharedFailureReason,
-    pub audit: Arc<crate::audit::AuditLog>,
+    pub spares: crate::spares::SpareTransfers,
 }
 
 /// The reason why the node's actor task stopped without a stop request.
@@ -177,7 +175,7 @@ impl Actor {
                     let Some(message) = message else { break };
                     self.handle_message(message);
                 }
-                Some(report) = reports.recv() => self.on_background_task_report(report),
+                Some(input) = reports.recv() => self.handle_input(input),
                 event = events.recv() => {
                     let Some(event) = event else { break };
                     self.on_net_event(event);
@@ -195,7 +193,7 @@ impl Actor {
             let needs_full_state = self.database_writer.take_full_state_request();
             self.report_write_progress_to_node();
             if needs_full_state {
-                self.database_writer.expect_full_state_in(self.node.rewrite_persisted_state(self.now()));
+                self.handle_input(Input::RewriteState);
             }
             // Handle queued inputs before timeouts, because an unread response would look like an
             // unresponsive peer. The burst limit prevents a flood from starving timeouts.
@@ -208,8 +206,8 @@ impl Actor {
                 self.handle_message(message);
             }
             for _ in 0..INPUTS_PER_TIMER_CHECK_MAX {
-                let Ok(report) = reports.try_recv() else { break };
-                self.on_background_task_report(report);
+                let Ok(input) = reports.try_recv() else { break };
+                self.handle_input(input);
             }
             let now = self.now();
             if now.mono >= self.node.next_timeout() {
@@ -236,27 +234,28 @@ impl Actor {
     fn handle_message(&mut self, message: Message) {
         match message {
             Message::Input(input) => self.handle_input(input),
-            Message::Submit(bytes, reply) => {
+            Message::Command(input, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_commands.insert(id, reply);
-                self.handle_input(Input::Submit { id, bytes });
+                self.handle_input(input(id));
             }
             Message::Data(workload, slot, operation, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_slot_store_operations.insert(id, reply);
-                self.handle_input(Input::Vault { id, workload, slot, operation });
+                self.handle_input(Input::SlotStore { id, workload, slot, operation });
             }
             Message::Store(operation, reply) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_store_operations.insert(id, reply);
                 let orbweave_data::Operation { request, upload_holders: holders } = *operation;
-                match holders {
-                    Some(holders) => self.node.finish_upload(self.now(), id, request, holders),
-                    None => self.handle_input(Input::Store { id, request: Box::new(request) }),
-                }
+                let request = Box::new(request);
+                self.handle_input(match holders {
+                    Some(holders) => Input::FinishUpload { id, request, holders },
+                    None => Input::Store { id, request },
+                });
             }
             Message::Publish(publication, publisher) => {
                 self.last_command_id += 1;
@@ -271,20 +270,6 @@ impl Actor {
                     self.handle_input(Input::Leave);
                 }
             }
-        }
-    }
-
-    fn on_background_task_report(&mut self, report: Report) {
-        match report {
-            Report::ObjectFetched(id, outcome) => self.node.on_object_fetched(self.now(), id, outcome),
-            Report::AddressesChanged(addresses) => self.node.set_addresses(self.now(), addresses),
-            Report::ContactsFileChanged(profile, written_at, reply) => {
-                let result = self.node.set_contact_profile(self.now(), *profile, written_at);
-                let _ = reply.send(result.map_err(|error| error.to_string()));
-            }
-            Report::Serving(reports) => self.node.on_serving_reports(self.now(), &reports),
-            Report::PeerSeenIndirectly(peer) => self.node.on_peer_seen_indirectly(self.now(), peer),
-            Report::TransferEnded(hash, outcome) => self.node.on_transfer_ended(self.now(), hash, outcome),
         }
     }
 
@@ -306,7 +291,7 @@ impl Actor {
     }
 
     fn handle_input(&mut self, input: Input) {
-        self.node.handle(self.now(), input);
+        self.node.handle_input(self.now(), input);
     }
 
     /// Records an event. Adds the cause to a `DiskFailed` event, because the core does not have the disk's
@@ -324,9 +309,7 @@ impl Actor {
             NetEvent::LinkDown { peer } => Input::LinkDown { peer },
             NetEvent::Datagram { peer, bytes } => Input::Datagram { from: peer, bytes: bytes.to_vec() },
             NetEvent::Gossip { bytes } => Input::Gossip { bytes: bytes.to_vec() },
-            NetEvent::Found { peer } => {
-                return self.node.on_peer_discovered(self.now(), peer.node, peer.addresses);
-            }
+            NetEvent::Found { peer } => Input::Discovered { peer: peer.node, addresses: peer.addresses },
             NetEvent::Refused { peer, reason } => return self.on_peer_refused(peer, reason),
             NetEvent::Stream { peer, kind: StreamKind::Sync, send, recv } => {
                 return self.reconciliation_streams.accept(peer, send, recv);
@@ -368,7 +351,7 @@ impl Actor {
         let (actor, stores) = (self.context.actor.clone(), self.context.store_driver.clone());
         tokio::spawn(async move {
             let (id, outcome) = (fetch.id, stores.fetch_object(fetch).await);
-            let _ = actor.report_sender().send(Report::ObjectFetched(id, outcome)).await;
+            let _ = actor.report_sender().send(Input::ObjectFetched { id, outcome }).await;
         });
     }
 
@@ -413,8 +396,6 @@ impl Actor {
             self.trust_document_count = documents;
             self.context.authorizer.set_authority(self.node.authority().clone());
         }
-        let changes = self.node.take_changes_to_audit();
-        self.context.audit.append(self.node.authority(), changes);
         let store_version = Some(self.node.store_version());
         if std::mem::replace(&mut self.last_seen_record_store_version, store_version) != store_version {
             self.context.network.on_records_changed();
@@ -422,19 +403,21 @@ impl Actor {
         let now = self.now();
         self.context.clock.set_corrected_wall_time(self.node.corrected(now.wall));
         self.context.clock.set_wall_time_reported_to_peers(self.node.told(now.wall));
-        while let Some(output) = self.node.poll_output() {
+        while let Some(output) = self.node.poll() {
+            #[deny(clippy::wildcard_enum_match_arm)]
             match output {
                 Output::Datagram { to, bytes } => {
                     self.context.net.send_datagram(to, Bytes::from(bytes));
                 }
-                Output::Letter { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
-                Output::RunLot(lot) => {
+                Output::Message { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
+                Output::RunBatch(mut lot) => {
+                    lot.uses = self.node.granted_job_resources(&lot.job, Uses::clone(&lot.uses));
                     let input_folder = self.node.job_input_folder(&lot.job);
                     let check = StartCheck::of_batch(&self.node, &lot);
                     self.batch_executor.run(*lot, input_folder, check);
                 }
-                Output::StopLot { job, lot } => self.batch_executor.stop(job, lot),
-                Output::Vault { id, result } => {
+                Output::StopBatch { job, lot } => self.batch_executor.stop(job, lot),
+                Output::SlotStoreResult { id, result } => {
                     if let Some(reply) = self.pending_slot_store_operations.remove(&id) {
                         let _ = reply.send(result);
                     }
@@ -470,39 +453,37 @@ impl Actor {
                 Output::Reply { id, result } => {
                     if let Some(reply) = self.pending_commands.remove(&id) {
                         let _ = reply.send(result);
+                    } else if let Err(error) = result {
+                        tracing::warn!("the node refused a part of its configuration: {error}");
                     }
                 }
                 Output::Notify(event) => self.record_event(*event),
                 Output::RoutesChanged => self.routes_changed = true,
-            }
-        }
-        while let Some(output) = self.node.poll_message_output() {
-            match output {
-                MessageOutput::Published { id, result } => {
+                Output::Published { id, result } => {
                     if let Some(publisher) = self.pending_publishers.remove(&id) {
                         publisher.answer(result);
                     }
                 }
-                MessageOutput::Deliver(delivery) => self.guest_messaging.deliver(*delivery),
-                // The core has the same version as this crate, so there are no other variants.
-                _ => {}
-            }
-        }
-        while let Some(event) = self.node.poll_store_event() {
-            match event {
-                StoreEvent::Completed { id, result } => {
+                Output::Deliver(delivery) => self.guest_messaging.deliver(*delivery),
+                Output::StoreResult { id, result } => {
                     if let Some(reply) = self.pending_store_operations.remove(&id) {
                         let _ = reply.send(result);
                     }
                 }
-                StoreEvent::FetchObject(fetch) => self.fetch_object(*fetch),
+                Output::FetchObject(fetch) => self.fetch_object(*fetch),
+                Output::FetchSpare(fetch) => self.context.spares.start(fetch),
+                Output::Transfer(transfer) => self.batch_executor.transfer(transfer),
+                Output::Audit(record) => {
+                    self.context.spares.audit.append(self.node.authority(), vec![record])
+                }
+                Output::FullState { batch } => self.database_writer.expect_full_state_in(batch),
+                // The lint above fails if the core has a variant that is missing here.
+                _ => {}
             }
-        }
-        while let Some(transfer) = self.node.poll_transfer() {
-            self.batch_executor.transfer(transfer);
         }
         if std::mem::take(&mut self.routes_changed) {
             self.context.authorizer.set_components(self.node.components());
+            self.context.authorizer.set_zone_members(self.node.zone_members());
             self.context.routes.set(view::route_table(&self.node));
             self.context.providers.review(|name| self.granted_resources(name));
         }

@@ -1,13 +1,14 @@
 //! The input queues of the [actor](crate::actor), and the handle through which other subsystems send to them.
 
 use orbweave_api::ApiError;
-use orbweave_core::contacts::TransferOutcome;
-use orbweave_core::durability::{FetchOutcome, StoreError};
+use orbweave_core::Node;
+use orbweave_core::durability::StoreError;
+use orbweave_core::interface::Input;
+use orbweave_core::io::CommandId;
 use orbweave_core::messages::{MessageId, Publication, PublishError};
 use orbweave_core::register::StoreOutcome;
 use orbweave_core::vault::{Operation, Outcome};
-use orbweave_core::{Input, Node};
-use orbweave_model::{Hash, MeshId, NodeId, WorkloadName};
+use orbweave_model::{MeshId, NodeId, WorkloadName};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
@@ -23,8 +24,8 @@ pub type NodeQuery = Box<dyn FnOnce(&Node) + Send>;
 pub enum Message {
     /// An input for the sans-IO node.
     Input(Input),
-    /// A record submitted by a user, and the channel for the result.
-    Submit(Vec<u8>, oneshot::Sender<Result<(), String>>),
+    /// An input that the node responds to with `Output::Reply`, and the channel for the result.
+    Command(Box<dyn FnOnce(CommandId) -> Input + Send>, oneshot::Sender<Result<(), String>>),
     /// An instance's operation on the data of its slot, and the channel for the result.
     Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance's operation on a store that replicas share, and the channel for the result.
@@ -37,35 +38,13 @@ pub enum Message {
     Stop,
 }
 
-/// A one-way notification from a background task to the actor, which passes it to a method of [`Node`].
-/// Reports have their own queue, so they are not ordered relative to [`Message`]s.
-pub enum Report {
-    /// The result of a [`StoreEvent::FetchObject`](orbweave_core::durability::StoreEvent::FetchObject).
-    ObjectFetched(u64, FetchOutcome),
-    /// This node's addresses have changed to the given list.
-    AddressesChanged(Vec<String>),
-    /// Another member still receives traffic from the given peer, so that peer is alive.
-    PeerSeenIndirectly(NodeId),
-    /// The contacts file has changed. Contains its content, the time at which it was written, and the channel
-    /// for the result.
-    ContactsFileChanged(
-        Box<orbweave_core::contacts::ContactProfile>,
-        orbweave_model::Wall,
-        oneshot::Sender<Result<(), String>>,
-    ),
-    /// The result of a [`Transfer`](orbweave_core::contacts::Transfer) of the given blob.
-    TransferEnded(Hash, TransferOutcome),
-    /// The outcomes of the requests that local replicas have handled.
-    Serving(Vec<orbweave_core::ServingReport>),
-}
-
 /// The sending end of the actor's message queue.
 pub type Inbox = mpsc::Sender<Message>;
 
 /// The receiving ends of the actor's queues.
 pub struct ActorReceivers {
     pub inbox: mpsc::Receiver<Message>,
-    pub reports: mpsc::Receiver<Report>,
+    pub reports: mpsc::Receiver<Input>,
 }
 
 /// A handle for sending inputs and queries to the actor, the task that owns the node.
@@ -74,7 +53,7 @@ pub struct ActorHandle {
     node_id: NodeId,
     mesh_id: MeshId,
     inbox: Inbox,
-    report_sender: mpsc::Sender<Report>,
+    report_sender: mpsc::Sender<Input>,
     stopped_sender: watch::Sender<bool>,
     shutdown: Arc<ShutdownState>,
 }
@@ -116,7 +95,8 @@ impl ActorHandle {
         &self.inbox
     }
 
-    pub fn report_sender(&self) -> &mpsc::Sender<Report> {
+    /// Returns the queue for the inputs of background tasks. They are not ordered relative to [`Message`]s.
+    pub fn report_sender(&self) -> &mpsc::Sender<Input> {
         &self.report_sender
     }
 
@@ -145,8 +125,19 @@ impl ActorHandle {
 
     /// Submits a signed record, and waits until it is durable.
     pub async fn submit_record(&self, record: Vec<u8>) -> Result<(), SubmitError> {
+        self.run_command(|id| Input::Submit { id, bytes: record }).await
+    }
+
+    /// Passes a command to the node, and waits for its reply.
+    pub async fn run_command(
+        &self,
+        input: impl FnOnce(CommandId) -> Input + Send + 'static,
+    ) -> Result<(), SubmitError> {
         let (answer, answered) = oneshot::channel();
-        self.inbox.send(Message::Submit(record, answer)).await.map_err(|_| SubmitError::Stopping)?;
+        self.inbox
+            .send(Message::Command(Box::new(input), answer))
+            .await
+            .map_err(|_| SubmitError::Stopping)?;
         answered.await.map_err(|_| SubmitError::Stopping)?.map_err(SubmitError::Refused)
     }
 

@@ -17,6 +17,8 @@
 //! | `stores` | connects `orbweave-data` to the actor |
 //! | `secrets` | stores and replicates secrets |
 //! | `policy`, `audit` | evaluates policies, and keeps the records of changes |
+//! | `spares`, `keys` | performs the transfers of spare copies, and reports the keys that this node holds |
+//! | `backup` | writes the state directory of a restored mesh |
 //! | `executor` | runs replicas and jobs |
 //! | `actor` | the task that owns the `Node` and carries out its outputs |
 //! | `queries` | gathers information from other nodes |
@@ -32,6 +34,8 @@ mod admin;
 mod allocator;
 pub mod api;
 mod audit;
+#[doc(hidden)]
+pub mod backup;
 mod clock;
 mod diagnostics;
 mod disk;
@@ -42,11 +46,13 @@ pub mod front;
 mod inbox;
 mod ingress;
 mod journal;
+mod keys;
 mod peers;
 mod policy;
 mod queries;
 mod schedules;
 mod secrets;
+mod spares;
 pub mod state_dir;
 mod storage;
 mod stores;

@@ -13,7 +13,15 @@ pub fn findings(node: &Node) -> Vec<Finding> {
 
 /// Describes all schedules, including removed ones.
 pub fn views(node: &Node) -> Vec<ScheduleView> {
-    let view = |ScheduleReport { name, schedule, next_tick, is_confirmed, last_started, problems }| {
+    let view = |ScheduleReport {
+                    name,
+                    schedule,
+                    signed_generation,
+                    next_tick,
+                    is_confirmed,
+                    last_started,
+                    problems,
+                }| {
         let term = schedule.as_ref().map(|schedule| &schedule.term);
         let timing = schedule.as_ref().and_then(|schedule| schedule.plan.as_ref()).map(|plan| Timing {
             cron: plan.cron.clone(),
@@ -22,9 +30,15 @@ pub fn views(node: &Node) -> Vec<ScheduleView> {
             overlap: if plan.allows_overlap { "allow" } else { "skip" }.to_owned(),
         });
         ScheduleView {
-            generation: term.map(|term| term.generation),
-            zone: term.map(|term| term.zone.clone()),
-            coordinators: term.iter().flat_map(|term| &term.coordinators).map(|id| node.name(*id)).collect(),
+            generation: signed_generation,
+            zone: term
+                .map(|term| if term.is_template() { "each site".to_owned() } else { term.zone.clone() }),
+            coordinators: term
+                .iter()
+                .filter(|term| !term.is_template())
+                .flat_map(|term| &term.coordinators)
+                .map(|id| node.name(*id))
+                .collect(),
             timing,
             confirmed: is_confirmed,
             next_tick_ms: next_tick.map(|tick| tick.0),
@@ -45,6 +59,10 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
     let restart_or_force = format!(
         "start those nodes on this release; if they are switched off for good, {set_again} with --force"
     );
+    let replace = format!(
+        "wait until the others replace it, which needs a spare node in their zone; if nodes of an earlier release are \
+         there, {set_again}"
+    );
     match problem {
         Problem::OperatorRevoked(key) => stopped(
             "schedule-revoked",
@@ -61,12 +79,14 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
             format!("the delegation to the key {} that signed it has expired", key.short()),
             format!("on the node with root.key: orbweave grant {key} --role operate"),
         ),
-        Problem::Invalid(why) => stopped("schedule-invalid", why.clone(), set_again),
-        Problem::ReleaseExpires(at) => Finding::warning(
-            "schedule-expires",
-            format!("the schedule {name} stops on {at} UTC, when the signature of its component expires"),
-            set_again,
+        Problem::NotStartedInSite => Finding::warning(
+            "schedule-site",
+            format!(
+                "this site has not started the newest version of the schedule {name}, and keeps any earlier one"
+            ),
+            "wait for its component to arrive, and start most of the site's nodes".to_owned(),
         ),
+        Problem::Invalid(why) => stopped("schedule-invalid", why.clone(), set_again),
         Problem::DelegationExpires(key, role, at) => Finding::warning(
             "schedule-expires",
             format!(
@@ -93,7 +113,7 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
         Problem::CoordinatorRemoved(id) => Finding::warning(
             "schedule-coordinators",
             format!("{}, a coordinator of the schedule {name}, is revoked", node.name(*id)),
-            format!("{set_again}, which chooses new coordinators"),
+            replace,
         ),
         Problem::HandoverPending(silent) => stopped(
             "schedule-handover",
@@ -106,9 +126,7 @@ fn finding(node: &Node, name: &WorkloadName, problem: &Problem) -> Finding {
                 "{}, a coordinator of the schedule {name}, is down, drained or downgraded",
                 node.name(*id)
             ),
-            format!(
-                "put that node back into service, or {set_again} once three other nodes are up in its zone"
-            ),
+            format!("put that node back into service, or {replace}"),
         ),
         Problem::BlobsMissing(id) => Finding::warning(
             "schedule-copies",

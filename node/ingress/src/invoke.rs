@@ -44,7 +44,7 @@ pub async fn call<M: Mesh>(
     args: &Values,
     deadline: Duration,
 ) -> Result<Called, CallFailure> {
-    let started = Instant::now();
+    let (started, workload) = (Instant::now(), &mesh.routes().name_in_site(workload).clone());
     let called =
         call_with_failover(mesh, workload, function, args, RoutingState::LOCAL_ORIGIN, deadline).await;
     if mesh.routes().workload(workload).is_some() {

@@ -79,6 +79,8 @@ pub struct RouteTable {
     isolation: Arc<Isolation>,
     /// The workloads whose routes only other workloads can reach.
     internal: BTreeSet<WorkloadName>,
+    /// This site's workload for each service that runs in each site.
+    site_workloads: BTreeMap<WorkloadName, WorkloadName>,
 }
 
 impl RouteTable {
@@ -125,6 +127,22 @@ impl RouteTable {
         Self { isolation, internal, ..self }
     }
 
+    /// Sets this site's workload for each service that runs in each site.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_site_workloads(self, site_workloads: BTreeMap<WorkloadName, WorkloadName>) -> Self {
+        Self { site_workloads, ..self }
+    }
+
+    /// Returns the workload that a name stands for in this site.
+    pub(crate) fn name_in_site<'a>(&'a self, name: &'a WorkloadName) -> &'a WorkloadName {
+        self.site_workloads.get(name).unwrap_or(name)
+    }
+
+    fn entry_in_site<'a>(&'a self, entry: &'a Arc<RouteEntry>) -> &'a Arc<RouteEntry> {
+        self.site_workloads.get(&entry.name).and_then(|name| self.workload(name)).unwrap_or(entry)
+    }
+
     /// Returns the namespaces and the permissions between them.
     #[doc(hidden)]
     pub fn isolation(&self) -> &Isolation {
@@ -162,7 +180,10 @@ impl RouteTable {
             let entry = self.workload(&name.parse().ok()?)?;
             match_path_prefix(entry.http.as_ref()?.path.as_deref().unwrap_or_default(), path).map(|_| entry)
         };
-        self.best_match(Some(&host), path, true).filter(has_host).or_else(by_name)
+        self.best_match(Some(&host), path, true)
+            .filter(has_host)
+            .or_else(by_name)
+            .map(|entry| self.entry_in_site(entry))
     }
 
     /// Returns whether the table has all of the mesh's workloads.
@@ -220,7 +241,7 @@ impl RouteTable {
     /// Returns the workload for a request's `Host` header and path. A route with a host takes precedence over
     /// one without, then the longest path wins, then the first workload by name.
     pub fn find(&self, host: Option<&str>, path: &str) -> Option<&Arc<RouteEntry>> {
-        self.best_match(host, path, false)
+        self.best_match(host, path, false).map(|entry| self.entry_in_site(entry))
     }
 
     fn best_match(&self, host: Option<&str>, path: &str, is_from_workload: bool) -> Option<&Arc<RouteEntry>> {

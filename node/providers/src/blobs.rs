@@ -7,10 +7,10 @@ mod s3;
 
 use crate::connect::WorkloadEgress;
 use crate::limit;
-use crate::mesh_stores::MeshStores;
+use crate::mesh_stores::{MeshStores, shared_entry_name};
 use crate::tls::TlsClient;
 use directory::{DirContainer, OperatorAllowedDir};
-use orbweave_model::uses::{ContainerUse, SHARED_STORE_ENTRY_NAME};
+use orbweave_model::uses::ContainerUse;
 use orbweave_wasm::Container;
 pub use parts::UploadPartReader;
 pub(crate) use s3::BucketClient;
@@ -60,7 +60,8 @@ impl ContainerBackends {
     ) -> BTreeMap<String, Arc<dyn Container>> {
         let container = |name: &str, used: &ContainerUse| -> Option<Arc<dyn Container>> {
             if let Some(shared) = used.shared_store_name() {
-                return mesh?.container(shared.owner_workload().as_str(), SHARED_STORE_ENTRY_NAME);
+                return mesh?
+                    .container(shared.owner_workload().as_str(), &shared_entry_name(used.is_mirror()));
             }
             if used.mesh.is_some() {
                 return mesh?.container(&egress.workload_name, name);

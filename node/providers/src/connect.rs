@@ -9,6 +9,7 @@ use crate::secrets::Secrets;
 use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, WorkloadResourceQuota};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use orbweave_model::uses::Destination;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -43,6 +44,7 @@ impl Connect for SystemConnector {
 pub(crate) struct NodeEgress {
     pub resolver: Arc<dyn Resolve>,
     pub connector: Arc<dyn Connect>,
+    pub proxy: Option<Matcher>,
     pub address_policy: Policy,
     pub connection_limiter: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
@@ -146,6 +148,11 @@ impl WorkloadEgress {
     /// Returns the interface through which requests reach the mesh's own services.
     pub fn mesh_routes(&self) -> Option<&dyn MeshRoutes> {
         self.node_egress.mesh_routes.get().map(|routes| &**routes)
+    }
+
+    /// Returns the proxy that this node's environment specifies for a URI.
+    pub fn proxy_for(&self, uri: &http::Uri) -> Option<Intercept> {
+        self.node_egress.proxy.as_ref()?.intercept(uri)
     }
 
     /// Logs a warning with details that are withheld from the guest. Warnings are rate-limited, because a

@@ -9,7 +9,7 @@ use crate::connect::{Connect, NodeEgress, SystemConnector, WorkloadEgress};
 use crate::http::{WorkloadHttpClient, placeholders};
 use crate::limit;
 use crate::mesh_routes::MeshRoutes;
-use crate::mesh_stores::MeshStores;
+use crate::mesh_stores::{MeshStores, shared_entry_name};
 use crate::network::TcpFilter;
 use crate::plugins::Plugins;
 use crate::policy::Policy;
@@ -25,10 +25,11 @@ use crate::trial::BucketAccessCheck;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use hyper_util::client::proxy::matcher::Matcher as ProxySettings;
 use orbweave_core::migration::Report;
 use orbweave_model::isolation::{JOB_PREFIX, SEPARATOR, full_name};
 use orbweave_model::uses::{
-    ContainerUse, MESH, PluginInterface, SHARED_STORE_ENTRY_NAME, StoreUse, Uses, is_guest_path,
+    ContainerUse, MESH, PluginInterface, StoreUse, Uses, is_guest_path, name_at_site,
 };
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
@@ -74,6 +75,9 @@ pub struct Options {
     /// The socket of each plugin.
     #[doc(hidden)]
     pub plugins: BTreeMap<PluginInterface, PathBuf>,
+    /// The proxy for HTTP requests.
+    #[doc(hidden)]
+    pub proxy: Option<ProxySettings>,
 }
 
 impl Default for Options {
@@ -85,6 +89,7 @@ impl Default for Options {
             files: None,
             resolver: Arc::new(SystemResolver::default()),
             connector: Arc::new(SystemConnector),
+            proxy: None,
             roots: None,
             connections_max: limit::CONNECTIONS_MAX,
             mesh: None,
@@ -155,11 +160,13 @@ impl NodeProviders {
             sealed,
             peers,
             plugins,
+            proxy,
         } = options;
         let connections = Arc::new(ConnectionLimiter::new(connections_max));
         let egress = Arc::new(NodeEgress {
             resolver,
             connector,
+            proxy,
             address_policy: policy,
             connection_limiter: connections,
             secrets: sealed,
@@ -214,10 +221,15 @@ impl NodeProviders {
     /// inherits no state.
     pub fn grant_job(&self, job: &str, uses: &Uses) -> Providers {
         let mut uses = uses.clone();
-        // Jobs cannot have `mesh` stores, and their access to shared stores was not checked against a
-        // namespace.
+        // The access to shared stores was not checked against a namespace.
         uses.retain_shared_stores(|_| false);
-        self.new_workload(format!("{JOB_PREFIX}{job}"), &uses).into_providers(self.0.file_space.as_ref())
+        self.grant_checked_job(job, &uses)
+    }
+
+    /// Like [`Self::grant_job`], including shared stores. The caller has checked that the job may open them.
+    #[doc(hidden)]
+    pub fn grant_checked_job(&self, job: &str, uses: &Uses) -> Providers {
+        self.new_workload(format!("{JOB_PREFIX}{job}"), uses).into_providers(self.0.file_space.as_ref())
     }
 
     /// Opens the directory that the operator allows as `name`. If there is none, every operation fails.
@@ -300,7 +312,8 @@ impl NodeProviders {
         ) = (&*self.0, retained);
         let open = |name: &str, used: &StoreUse| -> Option<Arc<dyn Store>> {
             if let Some(shared) = used.shared_store_name() {
-                return mesh.as_ref()?.open(shared.owner_workload().as_str(), SHARED_STORE_ENTRY_NAME);
+                let entry = shared_entry_name(used.is_mirror());
+                return mesh.as_ref()?.open(shared.owner_workload().as_str(), &entry);
             }
             let StoreUse { url, secret, .. } = used;
             let Some(url) = url else { return Some(Arc::new(MemoryStore::new(total))) };
@@ -378,13 +391,19 @@ impl Config for WorkloadProviders {
         if key == CALLER_CONFIG_KEY {
             return orbweave_wasm::current_caller().map(|caller| caller.to_string());
         }
+        let secret = |name: &str| {
+            let of_site = || uses.secrets.get_key_value(&name_at_site(name, &uses.site.as_ref()?.zone));
+            uses.secrets
+                .get_key_value(name)
+                .or_else(|| of_site().filter(|(_, used)| used.is_per_site == Some(true)))
+        };
         let by_full_name = || {
             uses.has_full_secret_names?;
             let workload = self.retained_state.egress.workload_name.trim_start_matches(JOB_PREFIX);
             let (namespace, _) = workload.split_once(SEPARATOR).filter(|_| !uses.config.contains_key(key))?;
-            uses.secrets.get_key_value(&*full_name(namespace, key))
+            secret(&full_name(namespace, key))
         };
-        match by_full_name().or_else(|| uses.secrets.get_key_value(key)) {
+        match by_full_name().or_else(|| secret(key)) {
             Some((name, used)) => secrets::value_for_guest(self.retained_state.egress.secrets()?, name, used),
             None => uses.config.get(key).cloned(),
         }

@@ -5,6 +5,7 @@ mod buffered;
 mod error;
 pub(crate) mod placeholders;
 mod pool;
+mod proxy;
 mod relay;
 
 use crate::connect::{AbortOnDropTask, ConnectError, ConnectRequest, WorkloadEgress};
@@ -70,6 +71,11 @@ impl RequestTarget {
         destinations.iter().any(|destination| destination.is_host(host, port, default_port))
     }
 
+    /// Returns whether the target matches any of `destinations` other than `*`.
+    fn is_named_in(&self, destinations: &[Destination]) -> bool {
+        destinations.iter().any(|named| !named.is_any_host() && self.matches_any(std::slice::from_ref(named)))
+    }
+
     fn connect_request<'a>(&'a self, destinations: &'a [Destination]) -> ConnectRequest<'a> {
         let default_port = if self.is_https { 443 } else { 80 };
         ConnectRequest {
@@ -128,14 +134,11 @@ impl HttpClientInner {
                 from_connect_error(ConnectError::LimitReached(ConnectionLimit::ParallelRequests))
             })?);
         }
-        let is_named = |destination: &Destination| {
-            !destination.is_any_host() && target.matches_any(std::slice::from_ref(destination))
-        };
         if let Some(routes) = self
             .egress
             .mesh_routes()
             .filter(|routes| routes.serves(&self.egress.workload_name, request.uri()))
-            && self.allowed_destinations.iter().any(is_named)
+            && target.is_named_in(&self.allowed_destinations)
         {
             let response =
                 timeout(timeouts.first_byte, routes.send(&self.egress.workload_name, request)).await;
@@ -144,7 +147,7 @@ impl HttpClientInner {
             let reserve = move |bytes| egress.resource_quota.try_acquire_buffer_permit(bytes);
             return Ok(response.map(|body| relay::relay_body(&self.runtime, body, permit, timeouts, reserve)));
         }
-        let mut request = to_origin_form(request)?;
+        let mut request = prepare_request(request)?;
         // A pooled connection that has been closed returns the request unsent, so try the next one.
         while let Some(connection) = self.pool.take_idle(&target) {
             match self.send_on_connection((connection, &mut permit), request, timeouts).await {
@@ -160,8 +163,16 @@ impl HttpClientInner {
     }
 
     async fn connect(&self, target: &RequestTarget, deadline: Instant) -> HttpResult<PooledConnection> {
-        let connected = self.egress.connect(target.connect_request(&self.allowed_destinations), deadline);
-        let (stream, permit) = connected.await.map_err(from_connect_error)?;
+        let proxied = proxy::connect(&self.egress, (target, &self.allowed_destinations), deadline);
+        let (stream, permit, forwarding) = match Box::pin(proxied).await.map_err(from_connect_error)? {
+            Some(connection) => connection,
+            None => {
+                let connected =
+                    self.egress.connect(target.connect_request(&self.allowed_destinations), deadline);
+                let (stream, permit) = connected.await.map_err(from_connect_error)?;
+                (stream, permit, None)
+            }
+        };
         let (sender, driver) = if target.is_https {
             let handshake = timeout_at(deadline, self.tls_client.handshake(&target.host, stream)).await;
             let stream = handshake.map_err(|_| HttpError::ConnectionTimeout)?.map_err(from_tls_error)?;
@@ -169,7 +180,7 @@ impl HttpClientInner {
         } else {
             self.http_handshake(stream, permit).await?
         };
-        Ok(PooledConnection::new(target.clone(), sender, driver))
+        Ok(PooledConnection::new(target.clone(), forwarding, sender, driver))
     }
 
     async fn http_handshake(
@@ -194,9 +205,10 @@ impl HttpClientInner {
     async fn send_on_connection(
         &self,
         (mut connection, permit): (PooledConnection, &mut Option<OwnedSemaphorePermit>),
-        request: Request<HttpBody>,
+        mut request: Request<HttpBody>,
         timeouts: Timeouts,
     ) -> Result<Response<HttpBody>, (HttpFailure, Option<Request<HttpBody>>)> {
+        proxy::address(&mut request, connection.forwarding.as_ref()).map_err(|error| (error.into(), None))?;
         // If the server responded before reading the whole previous request, that request may still be in
         // transit.
         let ready = timeout(limit::HTTP_REUSE.min(timeouts.connect), connection.request_sender.ready());
@@ -225,9 +237,8 @@ impl HttpClientInner {
     }
 }
 
-/// Converts a request to origin form, with only the path in the URI and the host in the `Host` header. Also
-/// limits the body's size.
-fn to_origin_form(request: Request<HttpBody>) -> HttpResult<Request<HttpBody>> {
+/// Sets the `Host` header, and limits the body's size.
+fn prepare_request(request: Request<HttpBody>) -> HttpResult<Request<HttpBody>> {
     let (mut parts, body) = request.into_parts();
     if !parts.headers.contains_key(header::HOST)
         && let Some(authority) = parts.uri.authority()
@@ -235,9 +246,6 @@ fn to_origin_form(request: Request<HttpBody>) -> HttpResult<Request<HttpBody>> {
         let host = HeaderValue::from_str(authority.as_str()).map_err(|_| HttpError::HttpRequestUriInvalid)?;
         parts.headers.insert(header::HOST, host);
     }
-    let path = parts.uri.path_and_query().cloned();
-    let path = path.unwrap_or_else(|| http::uri::PathAndQuery::from_static("/"));
-    parts.uri = Uri::from(path);
     let bytes_max = usize::try_from(limit::HTTP_BODY_BYTES_MAX).unwrap_or(usize::MAX);
     let body = Limited::new(body, bytes_max).map_err(|error| match error.downcast::<HttpError>() {
         Ok(error) => *error,

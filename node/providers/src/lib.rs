@@ -46,6 +46,8 @@ pub use grant::{NodeProviders, Options};
 #[doc(hidden)]
 pub use health::Outage;
 #[doc(hidden)]
+pub use hyper_util::client::proxy::matcher::Matcher as ProxySettings;
+#[doc(hidden)]
 pub use mesh_routes::MeshRoutes;
 pub use mesh_stores::MeshStores;
 #[doc(hidden)]

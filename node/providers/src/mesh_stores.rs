@@ -1,5 +1,6 @@
 //! The interface to the stores and containers that the mesh itself replicates.
 
+use orbweave_model::uses::{MIRROR_SUFFIX, SHARED_STORE_ENTRY_NAME};
 use orbweave_wasm::{Container, Store};
 use std::sync::Arc;
 
@@ -11,4 +12,9 @@ pub trait MeshStores: Send + Sync {
 
     /// Opens the named object container of a workload.
     fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>>;
+}
+
+/// Returns the name under which the owner of a shared store has that store, or its mirror.
+pub(crate) fn shared_entry_name(is_mirror: bool) -> String {
+    format!("{SHARED_STORE_ENTRY_NAME}{}", if is_mirror { MIRROR_SUFFIX } else { "" })
 }

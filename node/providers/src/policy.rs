@@ -33,6 +33,15 @@ impl Policy {
     }
 }
 
+/// Returns whether `address` belongs to this machine or to a private network, and so needs no proxy.
+pub(crate) fn is_on_site(address: IpAddr) -> bool {
+    let is_link_local = match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    is_link_local || is_private(address) || is_own_address(address)
+}
+
 /// Returns whether `address` is on the public internet, and does not belong to this machine.
 pub(crate) fn is_foreign_and_public(address: IpAddr) -> bool {
     is_public(address) && !is_own_address(address)

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/BACKUP.md
+page docs/operate/BACKUP.md
 mesh a
 deploy_store shop '{ keyvalue: { default: mesh, carts: mesh } }'
 deploy_store archive '{ keyvalue: { old-carts: mesh } }'
@@ -19,3 +19,14 @@ mesh other
 deploy_store shop '{ keyvalue: { default: mesh, carts: mesh } }'
 doc 'orbweave store import'
 expect apples orbweave store get shop/carts /user:7
+
+on a
+# shellcheck disable=SC2088 # The text of the page.
+placeholders['~/']=$work/
+doc 'orbweave backup' 'Backed up the mesh fleet'
+doc 'orbweave restore' 'admission.key'
+orbweave down
+on replacement
+doc 'orbweave restore' 'Restored the mesh fleet'
+doc 'orbweave ticket create'
+expect apples orbweave store get archive/old-carts /user:7

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/COMPOSITION.md
+page docs/develop/COMPOSITION.md
 mesh a
 orbweave deploy -f "$repo/examples/composed.yaml" --wait
 # The same component, with a custom section that changes its hash.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/CONTACTS.md
+page docs/operate/CONTACTS.md
 omit 'curl -o iss.json'
 mesh ground svalbard satellite
 station=$(orbweave nodes -o json | grep -B1 '"name": "svalbard"' | grep -o '[0-9a-z]\{32,\}')

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/DASHBOARD.md
+page docs/operate/DASHBOARD.md
 omit 'ssh -L'
 mesh a
 doc 'orbweave ui' http://

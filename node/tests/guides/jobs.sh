@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/JOBS.md
+page docs/develop/JOBS.md
 mesh a
 for name in hash convert sweep; do
     cp "$dist/hash-input.wasm" "$name.wasm"

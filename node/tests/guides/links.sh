@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/LINKS.md
-awk '/^```/ { inside = $0 == "```toml" && !blocks++; next } inside' "$repo/docs/LINKS.md" >links.toml
+page docs/internals/LINKS.md
+awk '/^```/ { inside = $0 == "```toml" && !blocks++; next } inside' "$repo/docs/internals/LINKS.md" >links.toml
 mesh ground rover
 for name in ground rover; do
     on "$name"; orbweave down

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/MIGRATING.md
+page docs/start/MIGRATING.md
 mesh a
 cp "$dist/hello-http.wasm" app.wasm
 cat >spin.toml <<END

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/OBSERVABILITY.md
+page docs/operate/OBSERVABILITY.md
 mesh a
 orbweave deploy -f "$repo/examples/hello.yaml" --wait
 doc 'orbweave top hello' requestsPerSecond

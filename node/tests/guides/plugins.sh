@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/PLUGINS.md
+page docs/develop/PLUGINS.md
 on a
 orbweave init fleet
 doc 'orbweave up'

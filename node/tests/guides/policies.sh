@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/POLICIES.md
+page docs/secure/POLICIES.md
 mesh a
-sed -n '/^package/,/^}/p' "$repo/docs/POLICIES.md" >limits.rego
+sed -n '/^package/,/^}/p' "$repo/docs/secure/POLICIES.md" >limits.rego
 deploy_store large '{ keyvalue: { default: memory } }, resources: { memory: 300Mi }'
 doc 'orbweave policy set' deny_memory
 doc 'orbweave policy set'

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/PROVIDERS.md
+page docs/develop/PROVIDERS.md
 flags=(--allow-network "$server_ip/32" --allow-network 127.0.0.1/32)
 mesh a
 redis-server --bind "$server_ip" --save '' --requirepass sesame >redis.log &

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/REGISTRIES.md
+page docs/develop/REGISTRIES.md
 mesh a
 echo "{ version: 0.1, storage: { inmemory: {} }, http: { addr: '127.0.0.1:5000' } }" >registry.yaml
 ip netns exec a docker-registry serve registry.yaml 2>registry.log &

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/SCHEDULES.md
+page docs/develop/SCHEDULES.md
 mesh a
 cp "$dist/hash-input.wasm" report.wasm
 doc 'orbweave schedule set'

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/SECRETS.md
+page docs/develop/SECRETS.md
 mesh a
 doc 'orbweave secret set' <<<sesame
 doc 'orbweave secret ls' api-token

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/STORES.md
+page docs/develop/STORES.md
 mesh a b old
 
 # `old` deploys the service while the others are down, and then the others deploy it without `old`.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/TEAMS.md
+page docs/secure/TEAMS.md
 mesh a
 doc 'orbweave namespace set'
 doc 'orbweave quota set'
@@ -12,7 +12,7 @@ cat >api.yaml <<END
 apiVersion: orbweave.dev/v1alpha1
 kind: Service
 metadata: { name: api }
-$(sed -n '/^spec:/,/routes:/p' "$repo/docs/TEAMS.md")
+$(sed -n '/^spec:/,/routes:/p' "$repo/docs/secure/TEAMS.md")
   component: $dist/hello-http.wasm
   version: 1.0.0
 END

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/TROUBLESHOOTING.md
+page docs/operate/TROUBLESHOOTING.md
 omit 'sudo timedatectl'
 omit 'sudo ufw'
 mesh a b

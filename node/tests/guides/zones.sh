@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-page docs/ZONES.md
+page docs/operate/ZONES.md
 mesh a
 orbweave down
 doc 'orbweave up'

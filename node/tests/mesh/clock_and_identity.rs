@@ -2,7 +2,7 @@
 //! and the node must recover automatically once the cause is fixed.
 
 use crate::support::{Mesh, Node, acquire_permit, faketime, manifest, secs, up_with_fake_clock, wait_for};
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::types::{InstanceView, Phase, Status};
 use orbweave_requires::requires;
 use std::path::Path;
@@ -27,7 +27,7 @@ async fn deploy_three_replicas(mesh: &Mesh) {
     assert_eq!(count_replicas(&mesh.nodes).await, 3);
 }
 
-async fn wait_for_event(node: &Node, kind: EventKind, expected: &str) {
+async fn wait_for_event(node: &Node, kind: NodeEventKind, expected: &str) {
     wait_for(&format!("{} says {expected:?}", node.name), secs(30), async || {
         node.events().await.iter().any(|e| e.kind == kind && e.text.contains(expected)).then_some(())
     })
@@ -42,7 +42,7 @@ async fn check_clock_offset(offset: &str, expected: &str) {
     deploy_three_replicas(&mesh).await;
     mesh.nodes[2].kill();
     up_with_fake_clock(&mut mesh.nodes[2], &faketime, offset).await;
-    wait_for_event(&mesh.nodes[2], EventKind::Clock, expected).await;
+    wait_for_event(&mesh.nodes[2], NodeEventKind::Clock, expected).await;
     mesh.wait_until_connected(secs(30)).await;
     let ids = mesh.ids().await;
     mesh.wait_for_replicas("hello", 3, &ids, secs(30)).await;
@@ -79,8 +79,8 @@ async fn two_nodes_that_disagree_about_the_time_do_not_duplicate_replicas() {
         .await;
     mesh.nodes[1].kill();
     up_with_fake_clock(&mut mesh.nodes[1], &faketime, "+3600").await;
-    wait_for_event(&mesh.nodes[1], EventKind::Clock, "no third node can confirm which is correct").await;
-    wait_for_event(&mesh.nodes[0], EventKind::Clock, "no third node can confirm which is correct").await;
+    wait_for_event(&mesh.nodes[1], NodeEventKind::Clock, "no third node can confirm which is correct").await;
+    wait_for_event(&mesh.nodes[0], NodeEventKind::Clock, "no third node can confirm which is correct").await;
     // Wait longer than a starting node does before it places slots that appear vacant.
     tokio::time::sleep(secs(15)).await;
     assert_eq!(count_replicas(&mesh.nodes).await, 2);

@@ -2,7 +2,7 @@
 
 use crate::support::{Keys, Mesh, Node, acquire_permit, compile_bomb, manifest, secs, wait_for};
 use orbweave_core::workload::WorkloadSpec;
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use std::fs;
 
 /// Deploys a component with `blocks` code blocks to both nodes.
@@ -45,7 +45,7 @@ async fn one_node_compiles_and_the_other_reuses_the_result() {
     let mut messages = Vec::new();
     for node in &mesh.nodes {
         let text = wait_for("the component is there", secs(60), async || {
-            node.events().await.into_iter().find(|e| e.kind == EventKind::Compiled).map(|e| e.text)
+            node.events().await.into_iter().find(|e| e.kind == NodeEventKind::Compiled).map(|e| e.text)
         });
         messages.push(text.await);
     }

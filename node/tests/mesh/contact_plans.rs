@@ -80,7 +80,7 @@ async fn wait_for_64_passes(node: &Node, first_ends_ms: u64, upload_bytes: u64) 
 async fn changed_file_takes_effect_and_an_invalid_one_is_reported() {
     let _permit = acquire_permit().await;
     let ends = now_rounded_ms() + 20 * MINUTE_MS;
-    let (mesh, file) = start_with_satellite(&(passes(ends, 64) + "link: { passBudget: 50MB }\n")).await;
+    let (mut mesh, file) = start_with_satellite(&(passes(ends, 64) + "link: { passBudget: 50MB }\n")).await;
     let (ground, sat) = (&mesh.nodes[0], &mesh.nodes[1]);
     wait_for_64_passes(ground, ends, 50_000_000).await;
 
@@ -101,6 +101,12 @@ async fn changed_file_takes_effect_and_an_invalid_one_is_reported() {
         wait_for_fault(sat, Some(expected)).await;
         assert_eq!(first_pass_end(sat).await, Some(ends), "the previous plan stays in effect");
     }
+    std::fs::write(&file, "").unwrap();
+    mesh.nodes[1].kill();
+    mesh.nodes[1].up().await;
+    let sat = &mesh.nodes[1];
+    wait_for_fault(sat, Some("is empty")).await;
+    assert_eq!(first_pass_end(sat).await, Some(ends), "the previous plan outlasts a restart");
     assert!(sat.run(&["doctor"]).await.stdout.contains("the previous contact plan remains in effect"));
     let metrics = String::from_utf8(sat.client.get_bytes("/metrics").await.unwrap().to_vec()).unwrap();
     for sample in

@@ -170,7 +170,9 @@ async fn start_by_its_advice(node: &mut Node, (file, original): (&Path, &[u8])) 
     let done = if advice.contains("--fresh-store") {
         node.spawn(&["up", "--fresh-store"]);
         "--fresh-store"
-    } else if advice.contains("backup") && advice.contains(&*file.file_name().unwrap().to_string_lossy()) {
+    } else if (advice.contains("backup") || advice.contains("from the state directory of any other member"))
+        && advice.contains(&*file.file_name().unwrap().to_string_lossy())
+    {
         node.dir.write(file, original).unwrap();
         node.spawn(&["up"]);
         "restored the file"

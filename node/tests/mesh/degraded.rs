@@ -3,7 +3,7 @@
 use crate::support::{
     Browser, Mesh, Node, acquire_permit, faketime, http_put, http_with_method, manifest, secs, wait_for,
 };
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::finding::{Finding, Level};
 use orbweave_node::state_dir::KeyFile;
 use orbweave_requires::requires;
@@ -45,7 +45,7 @@ async fn wait_for_finding(node: &Node, code: &str) -> (Finding, Option<i32>) {
     .await
 }
 
-async fn wait_for_event(node: &Node, kind: EventKind, text: &str) {
+async fn wait_for_event(node: &Node, kind: NodeEventKind, text: &str) {
     wait_for(&format!("an event with {text:?} on {}", node.name), TIMEOUT, async || {
         let mut events = node.events().await.into_iter();
         events.find(|e| {
@@ -119,7 +119,7 @@ async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_r
     let node = &mesh.nodes[observer];
     assert_shown(node, &["store", "ls"], "unavailable").await;
     assert_eq!(metric(node, "orbweave_store_quorum").await, 0.0);
-    wait_for_event(node, EventKind::Trouble, "has no quorum").await;
+    wait_for_event(node, NodeEventKind::Trouble, "has no quorum").await;
     page.wait_for("document.querySelector('.concerns')?.innerText.includes('store recover ledger')").await;
     page.evaluate("document.querySelector('[data-store=ledger]').click()").await;
     page.wait_for(
@@ -131,11 +131,11 @@ async fn missing_copy_and_lost_quorum_are_reported_everywhere_until_the_voters_r
         mesh.nodes[n].up().await;
     }
     let node = &mesh.nodes[observer];
-    wait_for_event(node, EventKind::MemberUp, "has all 3 copies").await;
+    wait_for_event(node, NodeEventKind::CopiesRestored, "has all 3 copies").await;
     wait_for_headline(&mut page, "h === 'All is well.'").await;
     // A node that has just started does not report voters that it has not seen yet as missing.
     let events = mesh.nodes[lost[1]].events().await;
-    assert!(!events.iter().any(|e| e.kind == EventKind::Trouble && e.workload.is_some()), "{events:#?}");
+    assert!(!events.iter().any(|e| e.kind == NodeEventKind::Trouble && e.workload.is_some()), "{events:#?}");
     assert_eq!(page.errors, Vec::<String>::new());
 }
 
@@ -159,7 +159,7 @@ async fn a_single_copy_and_a_full_store_are_reported_and_the_advice_works() {
     assert!(full.what.contains("of ledger is 9") && code == Some(1), "{full:?}, exit code {code:?}");
     assert_eq!(metric(node, "orbweave_store_keys").await, 16.0);
     assert_eq!(metric(node, "orbweave_store_limit_bytes").await, f64::from(1 << 20));
-    wait_for_event(node, EventKind::Trouble, "% full").await;
+    wait_for_event(node, NodeEventKind::Trouble, "% full").await;
     assert!(
         http_with_method(node.ingress(), "ledger.mesh", "DELETE", "/0").await.unwrap().status.is_success()
     );
@@ -174,7 +174,7 @@ async fn a_single_copy_and_a_full_store_are_reported_and_the_advice_works() {
     mesh.join(1).await;
     mesh.join(2).await;
     let node = &mesh.nodes[0];
-    wait_for_event(node, EventKind::HandedOver, "the kept data of ledger has moved to").await;
+    wait_for_event(node, NodeEventKind::VotersChanged, "the kept data of ledger has moved to").await;
     assert_eq!(wait_for_health(node, "healthy").await["copies"], 3);
     assert_eq!(wait_for_finding(node, "store-copies").await.0.level, Level::Ok);
     node.run(&["delete", "ledger", "--data"]).await.ok();

@@ -2,7 +2,7 @@
 
 use crate::support::{Keys, Mesh, acquire_permit, component_bytes, corrupt_file, secs, wait_for};
 use orbweave_model::Hash;
-use orbweave_node::api::event::{Event, EventKind};
+use orbweave_node::api::event::{NodeEvent, NodeEventKind};
 use std::path::{Path, PathBuf};
 
 fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
@@ -18,8 +18,8 @@ fn files_with_suffix(dir: &Path, suffix: &str) -> Vec<PathBuf> {
     found
 }
 
-fn compile_messages(events: &[Event]) -> Vec<&str> {
-    events.iter().filter(|e| e.kind == EventKind::Compiled).map(|e| e.text.as_str()).collect()
+fn compile_messages(events: &[NodeEvent]) -> Vec<&str> {
+    events.iter().filter(|e| e.kind == NodeEventKind::Compiled).map(|e| e.text.as_str()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -64,7 +64,7 @@ async fn isolated_node_verifies_its_files_before_restarting_its_replicas() {
     corrupt_file(blob.unwrap_or_else(|| panic!("{hash} is not among {blobs:?}")));
     holder.up().await;
     let failed = wait_for("the refusal of a damaged component", secs(20), async || {
-        let refused = [EventKind::Failed, EventKind::FetchFailed, EventKind::ReleaseRefused];
+        let refused = [NodeEventKind::Failed, NodeEventKind::FetchFailed, NodeEventKind::ReleaseRefused];
         holder.events().await.into_iter().find(|e| refused.contains(&e.kind))
     })
     .await;

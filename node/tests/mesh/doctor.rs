@@ -1,7 +1,7 @@
 //! Tests the diagnostics of `doctor`, `status` and `support-bundle` for nodes that are down or disconnected.
 
 use crate::support::{Mesh, Node, acquire_permit, component_path, manifest, secs, wait_for};
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::finding::{Finding, Level};
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::KeyFile;
@@ -109,7 +109,9 @@ async fn unreachable_peer_is_reported_and_the_suggested_fix_reconnects_it() {
     assert!(output.contains("failed to connect to") && output.contains(" doctor`"), "{output}");
     wait_for("the event", secs(30), async || {
         let events = mesh.nodes[1].events().await;
-        events.into_iter().find(|e| e.kind == EventKind::Trouble && e.text.contains("failed to connect to"))
+        events
+            .into_iter()
+            .find(|e| e.kind == NodeEventKind::Trouble && e.text.contains("failed to connect to"))
     })
     .await;
     // Follow the advice, using the address from the other node's status.

@@ -3,7 +3,7 @@
 
 use crate::support::{Mesh, Node, ORBWEAVE, acquire_permit, component_bytes, manifest, secs, wait_for};
 use orbweave_node::api::Client;
-use orbweave_node::api::event::{Event, EventKind};
+use orbweave_node::api::event::{NodeEvent, NodeEventKind};
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::StateDir;
 use orbweave_requires::requires;
@@ -39,7 +39,7 @@ fn fill_disk(path: &Path) {
     while file.write_all(&[0; 4_096]).is_ok() {}
 }
 
-async fn wait_for_event(node: &Node, kind: EventKind) -> Event {
+async fn wait_for_event(node: &Node, kind: NodeEventKind) -> NodeEvent {
     wait_for(&format!("{kind} on {}", node.name), secs(30), async || {
         node.events().await.into_iter().rfind(|event| event.kind == kind)
     })
@@ -62,7 +62,7 @@ async fn temporarily_full_disk_does_not_stop_running_replicas() {
 
     let filler = mesh.nodes[1].dir.path().join("fill");
     fill_disk(&filler);
-    let failed = wait_for_event(&mesh.nodes[1], EventKind::DiskFailed).await;
+    let failed = wait_for_event(&mesh.nodes[1], NodeEventKind::DiskFailed).await;
     println!("{}: {}", failed.text, failed.cause.unwrap_or_default());
     wait_for("the other node hears of it", secs(30), async || {
         let nodes = mesh.nodes[0].run(&["nodes"]).await.ok();
@@ -77,7 +77,7 @@ async fn temporarily_full_disk_does_not_stop_running_replicas() {
     mesh.nodes[1].wait_for_response("hello.mesh", secs(10)).await;
 
     std::fs::remove_file(&filler).unwrap();
-    wait_for_event(&mesh.nodes[1], EventKind::DiskBack).await;
+    wait_for_event(&mesh.nodes[1], NodeEventKind::DiskBack).await;
     wait_for("the other node hears that it takes work again", secs(30), async || {
         let nodes = mesh.nodes[0].run(&["nodes"]).await.ok();
         (!nodes.contains("not accepting new work")).then_some(())

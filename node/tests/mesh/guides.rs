@@ -29,7 +29,7 @@ macro_rules! pages {
 }
 
 pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
-pages!(composition, dashboard, migrating, plugins, policies, schedules, teams);
+pages!(composition, dashboard, migrating, plugins, policies, schedules, sites, teams);
 pages!(observability: "openssl", registries: "docker-registry", providers: "toolchains" "redis-server");
 
 #[test]
@@ -40,7 +40,7 @@ fn every_guide_with_commands_has_a_script() {
     for link in guides.split("](docs/").skip(1) {
         let page = link.split_once(".md").unwrap().0;
         let text = std::fs::read_to_string(root.join(format!("docs/{page}.md"))).unwrap();
-        let script = scripts().join(format!("{}.sh", page.to_lowercase()));
+        let script = scripts().join(format!("{}.sh", page.rsplit('/').next().unwrap().to_lowercase()));
         assert_eq!(text.contains("```sh"), script.exists(), "{page}");
     }
 }

@@ -3,7 +3,7 @@
 use crate::support::{
     Keys, Mesh, Node, acquire_permit, compile_bomb, http_request, manifest, secs, wait_for,
 };
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -101,7 +101,7 @@ async fn slow_compilation_is_aborted_while_other_services_keep_responding() {
     let failed = wait_for("the end of the compilation", secs(600), async || {
         let mut events = node.events().await.into_iter();
         events.find(|e| {
-            e.kind == EventKind::Failed && e.workload.as_ref().is_some_and(|w| w.as_str() == "bomb")
+            e.kind == NodeEventKind::Failed && e.workload.as_ref().is_some_and(|w| w.as_str() == "bomb")
         })
     })
     .await;

@@ -6,7 +6,7 @@ mod internet;
 use crate::support::{ORBWEAVE, User, acquire_all_permits, component_path, manifest, secs, wait_for};
 use fleet::{DEADLINE, Fleet, timed};
 use internet::{Internet, Nat};
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -107,7 +107,7 @@ async fn traffic_resumes_when_a_route_breaks_an_address_changes_or_a_relay_dies(
     fleet.wait_for_path("x", "b", "direct").await;
     let links_lost = async || {
         let events = fleet.node("x").events().await;
-        events.iter().filter(|event| event.kind == EventKind::LinkDown).count()
+        events.iter().filter(|event| event.kind == NodeEventKind::LinkDown).count()
     };
     let before = links_lost().await;
 

@@ -4,7 +4,7 @@ use crate::support::{
     CommandOutput, Mesh, ORBWEAVE, acquire_all_permits, http_put, http_request, http_with_method, secs,
     wait_for,
 };
-use orbweave_input::manifest::{ManifestFile, read_jobs};
+use orbweave_input::manifest::model::{Jobs, ManifestFile};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
@@ -78,8 +78,9 @@ async fn every_template_has_a_valid_manifest_and_the_files_that_its_readme_names
             let project = create(root.path(), &name, language, template).await;
             let manifest = project.join("orbweave.yaml");
             let component = if template == "job" {
-                project
-                    .join(read_jobs(&manifest).unwrap().0.spec.jobs.into_values().next().unwrap().component)
+                project.join(
+                    Jobs::read(&manifest, None).unwrap().0.spec.jobs.into_values().next().unwrap().component,
+                )
             } else {
                 ManifestFile::read(&manifest).unwrap()[0].component()
             };

@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1 << 20;
-/// Space that a state directory may use in addition to 110 % of its live data (see docs/NET.md).
+/// Space that a state directory may use in addition to 110 % of its live data (see docs/internals/NET.md).
 const OVERHEAD_BYTES: u64 = 32 * MIB;
 const VALUE_BYTES: u64 = 250_000;
 const STORE: &str = "uses: { keyvalue: { default: { mesh: 1Gi } } }";

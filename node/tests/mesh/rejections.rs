@@ -4,7 +4,7 @@
 use crate::support::{Keys, Mesh, Node, acquire_permit, component_bytes, now_ms, secs, wait_for};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_model::{Hlc, MeshId, Wall};
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::types::WorkloadView;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{ReleaseStatement, SecretKey, Ticket};
@@ -120,7 +120,7 @@ async fn signed_invalid_component_does_not_run_and_the_error_is_reported() {
     let release = keys.statement("junk", &junk).sign(&keys.publisher);
     node.submit(keys.record("junk", &keys.spec(1, release))).await.unwrap();
     let failed = wait_for("the refusal to compile", secs(20), async || {
-        node.events().await.into_iter().find(|e| e.kind == EventKind::Failed)
+        node.events().await.into_iter().find(|e| e.kind == NodeEventKind::Failed)
     })
     .await;
     let cause = failed.cause.unwrap_or_default();

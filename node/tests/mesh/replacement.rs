@@ -13,13 +13,13 @@ const VALUES: Service = Service::Values("values");
 const OBJECTS: Service = Service::Objects("objects");
 const MESSAGES: Service = Service::Messages("desk");
 
-fn values_manifest(name: &str) -> String {
+pub fn values_manifest(name: &str) -> String {
     let spec =
         format!("uses: {{ keyvalue: {{ default: {{ mesh: 256Mi }} }} }}\nroute: {{ host: {name}.mesh }}\n");
     manifest(name, "keep-value", &spec)
 }
 
-fn objects_manifest() -> String {
+pub fn objects_manifest() -> String {
     manifest(
         "objects",
         "keep-object",
@@ -27,7 +27,7 @@ fn objects_manifest() -> String {
     )
 }
 
-fn counter_manifest() -> String {
+pub fn counter_manifest() -> String {
     manifest(
         "counter",
         "counter",
@@ -35,18 +35,18 @@ fn counter_manifest() -> String {
     )
 }
 
-async fn increment_counter(node: &Node) -> u64 {
+pub async fn increment_counter(node: &Node) -> u64 {
     node.wait_for_response("counter.mesh", CHANGE_TIMEOUT).await.trim().parse().unwrap()
 }
 
-async fn put(node: &Node, host: &str, path: &str, body: &[u8]) {
+pub async fn put(node: &Node, host: &str, path: &str, body: &[u8]) {
     wait_for(&format!("a write to {host}{path}"), CHANGE_TIMEOUT, async || {
         http_put(node.ingress(), host, path, body.to_vec()).await.ok()?.status.is_success().then_some(())
     })
     .await;
 }
 
-async fn get(node: &Node, host: &str, path: &str) -> (u16, Vec<u8>) {
+pub async fn get(node: &Node, host: &str, path: &str) -> (u16, Vec<u8>) {
     wait_for(&format!("a read of {host}{path}"), CHANGE_TIMEOUT, async || {
         let response = http_request(node.ingress(), host, path, "").await.ok()?;
         (!response.status.is_server_error()).then(|| (response.status.as_u16(), response.body.to_vec()))
@@ -55,7 +55,7 @@ async fn get(node: &Node, host: &str, path: &str) -> (u16, Vec<u8>) {
 }
 
 /// Deploys a service that reads these secrets, and checks their values.
-async fn assert_secrets(node: &Node, secrets: &[(&str, &str)]) {
+pub async fn assert_secrets(node: &Node, secrets: &[(&str, &str)]) {
     let names: Vec<&str> = secrets.iter().map(|(name, _)| *name).collect();
     let spec = format!("uses: {{ secrets: [{}] }}\nroute: {{ host: config.mesh }}\n", names.join(", "));
     node.deploy(&manifest("config", "read-config", &spec)).await;

@@ -2,7 +2,7 @@
 //! start.
 
 use crate::support::{Load, Mesh, Node, acquire_all_permits, manifest, secs};
-use orbweave_node::api::types::{Describe, InstanceView, Phase, RolloutState};
+use orbweave_node::api::types::{InstanceView, Phase, RolloutState, WorkloadDetails};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
@@ -89,7 +89,7 @@ async fn good_update_completes_and_bad_update_rolls_back_without_failing_a_reque
     assert!(events.contains("generation 3 of hello is rolled back"), "{events}");
     assert!(events.contains("health check /health"), "{events}");
     // Later queries still report the rollback.
-    let described: Describe = mesh.nodes[2].get("/v1/workloads/hello").await;
+    let described: WorkloadDetails = mesh.nodes[2].get("/v1/workloads/hello").await;
     assert_eq!(described.rollout.unwrap().state, RolloutState::RolledBack);
 
     // `get` reports the revision that is running, and `plan` shows the effect of another attempt.
@@ -132,7 +132,7 @@ async fn paused_rollout_makes_no_progress_until_it_is_resumed() {
         std::fs::write(&file, manifest("greeter", "greeter", &spec)).unwrap();
     };
     let rollout = async || {
-        let described: Describe = node.get("/v1/workloads/greeter").await;
+        let described: WorkloadDetails = node.get("/v1/workloads/greeter").await;
         described.rollout.unwrap()
     };
     assert!(node.run(&["rollout", "pause", "greeter"]).await.failed().contains("no workload is called"));

@@ -56,3 +56,43 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
     let error = mesh.nodes[0].run(&["schedule", "rm", "digest"]).await.failed();
     assert!(error.contains("there is no schedule named digest"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_survives_drained_coordinators_and_a_revoked_publisher() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[]), ("c", &[]), ("d", &[])]);
+    mesh.init().await;
+    let (program, key) = (component_path("hash-input"), mesh.root.path().join("leaver.key"));
+    let (program, key) = (program.to_str().unwrap(), key.to_str().unwrap());
+    mesh.nodes[0].run(&["grant", "--role", "publish", "--key-file", key]).await.ok();
+    let set = ["schedule", "set", "report", program, "--cron", "@yearly", "--key", key];
+    wait_for("the schedule is set", secs(60), async || {
+        mesh.nodes[0].run_raw(&set).await.status.success().then_some(())
+    })
+    .await;
+
+    let error = mesh.nodes[0].run(&["drain", "a", "--wait"]).await.failed();
+    assert!(error.contains("schedule report: the coordinators have no quorum without a"), "{error}");
+    for index in 1..4 {
+        mesh.join(index).await;
+    }
+    mesh.wait_until_connected(secs(60)).await;
+    mesh.nodes[0].run(&["drain", "a", "--wait"]).await.ok();
+    let is_sound = async || {
+        let schedule: Value = mesh.nodes[1].get("/v1/schedules/report").await;
+        (schedule["confirmed"] == true && schedule["problems"] == serde_json::json!([])).then_some(schedule)
+    };
+    let moved = wait_for("the new coordinators have the component", secs(60), is_sound).await;
+    let mut coordinators: Vec<String> = serde_json::from_value(moved["coordinators"].clone()).unwrap();
+    coordinators.sort();
+    assert_eq!(coordinators, ["b", "c", "d"]);
+
+    let leaver =
+        orbweave_node::state_dir::read_key_file(std::path::Path::new(key)).unwrap().public().to_string();
+    let report = mesh.nodes[0].run(&["revoke", &leaver, "--resign"]).await.ok();
+    assert!(report.contains("report") && report.contains("signed again"), "{report}");
+    wait_for("the schedule is signed again", secs(60), async || {
+        is_sound().await.filter(|schedule| schedule["generation"] != moved["generation"])
+    })
+    .await;
+}

@@ -5,7 +5,7 @@ use crate::support::{Mesh, ORBWEAVE, acquire_permit, secs};
 use std::path::Path;
 use std::process::Stdio;
 
-const TUTORIAL: &str = include_str!("../../../docs/TUTORIAL.md");
+const TUTORIAL: &str = include_str!("../../../docs/start/TUTORIAL.md");
 /// The ports of the four nodes, and that of `orbweave dev`.
 const PORTS: [&str; 5] = ["8080", "8084", "8088", "8092", "8000"];
 /// The section that runs a language's toolchain, which is slow.

@@ -307,7 +307,10 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
     let line = why.lines().find(|line| line.starts_with("Last failure: ")).expect(&why);
     assert!(line.contains(" n2 ") && line.contains("health check /health"), "{line}");
     let why: Why = node.run(&["why", "bad", "-o", "json"]).await.json();
-    assert_eq!(why.last_failure.unwrap().node, mesh.ids().await[1]);
+    assert_eq!(
+        orbweave_node::api::event::NodeEvent::from(why.last_failure.unwrap()).node,
+        mesh.ids().await[1]
+    );
     // Between two start attempts, the holder reports the failure and its age.
     let failed = wait_for("the failure in the list of replicas", secs(90), async || {
         let replicas: Vec<InstanceView> = node.run(&["ps", "bad", "-o", "json"]).await.json();

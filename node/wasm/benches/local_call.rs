@@ -4,7 +4,7 @@
 //! The synchronous raw call is the lower bound. The asynchronous raw call runs on a fiber, as do calls to
 //! components that have imports.
 //!
-//! Run manually with `cargo bench -p orbweave-wasm`. Results are in docs/PERFORMANCE.md.
+//! Run manually with `cargo bench -p orbweave-wasm`. Results are in docs/reference/PERFORMANCE.md.
 
 #[path = "../tests/runtime/support.rs"]
 #[allow(dead_code)]

@@ -8,7 +8,7 @@
 //!
 //! Guests are isolated. A trap, an infinite loop or excessive memory use fails only the guest's own call,
 //! with a [`CallError`]. A call that uses up its first time slice continues at low priority, with CPU time
-//! shared equally among services. See [`RuntimeConfig`] for the limits and `docs/RUNTIME.md` for the
+//! shared equally among services. See [`RuntimeConfig`] for the limits and `docs/develop/RUNTIME.md` for the
 //! rationale.
 //!
 //! ```no_run

@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains how to install and operate the chart.
+# docs/operate/KUBERNETES.md explains how to install and operate the chart.
 
 image:
   # Required: no image is hosted, so push one to your own registry.

@@ -49,7 +49,7 @@ class Install(unittest.TestCase):
         release = cluster.Release("debug")
         release.apply(MODES["found"])
         release.create_pod(0)
-        guide = (REPOSITORY / "docs/KUBERNETES.md").read_text()
+        guide = (REPOSITORY / "docs/operate/KUBERNETES.md").read_text()
         command = re.search(r"^kubectl debug (.*\\\n)*.*", guide, re.MULTILINE)[0]
         run("bash", "-ec", command.replace("kubectl", "kubectl --namespace debug"))
         (added,) = release.get("pod", "orbweave-0")["spec"]["ephemeralContainers"]

@@ -7,18 +7,18 @@
 
 mod messages;
 
-use super::Adversary;
 use super::mutate::{corrupt_bytes, corrupt_signatures, mutate_cbor_values};
 use super::unauthenticated::replace_author;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
-use orbweave_core::Output;
+use crate::hooks::Adversary;
 use orbweave_core::claim::{Claim, ClaimRange, EPOCH_MAX};
+use orbweave_core::interface::Output;
 use orbweave_core::job::message::{JobMessage, Ran, StewardMessage};
 use orbweave_core::job::outcome::{Conclusion, JobReport, LotReport, Receipt};
 use orbweave_core::job::ticket::{JobSpec, Pack};
-use orbweave_core::letter::Letter;
-use orbweave_core::message::{Message, Offer};
+use orbweave_core::message::{Datagram, Offer};
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_model::{Hash, Hlc, Mono, NodeId, WorkloadName, limit, wire};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
@@ -128,7 +128,7 @@ impl Liar {
 
     /// Sends a record by gossip and directly to each peer.
     fn broadcast_record(&mut self, cluster: &mut Cluster, record: &[u8]) {
-        let bytes = Message::Record(record).encode();
+        let bytes = Datagram::Record(record).encode();
         cluster.inject_output(self.host_index, Output::Publish { bytes: record.to_vec() });
         if bytes.len() <= limit::DATAGRAM_BYTES_MAX {
             for to in self.linked_peers(cluster) {
@@ -179,10 +179,10 @@ impl Liar {
             );
             let down_notice = encode_membership_datagram(4, own_generation, wire::encode(&victim_generation));
             for to in self.linked_peers(cluster).into_iter().filter(|to| *to != victim) {
-                let bytes = Message::Membership(&verdict).encode();
+                let bytes = Datagram::Membership(&verdict).encode();
                 cluster.inject_output(self.host_index, Output::Datagram { to, bytes });
             }
-            let bytes = Message::Membership(&down_notice).encode();
+            let bytes = Datagram::Membership(&down_notice).encode();
             cluster.inject_output(self.host_index, Output::Datagram { to: victim, bytes });
         }
     }
@@ -215,7 +215,7 @@ impl Liar {
                 count: Some(u32::MAX),
             };
             for to in self.linked_peers(cluster) {
-                let bytes = Message::Offer(offer.clone()).encode();
+                let bytes = Datagram::Offer(offer.clone()).encode();
                 cluster.inject_output(self.host_index, Output::Datagram { to, bytes });
             }
         }
@@ -248,9 +248,9 @@ impl Liar {
             }
         };
         let Some(message) = message else { return };
-        let bytes = Letter::from(message).encode();
+        let bytes = PeerMessage::from(message).encode();
         for to in self.linked_peers(cluster) {
-            cluster.inject_output(self.host_index, Output::Letter { to, bytes: bytes.clone() });
+            cluster.inject_output(self.host_index, Output::Message { to, bytes: bytes.clone() });
         }
     }
 
@@ -371,16 +371,16 @@ impl Adversary for Liar {
             (Lie::ClaimsEverything | Lie::InflatesEpochs | Lie::DatesAhead, Output::Publish { .. }) => {
                 Vec::new()
             }
-            (Lie::AdmitsEverything, Output::Datagram { to, bytes }) => match Message::decode(&bytes) {
-                Ok(Message::Answer(mut answer)) => {
+            (Lie::AdmitsEverything, Output::Datagram { to, bytes }) => match Datagram::decode(&bytes) {
+                Ok(Datagram::Answer(mut answer)) => {
                     answer.verdict = Verdict::Fits;
-                    vec![Output::Datagram { to, bytes: Message::Answer(answer).encode() }]
+                    vec![Output::Datagram { to, bytes: Datagram::Answer(answer).encode() }]
                 }
                 _ => vec![Output::Datagram { to, bytes }],
             },
             (Lie::AdmitsEverything, Output::Start(_)) => Vec::new(),
-            (Lie::OnlyAnswersProbes, Output::Datagram { to, bytes }) => match Message::decode(&bytes) {
-                Ok(Message::Membership(_)) => vec![Output::Datagram { to, bytes }],
+            (Lie::OnlyAnswersProbes, Output::Datagram { to, bytes }) => match Datagram::decode(&bytes) {
+                Ok(Datagram::Membership(_)) => vec![Output::Datagram { to, bytes }],
                 _ => Vec::new(),
             },
             (Lie::OnlyAnswersProbes, Output::Start(_) | Output::Publish { .. } | Output::Sync { .. }) => {
@@ -391,8 +391,8 @@ impl Adversary for Liar {
             (
                 Lie::Withholds | Lie::ClaimsEverything | Lie::InflatesEpochs | Lie::DatesAhead,
                 Output::Datagram { to, bytes },
-            ) => match Message::decode(&bytes) {
-                Ok(Message::Record(_)) => Vec::new(),
+            ) => match Datagram::decode(&bytes) {
+                Ok(Datagram::Record(_)) => Vec::new(),
                 _ => vec![Output::Datagram { to, bytes }],
             },
             (Lie::FalsifiesFrames, Output::Sync { id, mut bytes }) => {

@@ -6,7 +6,8 @@ pub(crate) mod mutate;
 mod names;
 mod unauthenticated;
 
-pub use crate::cluster::adversary::Adversary;
+#[allow(deprecated)]
+pub use crate::compat::Adversary;
 pub use crate::schedule::adversaries::{LIARS, LIARS_DRAWN, STRANGERS};
 pub use byzantine::{LIES, Liar, Lie};
 pub use names::by_name;

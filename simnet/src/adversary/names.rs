@@ -1,7 +1,8 @@
 //! Looks up adversaries by the names that schedules and scenario files use.
 
-use super::{Adversary, LIES, Liar, NOISES, Stranger};
+use super::{LIES, Liar, NOISES, Stranger};
 use crate::dice::Dice;
+use crate::hooks::Adversary;
 use crate::schedule::adversaries::{LIARS, STRANGERS};
 
 const _: () = assert!(STRANGERS.len() == NOISES.len() && LIARS.len() == LIES.len());

@@ -3,14 +3,14 @@
 //! simulated: no peer uses an honest node's ID or alters traffic between two nodes. Captured bytes are sent
 //! under the attacker's own ID.
 
-use super::Adversary;
 use super::mutate::corrupt_bytes;
 use crate::cluster::Cluster;
 use crate::dice::Dice;
-use orbweave_core::Input;
+use crate::hooks::Adversary;
 use orbweave_core::claim::{Claim, ClaimRange};
+use orbweave_core::interface::Input;
 use orbweave_core::io::SyncId;
-use orbweave_core::message::{Message, Offer};
+use orbweave_core::message::{Datagram, Offer};
 use orbweave_model::{Hlc, Mono, limit};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::record::{Record, RecordKind};
@@ -124,7 +124,7 @@ impl Adversary for Stranger {
         let stolen = self.rng.below(record_count.max(1)) as usize;
         if let Some(bytes) = cluster.hosts[victim].disk.records().nth(stolen) {
             self.captured_payloads.push(bytes.to_vec());
-            self.captured_payloads.push(Message::Record(bytes).encode());
+            self.captured_payloads.push(Datagram::Record(bytes).encode());
         }
         if self.captured_payloads.len() > 64 {
             self.captured_payloads.drain(..32);
@@ -136,7 +136,7 @@ impl Adversary for Stranger {
             0 => Input::Gossip { bytes },
             1 => Input::Datagram { from: peer, bytes },
             2 if self.traffic_kind == Noise::Forged => {
-                let bytes = Message::Offer(Offer {
+                let bytes = Datagram::Offer(Offer {
                     id: number,
                     workload: "evil".parse().ok()?,
                     generation: 0,
@@ -151,7 +151,7 @@ impl Adversary for Stranger {
             _ => Input::Sync { id: SyncId { peer, ours: false, number }, bytes },
         };
         cluster.adversary_action_count += 1;
-        cluster.feed(victim, input);
+        cluster.send_input(victim, input);
         Some(cluster.time + self.rng.duration((Duration::from_millis(20), Duration::from_millis(500))))
     }
 }

@@ -2,13 +2,13 @@
 //! the record, and when any node sends it in a datagram, by gossip or in a reconciliation frame. Records that
 //! an author loses together with its disk are not violations.
 
-use super::{Checker, Observed};
 use crate::cbor::{RECORD_BYTES_MIN, tokenize};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 use crate::lookup::Lookup;
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
-use orbweave_core::message::Message;
+use orbweave_core::message::Datagram;
 use orbweave_model::Hash;
 use orbweave_state::record::Record;
 
@@ -49,7 +49,7 @@ impl Checker for AuthorRemembers {
             Observed::Output(Output::Publish { bytes }) => {
                 self.check_sent_records_durable(cluster, bytes, "was published")
             }
-            Observed::Said { message: Ok(Message::Record(bytes)), .. } => {
+            Observed::Said { message: Ok(Datagram::Record(bytes)), .. } => {
                 self.check_sent_records_durable(cluster, bytes, "was sent")
             }
             Observed::Output(Output::Sync { bytes, .. }) => {

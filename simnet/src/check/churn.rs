@@ -10,11 +10,11 @@
 //!   workload messages. A dead voter is replaced minutes after the fault; that repair is not stable operation.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 use orbweave_core::claim::Claim;
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_core::io::Write;
-use orbweave_core::{EventKind, Output};
 use orbweave_model::Mono;
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,13 +4,13 @@
 //! an earlier set acknowledged. At the end of the run, all voters must be alive and hold all the data, and
 //! there must be three voters if enough hosts exist.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::data::{StoredItem, WrittenData};
+use crate::hooks::{Checker, Observed};
 use crate::host::Host;
 use orbweave_core::cordon::Service;
 use orbweave_core::durability::TARGET_COPY_COUNT;
-use orbweave_core::entry::{Entry, StoreEntry};
+use orbweave_core::entry::{DatabaseEntry, StoreEntry};
 use orbweave_core::exclusive::{Change, Exclusive};
 use orbweave_core::object::ObjectEntry;
 use orbweave_core::voting::Votes;
@@ -77,7 +77,7 @@ fn parse_joined_voter_set(host: &Host, record: &Record) -> Option<(WorkloadName,
 /// Returns the store name and key of each of a workload's registers that has a value on a host's disk.
 fn stored_registers(host: &Host, workload: &WorkloadName, must_be_sound: bool) -> BTreeSet<(String, String)> {
     let register = |bytes| match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok()? {
-        Entry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
+        DatabaseEntry::Store(StoreEntry::Register(entry)) if entry.workload == *workload => {
             let value = entry.content.value?;
             let is_unfinished =
                 ObjectEntry::decode(Some(&value)).is_ok_and(|object| object.current.is_none());

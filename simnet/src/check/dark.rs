@@ -4,10 +4,10 @@
 //! node declares a satellite overdue or lost, the contacts with running stations since that link must add up
 //! to [`OVERDUE_AFTER`] or [`LOST_AFTER`] respectively, minus a tolerance for sampling error.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{Event, EventKind, Output};
 use orbweave_core::standing::{LOST_AFTER, OVERDUE_AFTER, SAMPLE};
-use orbweave_core::{Event, EventKind, Output};
 use orbweave_model::Mono;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -8,9 +8,9 @@
 //!   state "self-doubt"), and declares no member down while in that state.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::{Event, EventKind, Output};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{Event, EventKind, Output};
 use orbweave_model::{Mono, NodeId};
 use orbweave_state::membership::MemberState;
 use std::collections::{BTreeMap, BTreeSet};

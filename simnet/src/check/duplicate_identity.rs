@@ -5,8 +5,8 @@
 //! host was malicious, and no link was degraded. In addition, the last link cut must be long enough ago for
 //! nodes to have reconnected.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 use orbweave_model::NodeId;
 use std::collections::BTreeSet;
 use std::time::Duration;

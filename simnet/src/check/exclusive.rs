@@ -7,9 +7,10 @@
 //! Voters grant leases to a key, so two processes with one key both run its slots until the newer one exits
 //! (see [`Twins`](super::Twins)). Their writes are checked like all others.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::{Output, WorkloadSpec};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
+use orbweave_core::interface::Output;
 use orbweave_model::WorkloadName;
 use orbweave_state::record::RecordKind;
 use std::collections::BTreeSet;

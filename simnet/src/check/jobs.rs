@@ -3,9 +3,9 @@
 //! The check takes the view of a client that reaches all running job coordinators. A client that reaches
 //! fewer sees fewer outcomes, but never different ones.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::Output;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_core::job::outcome::{Conclusion, JobReport, concluded};
 use orbweave_core::job::ticket::JobSpec;
@@ -75,7 +75,7 @@ impl Checker for Jobs {
                         .insert(ticket.id().key.clone(), source.map(|source| source.job.to_string()));
                 }
             }
-            Observed::Output(Output::RunLot(run)) => {
+            Observed::Output(Output::RunBatch(run)) => {
                 self.started_batches.insert((run.job.to_string(), run.lot));
             }
             Observed::Output(Output::Persist { writes, .. }) => {

@@ -109,9 +109,15 @@ impl Cluster {
         {
             return Some((WorkloadSpec::clone(&chosen.spec), chosen.record.hlc().wall));
         }
-        let records = self.records_on_host(i, record_set, RecordKind::WORKLOAD, Some(name)).into_iter();
+        let mut records = self.records_on_host(i, record_set, RecordKind::WORKLOAD, Some(name));
+        if records.is_empty() {
+            // A damaged disk may have kept only a concurrent version.
+            records = host.disk.latest_with_key_prefix(DISPLACED_KEY_PREFIX);
+        }
         let entitled = records
+            .into_iter()
             .filter_map(|bytes| self.read(bytes))
+            .filter(|record| record.id().key == name)
             .filter(|record| authority.was_entrusted(&record.id().author, Roles::OPERATE));
         let specs = entitled.filter_map(|record| {
             let spec = WorkloadSpec::decode(record.body()).ok()?;

@@ -1,11 +1,11 @@
 //! The state that a healed mesh must converge to. It is polled until reached, and required at the end of a
 //! run.
 
-use super::Checker;
 use super::knowledge::RecordScope;
 use super::settled::{converged, members_agree};
 use super::yielding::HostView;
 use crate::cluster::Cluster;
+use crate::hooks::Checker;
 use crate::host::Host;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::cordon::Service;
@@ -25,7 +25,7 @@ impl Checker for Liveness {
         "liveness"
     }
 
-    fn observe(&mut self, _: &Cluster, _: usize, _: &super::Observed<'_>) -> Result<(), String> {
+    fn observe(&mut self, _: &Cluster, _: usize, _: &crate::hooks::Observed<'_>) -> Result<(), String> {
         Ok(())
     }
 

@@ -3,15 +3,16 @@
 //!
 //! Messages that were ever stored on a lost disk or a malicious host are exempt from the delivery check.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::messages::PublishedMessage;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
-use orbweave_core::letter::Letter;
 use orbweave_core::messages::custody::CustodyMessage;
-use orbweave_core::messages::{Delivery, MessageId, MessageOutput, Topic, Topics};
+use orbweave_core::messages::{Delivery, MessageId, Topic, Topics};
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_core::workload::WorkloadOptions;
-use orbweave_core::{Output, WorkloadSpec};
 use orbweave_model::{Hash, Mono, WorkloadName};
 use orbweave_state::record::RecordKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,11 +62,11 @@ impl Messages {
 
     /// Records the messages offered to a malicious host, which may falsely acknowledge custody.
     fn record_offer_to_malicious_host(&mut self, bytes: &[u8]) {
-        let messages = match Letter::decode(bytes) {
-            Ok(Letter::Custody(CustodyMessage::Transfer(transfer))) => {
+        let messages = match PeerMessage::decode(bytes) {
+            Ok(PeerMessage::Custody(CustodyMessage::Transfer(transfer), _)) => {
                 vec![MessageId(Hash::of(&transfer.bundle))]
             }
-            Ok(Letter::Custody(CustodyMessage::Offer(offers))) => {
+            Ok(PeerMessage::Custody(CustodyMessage::Offer(offers), _)) => {
                 offers.iter().map(|offer| offer.message).collect()
             }
             _ => return,
@@ -124,7 +125,10 @@ impl Checker for Messages {
                     }
                 }
             }
-            Observed::Output(Output::Letter { to, bytes })
+            Observed::Output(Output::Deliver(delivery)) if !cluster.is_controlled(host) => {
+                return self.check_delivery(cluster, delivery);
+            }
+            Observed::Output(Output::Message { to, bytes })
                 if !cluster.malicious_hosts.is_empty()
                     && cluster.host_of(to).is_some_and(|to| cluster.is_controlled(to)) =>
             {
@@ -149,20 +153,6 @@ impl Checker for Messages {
             _ => {}
         }
         Ok(())
-    }
-
-    fn observe_message(
-        &mut self,
-        cluster: &Cluster,
-        host: usize,
-        output: &MessageOutput,
-    ) -> Result<(), String> {
-        match output {
-            MessageOutput::Deliver(delivery) if !cluster.is_controlled(host) => {
-                self.check_delivery(cluster, delivery)
-            }
-            _ => Ok(()),
-        }
     }
 
     fn at_end(&mut self, cluster: &Cluster) -> Result<(), String> {

@@ -27,6 +27,8 @@
 //! | [`Liveness`] | the end of a run: every slot has one holder, and all views are equal |
 //! | [`Readable`] | datagrams: all can be decoded |
 
+use crate::hooks;
+
 mod author_remembers;
 mod churn;
 mod copies;
@@ -55,8 +57,10 @@ mod work_kept;
 mod yielding;
 mod zone_assignments;
 
-pub use crate::cluster::observe::{Checker, Observed, Violation};
+pub use crate::cluster::observe::Violation;
 pub use crate::cluster::stability::Calm;
+#[allow(deprecated)]
+pub use crate::compat::{Checker, Observed, always, with_an_end};
 pub use author_remembers::AuthorRemembers;
 pub use churn::Churn;
 pub(crate) use copies::{VoterHandoverChecker, check_data_fully_replicated};
@@ -83,7 +87,7 @@ pub use work_kept::WorkKept;
 pub use zone_assignments::Allotments;
 
 /// Returns the checkers that observe every run.
-pub fn always() -> Vec<Box<dyn Checker>> {
+pub fn invariants() -> Vec<Box<dyn hooks::Checker>> {
     vec![
         Box::<Placement>::default(),
         Box::<Records>::default(),
@@ -108,10 +112,10 @@ pub fn always() -> Vec<Box<dyn Checker>> {
     ]
 }
 
-/// Returns the checkers for a run that must have converged when it ends: those of [`always`], plus
+/// Returns the checkers for a run that must have converged when it ends: those of [`invariants`], plus
 /// [`Liveness`].
-pub fn with_an_end() -> Vec<Box<dyn Checker>> {
-    let mut checkers = always();
+pub fn invariants_and_liveness() -> Vec<Box<dyn hooks::Checker>> {
+    let mut checkers = invariants();
     checkers.push(Box::new(Liveness));
     checkers
 }

@@ -6,10 +6,10 @@
 
 use super::knowledge::RecordScope;
 use super::yielding::HostView;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 use orbweave_core::claim::Claim;
-use orbweave_core::{Event, EventKind, Output};
+use orbweave_core::interface::{Event, EventKind, Output};
 use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
 

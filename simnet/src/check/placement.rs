@@ -14,12 +14,13 @@
 use super::knowledge::RecordScope;
 use super::rollouts;
 use super::yielding::HostView;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
 use orbweave_core::claim::Claim;
 use orbweave_core::cordon::Service;
+use orbweave_core::interface::Output;
 use orbweave_core::io::{Start, Write};
-use orbweave_core::{Output, WorkloadSpec};
 use orbweave_model::{InstanceId, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::policy::OVER_NODES;
 use orbweave_scheduler::rivals::Phase;

@@ -3,11 +3,11 @@
 //! restarted node has every record that it ever acknowledged, or a newer version.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::record_precedence;
-use orbweave_core::Output;
-use orbweave_core::message::Message;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::Output;
+use orbweave_core::message::Datagram;
 use orbweave_model::{Hash, Hlc, NodeId, wire};
 use orbweave_scheduler::verdict::Verdict;
 use orbweave_state::record::RecordKind;
@@ -78,14 +78,14 @@ impl PromisesKept {
         cluster: &Cluster,
         host: usize,
         to: NodeId,
-        message: &Message,
+        message: &Datagram,
     ) -> Result<(), String> {
         match message {
-            Message::Offer(offer) => {
+            Datagram::Offer(offer) => {
                 let slot = (offer.workload.as_str().to_owned(), offer.slot);
                 self.slots_by_offer.entry((cluster.hosts[host].id, to, offer.id)).or_default().insert(slot);
             }
-            Message::Answer(response) if response.verdict == Verdict::Fits => {
+            Datagram::Answer(response) if response.verdict == Verdict::Fits => {
                 let is_malicious = cluster.host_of(&to).is_none_or(|placer| cluster.is_controlled(placer));
                 let offer = (to, cluster.hosts[host].id, response.id);
                 let Some(slots) = self.slots_by_offer.get(&offer).filter(|_| !is_malicious) else {

@@ -1,7 +1,7 @@
 //! Checks that every datagram a node sends can be decoded by nodes of the same version.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 
 /// Checks that every datagram can be decoded. See the [module](self).
 #[derive(Debug)]

@@ -9,12 +9,12 @@
 //! sessions are not checked.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::{node_record_ttl, record_precedence};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_core::io::SyncId;
 use orbweave_core::report::StoreVersion;
-use orbweave_core::{EventKind, Output};
 use orbweave_model::{Hash, Mono, PublicKey, Wall, limit, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::NODE_RECORD_LIFE;

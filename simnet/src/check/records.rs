@@ -11,12 +11,12 @@
 //! - The records in a node's memory match the durable and pending records on its disk.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::record_reader::{disk_key, node_record_ttl, record_precedence};
 use crate::disk::DISPLACED_KEY_PREFIX;
+use crate::hooks::{Checker, Observed};
 use crate::lookup::Lookup;
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_model::{Hash, Mono, PublicKey, limit, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};

@@ -7,12 +7,13 @@
 //! revision must not start in a slot where the new one has settled, unless the new one failed.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
 use orbweave_core::claim::{Claim, ClaimRange};
+use orbweave_core::interface::Output;
 use orbweave_core::io::Start;
 use orbweave_core::rollout::mark_of;
-use orbweave_core::{Output, WorkloadSpec};
 use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::record::RecordKind;

@@ -2,8 +2,8 @@
 //!
 //! Voters are trusted, so runs with a malicious or cloned host are not checked.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 
 /// Checks that operations on shared stores are linearizable. See the [module](self).
 #[derive(Debug, Default)]

@@ -8,10 +8,11 @@
 //! the graph stays connected. The checker is used only in scenarios with a `[paths]` table.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::cluster::network::paths::should_check_surplus_replicas;
-use orbweave_core::{EventKind, Node, Output};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::Node;
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -4,10 +4,10 @@
 //! The check uses the voter's disk writes. It resets when the voter restarts, because writes that were not
 //! durable may be lost.
 
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::Output;
-use orbweave_core::entry::Entry;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::entry::DatabaseEntry;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_core::vault::{VaultEntry, message::Version};
 use orbweave_model::{WorkloadName, limit, wire};
@@ -57,7 +57,7 @@ fn decode_slot_store_head(write: &Write) -> Option<(WorkloadName, u32, Version)>
         return None;
     }
     match wire::decode_open("an entry", value, 2 * limit::LETTER_BYTES_MAX).ok()? {
-        Entry::Vault(VaultEntry::Head(name, slot, version)) => Some((name, slot, version)),
+        DatabaseEntry::SlotStore(VaultEntry::Head(name, slot, version)) => Some((name, slot, version)),
         _ => None,
     }
 }

@@ -21,12 +21,13 @@
 
 use super::knowledge::RecordScope;
 use super::yielding::HostView;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
 use orbweave_core::claim::{Claim, ClaimRange};
 use orbweave_core::cordon::Service;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
-use orbweave_core::{Output, WorkloadSpec};
 use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rivals::{Phase, Reconcile};
 use orbweave_state::record::RecordKind;

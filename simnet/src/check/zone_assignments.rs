@@ -7,10 +7,10 @@
 //! shows which of them took a slot.
 
 use super::knowledge::RecordScope;
-use super::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::Output;
+use crate::hooks::{Checker, Observed};
 use orbweave_core::allotment::Allotment;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_state::record::RecordKind;
 

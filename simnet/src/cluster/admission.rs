@@ -4,22 +4,26 @@
 use super::Cluster;
 use super::event::HostEvent;
 use super::network::HANDSHAKE_ROUND_TRIPS;
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_model::NodeId;
 use orbweave_trust::Certificate;
 
 impl Cluster {
+    /// Returns whether a host admits other nodes and renews their certificates. The first of each zone does.
+    pub(crate) fn has_admission_key(&self, i: usize) -> bool {
+        self.first_host_in_zone_of(i) == self.host_of(&self.hosts[i].id)
+            && self.admitting_zone.as_ref().is_none_or(|zone| *zone == self.hosts[i].options.zone)
+    }
+
     /// Returns whether a host's node accepts the certificate that a peer presents.
     pub(crate) fn accepts_certificate_of(&self, i: usize, peer: usize) -> bool {
         let now = self.hosts[i].now(self.time);
         self.hosts[i].up().is_some_and(|node| {
             let shown = &self.hosts[peer].certificate;
-            let certificate = Certificate::verify(
-                shown,
-                node.authority(),
-                node.corrected(now.wall),
-                &*self.signature_cache,
-            );
+            let is_of_zone = node.zone_members().contains(self.hosts[peer].id);
+            let verify = if is_of_zone { Certificate::verify_for_renewal } else { Certificate::verify };
+            let certificate =
+                verify(shown, node.authority(), node.corrected(now.wall), &*self.signature_cache);
             certificate.is_ok_and(|c| c.node == self.hosts[peer].id)
         })
     }
@@ -33,19 +37,23 @@ impl Cluster {
         };
         for (me, peer_time) in [(i, time_of(peer)), (peer, time_of(i))] {
             if let Some((peer, wall)) = peer_time {
-                self.feed(me, Input::PeerTime { peer, wall });
+                self.send_input(me, Input::PeerTime { peer, wall });
             }
         }
     }
 
-    /// Requests a new certificate from `peer` on behalf of host `i`, whose certificate has expired. Only the
-    /// first host of each zone has an admission key and can issue certificates.
+    /// Requests a new certificate for host `i` from `peer`, which forwards the request to the admitting host of its
+    /// zone.
     pub(crate) fn request_certificate_renewal(&mut self, i: usize, peer: NodeId) {
-        let Some(peer) = self.host_of(&peer) else { return };
+        let Some(asked) = self.host_of(&peer).filter(|asked| self.hosts[*asked].is_up()) else { return };
+        let Some(peer) = self.first_host_in_zone_of(asked).filter(|first| self.has_admission_key(*first))
+        else {
+            return;
+        };
         // The request needs no link.
         let passes =
-            self.can_connect_directly(i, peer) && self.links.passes(self.time, i as u32, peer as u32);
-        if self.first_host_in_zone_of(peer) != Some(peer) || !self.hosts[i].is_up() || !passes {
+            self.can_connect_directly(i, asked) && self.links.passes(self.time, i as u32, asked as u32);
+        if !self.hosts[i].is_up() || !passes || (asked != peer && !self.is_reachable(asked, peer)) {
             return;
         }
         let now = self.hosts[peer].now(self.time);

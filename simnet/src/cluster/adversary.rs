@@ -2,7 +2,7 @@
 
 use super::{Cluster, QueuedEvent};
 use crate::trace::OutputHasher;
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_model::Mono;
 
 /// A simulated attacker. It schedules its own actions, and may intercept the outputs of a host's node before
@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     /// Adds an adversary and schedules its first action for the current time.
-    pub fn admit_adversary(&mut self, adversary: Box<dyn Adversary>) {
+    pub fn add_adversary(&mut self, adversary: Box<dyn Adversary>) {
         self.malicious_hosts.extend((0..self.hosts.len()).filter(|i| adversary.controls(*i)));
         self.adversaries.push(Some(adversary));
         self.event_queues[0].put(self.time, QueuedEvent::AdversaryActionDue(self.adversaries.len() - 1));

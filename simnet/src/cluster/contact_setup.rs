@@ -3,8 +3,10 @@
 use super::Cluster;
 use crate::world::BEGIN;
 use orbweave_core::contacts::{ContactProfile, ContactSettings, LinkCapacity};
+use orbweave_core::interface::Input;
+use orbweave_core::io::CommandId;
 use orbweave_core::job::ticket::{JobOptions, JobSpec, Pack};
-use orbweave_core::node_info::NodeInfo;
+use orbweave_core::node_info::{NodeInfo, NodeRecordFields};
 use orbweave_model::{Hash, Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::Release;
@@ -12,6 +14,8 @@ use std::time::Duration;
 
 /// When the hosts' contacts files and the satellites' preloaded node records were written.
 const PREPARED_AT: Wall = Wall(BEGIN.0 - 60_000);
+/// The ID of the command that passes a contacts file to a node.
+pub(super) const CONTACTS_FILE_COMMAND: CommandId = CommandId(u64::MAX);
 
 /// The true sizes and running time of a job with one task.
 #[doc(hidden)]
@@ -45,12 +49,11 @@ impl Cluster {
             plan: host.options.plan.clone().unwrap_or_default(),
             capacity: host.link_capacity.unwrap_or_default(),
         };
-        let now = host.now(self.time);
-        if let Some(Err(why)) =
-            host.node.as_mut().map(|node| node.set_contact_profile(now, profile, PREPARED_AT))
-        {
-            self.report_violation(Some(i), "contacts", format!("refused its contacts file: {why}"));
-        }
+        let profile = Box::new(profile);
+        self.pass_input(
+            i,
+            Input::ContactProfile { id: CONTACTS_FILE_COMMAND, profile, written_at: PREPARED_AT },
+        );
     }
 
     /// Stores each satellite's node record on the ground hosts of the same mesh (island). This is realistic
@@ -86,7 +89,8 @@ impl Cluster {
             left: None,
         };
         let settings = ContactSettings { capacity: host.link_capacity, plan_written_at: Some(PREPARED_AT) };
-        let (hlc, body) = (Hlc { wall: PREPARED_AT, count: 0 }, settings.append_to(&info.encode()));
+        let fields = NodeRecordFields { contact_settings: Some(settings), ..NodeRecordFields::default() };
+        let (hlc, body) = (Hlc { wall: PREPARED_AT, count: 0 }, fields.encode_with(&info));
         Record::sign(&host.key, self.world.mesh, RecordKind::NODE, &host.id.to_string(), hlc, body)
     }
 

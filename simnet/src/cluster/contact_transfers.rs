@@ -8,6 +8,7 @@
 use super::Cluster;
 use super::event::{ActiveTransfer, HostEvent};
 use orbweave_core::contacts::{LinkCapacity, Transfer, TransferOutcome};
+use orbweave_core::interface::Input;
 use orbweave_model::{Hash, Mono};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,10 +79,7 @@ impl Cluster {
         };
         let host = &mut self.hosts[i];
         host.transferring_blobs.remove(&hash);
-        let now = host.now(self.time);
-        if let Some(node) = host.node.as_mut() {
-            self.processing_timer.measure(i, || node.on_transfer_ended(now, hash, outcome));
-        }
+        self.pass_input(i, Input::TransferEnded { hash, outcome });
         self.drain_outputs(i);
     }
 

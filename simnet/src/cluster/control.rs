@@ -5,12 +5,13 @@ use super::observe::Observed;
 use super::{Cluster, QueuedEvent, rng_stream};
 use crate::host::Host;
 use crate::link::Weather;
+use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::lineage::{ChangeIntent, with_lineage};
 use orbweave_core::workload::WorkloadOptions;
-use orbweave_core::{ExecutorEvent, Input, Node, NodeConfig, WireVersion, WorkloadSpec};
+use orbweave_core::{ExecutorEvent, Node, NodeConfig, WorkloadSpec};
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_state::membership::Timing;
 use orbweave_trust::Release;
@@ -44,8 +45,7 @@ impl Cluster {
         }
         let address = self.host_address(i);
         let (time, gossip) = (self.time, self.faults.gossip.is_some());
-        // The first node of each zone admits other nodes and renews their certificates.
-        let first = self.first_host_in_zone_of(i) == self.host_of(&self.hosts[i].id);
+        let first = self.has_admission_key(i);
         // Peers distinguish the streams of one node id by incarnation.
         let duplicate_incarnation = self
             .other_host_with_same_key(i)
@@ -68,8 +68,7 @@ impl Cluster {
             denies: Vec::new(),
             plan: host.options.plan.clone(),
             version: "0.0.0".into(),
-            #[expect(deprecated, reason = "`previous-version` is a released option")]
-            speaks: if host.options.previous_version { WireVersion::Previous } else { WireVersion::Current },
+            speaks: host.options.wire_version(),
             gossip,
             timing: Timing::default(),
             check: self.signature_cache.clone(),
@@ -77,6 +76,7 @@ impl Cluster {
         let node = Node::new(config, host.disk.restored(), host.now(time));
         host.node = Some(node.expect("the host's genesis document and certificate are valid"));
         self.load_contacts_file(i);
+        self.report_files(i, first);
         self.open_endpoint(i);
         self.start_storage_client(i);
         self.observe(i, &Observed::Started);
@@ -155,7 +155,7 @@ impl Cluster {
         self.hosts[i].frozen = false;
         self.observe(i, &Observed::Thawed);
         while let Some(input) = self.hosts[i].queued_inputs.pop_front() {
-            self.feed(i, input);
+            self.send_input(i, input);
         }
         self.report_addresses_to_node(i);
         self.arm_endpoint_timer(i);
@@ -227,7 +227,7 @@ impl Cluster {
         for instance in mine {
             self.hosts[i].instances.remove(&instance);
             let event = ExecutorEvent::Failed { reason: "the instance exited unexpectedly".into() };
-            self.feed(i, Input::Executor { instance, event });
+            self.send_input(i, Input::Executor { instance, event });
         }
     }
 
@@ -236,7 +236,7 @@ impl Cluster {
         if i != other {
             let (peer, address) = (self.hosts[other].id, self.host_address(other));
             self.learn_address(i, other, address);
-            self.feed(i, Input::Found { peer, addresses: vec![address] });
+            self.send_input(i, Input::Found { peer, addresses: vec![address] });
         }
     }
 
@@ -288,9 +288,7 @@ impl Cluster {
 
     /// Replaces a running host's database with the state in its memory, as after damage was found in it.
     pub(crate) fn rewrite_disk_from_memory(&mut self, i: usize) {
-        let (now, host) = (self.hosts[i].now(self.time), &mut self.hosts[i]);
-        if let Some(node) = &mut host.node {
-            host.disk.replace_with_batches_until(node.rewrite_persisted_state(now));
+        if self.pass_input(i, Input::RewriteState) {
             self.drain_outputs(i);
         }
     }
@@ -337,7 +335,7 @@ impl Cluster {
         self.last_command_id += 1;
         self.observe(i, &Observed::Submitted { command: self.last_command_id, record: &record });
         self.hosts[i].submitted_records_by_command.insert(self.last_command_id, record.clone());
-        self.feed(i, Input::Submit { id: CommandId(self.last_command_id), bytes: record });
+        self.send_input(i, Input::Submit { id: CommandId(self.last_command_id), bytes: record });
         self.last_command_id
     }
 

@@ -2,6 +2,7 @@
 
 use orbweave_core::ExecutorEvent;
 use orbweave_core::contacts::Transfer;
+use orbweave_core::copies::SpareFetch;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::io::{LotOutput, SyncId};
 use orbweave_core::messages::{DeliveryId, MessageId};
@@ -16,6 +17,8 @@ pub(crate) enum HostEvent {
     BlobFetched(Hash, Result<(), String>),
     /// A step of a resumable transfer to the host has ended.
     TransferStep(Box<ActiveTransfer>),
+    /// The transfer of a spare copy has ended. It had a source, given as host and incarnation, or none.
+    SpareTransferEnded(Box<SpareFetch>, Option<(usize, u32)>),
     ComponentCompiled(Hash),
     InstanceStateChanged(InstanceId, ExecutorEvent),
     /// An instance of exclusive work increments its counter.

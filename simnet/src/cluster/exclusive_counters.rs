@@ -4,7 +4,7 @@
 
 use super::Cluster;
 use super::event::HostEvent;
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::vault::{Operation, Outcome};
 use orbweave_model::{InstanceId, WorkloadName};
@@ -66,7 +66,9 @@ impl Cluster {
     pub(crate) fn check_exclusive_data_reachable(&self) -> Result<(), String> {
         for (i, host) in self.up() {
             for (id, instance) in &host.instances {
-                let why = self.exclusive_work_counters.last_errors.get(&(i, *id)).map(String::as_str);
+                // After a restart, other work may have the id of an instance that failed.
+                let why = self.exclusive_work_counters.last_errors.get(&(i, *id));
+                let why = why.filter(|_| instance.exclusive).map(String::as_str);
                 let waits = |(host, requester): (usize, InstanceId)| (host, requester) == (i, *id);
                 let waiting = || {
                     self.exclusive_work_counters
@@ -96,7 +98,7 @@ impl Cluster {
             .insert(self.last_command_id, ((i, instance), slot.clone(), highest));
         let id = CommandId(self.last_command_id);
         let operation = Operation::Add(COUNTER_KEY.to_owned(), 1);
-        self.feed(i, Input::Vault { id, workload: slot.0, slot: slot.1, operation });
+        self.send_input(i, Input::SlotStore { id, workload: slot.0, slot: slot.1, operation });
         self.schedule_host_event(i, INCREMENT_INTERVAL, HostEvent::IncrementCounter(instance));
     }
 

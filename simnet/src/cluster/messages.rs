@@ -3,9 +3,9 @@
 
 use super::Cluster;
 use super::event::{HostEvent, PendingDelivery};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
-use orbweave_core::messages::{Delivery, MessageId, MessageOutput, Publication};
+use orbweave_core::messages::{Delivery, MessageId, Publication};
 use orbweave_model::{Mono, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl Cluster {
         let sent =
             PublishedMessage { publisher_host: i, published_at: self.time, publication: publication.clone() };
         self.message_log.published_by_command.insert(self.last_command_id, sent);
-        self.feed(
+        self.send_input(
             i,
             Input::Publish { id: CommandId(self.last_command_id), publication: Box::new(publication) },
         );
@@ -109,19 +109,12 @@ impl Cluster {
         hosts.map(|(i, _)| i).collect()
     }
 
-    /// Applies an output of a node's messaging subsystem.
-    pub(crate) fn handle_message_output(&mut self, i: usize, output: MessageOutput) {
-        match output {
-            MessageOutput::Published { id, result: Ok(message) } => {
-                self.message_log.command_by_acknowledged_message.insert(message, id.0);
-            }
-            MessageOutput::Deliver(delivery) => self.start_delivery(i, *delivery),
-            _ => {}
-        }
+    pub(super) fn on_message_published(&mut self, id: CommandId, message: MessageId) {
+        self.message_log.command_by_acknowledged_message.insert(message, id.0);
     }
 
     /// Passes a message to an instance, and schedules the end of its handling.
-    fn start_delivery(&mut self, i: usize, delivery: Delivery) {
+    pub(super) fn start_delivery(&mut self, i: usize, delivery: Delivery) {
         let Delivery { id, instance, message, workload, .. } = delivery;
         let after = self.hosts[i].rng.duration(HANDLING_TIME_RANGE);
         self.schedule_host_event(
@@ -144,6 +137,6 @@ impl Cluster {
             self.message_log.delivered_at.entry((message, workload)).or_insert(at);
             Ok(())
         };
-        self.feed(i, Input::Delivered { id, outcome });
+        self.send_input(i, Input::Delivered { id, outcome });
     }
 }

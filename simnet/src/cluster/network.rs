@@ -5,10 +5,10 @@ pub(crate) mod paths;
 use super::event::HostEvent;
 use super::{Cluster, QueuedEvent};
 use crate::link::{Care, Class, Parcel};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::io::SyncId;
-use orbweave_core::letter::Letter;
-use orbweave_core::message::Message;
+use orbweave_core::message::Datagram;
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_model::NodeId;
 use paths::UdpPacket;
 use std::net::SocketAddr;
@@ -91,16 +91,16 @@ impl Cluster {
 
     pub(crate) fn send_datagram(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_peer(from, &to) else { return };
-        let is_store_traffic = matches!(Message::decode(&bytes), Ok(Message::Registers(_)));
+        let is_store_traffic = matches!(Datagram::decode(&bytes), Ok(Datagram::PeerMessage(_)));
         self.send_and_record_traffic(is_store_traffic, from, to, Care::Lossy, Packet::Datagram(bytes));
     }
 
     pub(crate) fn send_stream_message(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_peer(from, &to) else { return };
-        let is_workload_traffic = match Letter::decode(&bytes) {
-            Ok(Letter::Custody(_) | Letter::Registers(_)) => true,
+        let is_workload_traffic = match PeerMessage::decode(&bytes) {
+            Ok(PeerMessage::Custody(_, _) | PeerMessage::Registers(_, _)) => true,
             // Several counters on a few hosts exceed the limit for a node's own traffic.
-            Ok(Letter::Vault(_)) => self.storage_clients.is_some(),
+            Ok(PeerMessage::SlotStore(_, _)) => self.storage_clients.is_some(),
             _ => false,
         };
         self.send_and_record_traffic(
@@ -200,26 +200,26 @@ impl Cluster {
         let peer = self.hosts[from as usize].id;
         match payload {
             Packet::Datagram(bytes) if host.links.contains_peer(&from) => {
-                self.feed(to, Input::Datagram { from: peer, bytes });
+                self.send_input(to, Input::Datagram { from: peer, bytes });
             }
             Packet::StreamMessage(bytes) if host.links.contains_peer(&from) => {
-                self.feed(to, Input::Letter { from: peer, bytes });
+                self.send_input(to, Input::Message { from: peer, bytes });
             }
             Packet::Gossip(id) if host.links.contains_peer(&from) => {
                 if let Some(bytes) = self.gossip.mark_seen(id, to as u32) {
                     self.forward_gossip(to, from, id);
-                    self.feed(to, Input::Gossip { bytes: bytes.to_vec() });
+                    self.send_input(to, Input::Gossip { bytes: bytes.to_vec() });
                 }
             }
             Packet::SyncFrame(stream, bytes) => {
                 if let Some(id) = self.sync_id_if_open(stream, to) {
-                    self.feed(to, Input::Sync { id, bytes });
+                    self.send_input(to, Input::Sync { id, bytes });
                 }
             }
             Packet::SyncStreamClosed(stream) => {
                 if let Some(id) = self.sync_id_if_open(stream, to) {
                     self.reconciliation_streams.remove(&stream);
-                    self.feed(to, Input::SyncClosed { id });
+                    self.send_input(to, Input::SyncClosed { id });
                 }
             }
             Packet::Udp(udp) => self.receive_udp(to, *udp),
@@ -342,7 +342,7 @@ impl Cluster {
         }
         for (me, other) in [(i, peer), (peer, i)] {
             let other = self.hosts[other].id;
-            self.feed(me, Input::LinkUp { peer: other, rtt });
+            self.send_input(me, Input::LinkUp { peer: other, rtt });
         }
     }
 
@@ -353,7 +353,7 @@ impl Cluster {
         self.remove_gossip_peers(i, peer);
         self.close_sync_streams_between(i, peer);
         let id = self.hosts[peer].id;
-        self.feed(i, Input::LinkDown { peer: id });
+        self.send_input(i, Input::LinkDown { peer: id });
     }
 
     /// Handles a link's idle timeout, and closes the link if the peer is still unreachable.

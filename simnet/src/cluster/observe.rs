@@ -1,10 +1,9 @@
 //! The [`Checker`] trait, and the methods with which the cluster reports events to checkers.
 
 use super::Cluster;
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_core::io::BatchId;
-use orbweave_core::message::Message;
-use orbweave_core::messages::MessageOutput;
+use orbweave_core::message::Datagram;
 use orbweave_model::wire::WireError;
 use orbweave_model::{Mono, NodeId};
 use serde::Serialize;
@@ -22,16 +21,6 @@ pub trait Checker {
     /// Checks an event on a host. An output is observed before it takes effect.
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String>;
 
-    /// Checks an output of a node's messaging subsystem.
-    fn observe_message(
-        &mut self,
-        _cluster: &Cluster,
-        _host: usize,
-        _output: &MessageOutput,
-    ) -> Result<(), String> {
-        Ok(())
-    }
-
     /// Returns whether this checker needs the decoded content of datagrams ([`Observed::Said`]).
     fn reads_messages(&self) -> bool {
         true
@@ -45,6 +34,7 @@ pub trait Checker {
 
 /// An event passed to a checker.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Observed<'a> {
     /// The node emitted an output.
     Output(&'a Output),
@@ -54,7 +44,7 @@ pub enum Observed<'a> {
         /// The recipient.
         to: NodeId,
         /// The decoded message, or the decoding error.
-        message: &'a Result<Message<'a>, WireError>,
+        message: &'a Result<Datagram<'a>, WireError>,
     },
     /// The node has emitted all outputs caused by its last input.
     Settled,
@@ -124,12 +114,8 @@ impl Cluster {
         if let Observed::Output(Output::Datagram { to, bytes }) = event
             && self.checkers.iter().any(|checker| checker.reads_messages())
         {
-            self.notify_checkers(host, &Observed::Said { to: *to, message: &Message::decode(bytes) });
+            self.notify_checkers(host, &Observed::Said { to: *to, message: &Datagram::decode(bytes) });
         }
-    }
-
-    pub(crate) fn observe_message_output(&mut self, host: usize, output: &MessageOutput) {
-        self.for_each_checker(host, |checker, cluster| checker.observe_message(cluster, host, output));
     }
 
     fn notify_checkers(&mut self, host: usize, event: &Observed<'_>) {

@@ -1,12 +1,15 @@
 //! Applies a node's outputs to the simulated environment.
 
+use super::contact_setup::CONTACTS_FILE_COMMAND;
 use super::event::HostEvent;
 use super::{Cluster, QueuedEvent};
 use crate::host::Instance;
 use crate::transfer::{HostBandwidth, TransferCompletionTimer};
+use orbweave_core::ExecutorEvent;
+use orbweave_core::copies::Ledger;
+use orbweave_core::interface::Output;
 use orbweave_core::io::{LotInput, LotOutput, RunLot, Start, Write};
 use orbweave_core::job::ticket::Pack;
-use orbweave_core::{ExecutorEvent, Output};
 use orbweave_model::{Hash, Mono, NodeId};
 use orbweave_trust::Release;
 use std::time::Duration;
@@ -22,11 +25,14 @@ const FETCH_ROUND_TRIPS: u32 = 2;
 
 impl Cluster {
     pub(crate) fn apply_node_output(&mut self, i: usize, output: Output) {
+        #[deny(clippy::wildcard_enum_match_arm)]
         match output {
             Output::Datagram { to, bytes } => self.send_datagram(i, to, bytes),
-            Output::Letter { to, bytes } => self.send_stream_message(i, to, bytes),
-            Output::RunLot(run) => self.run_batch(i, *run),
-            Output::StopLot { job, lot: batch_index } => drop(self.hosts[i].lots.remove(&(job, batch_index))),
+            Output::Message { to, bytes } => self.send_stream_message(i, to, bytes),
+            Output::RunBatch(run) => self.run_batch(i, *run),
+            Output::StopBatch { job, lot: batch_index } => {
+                self.hosts[i].lots.remove(&(job, batch_index));
+            }
             Output::Share { hash, with_members } => {
                 self.job_blobs.insert(hash);
                 if with_members {
@@ -35,7 +41,7 @@ impl Cluster {
                     self.hosts[i].shared_job_blobs.remove(&hash);
                 }
             }
-            Output::Vault { id, result } => self.on_slot_store_response(i, id, result),
+            Output::SlotStoreResult { id, result } => self.on_slot_store_response(i, id, result),
             Output::Publish { bytes } => self.publish_gossip(i, bytes),
             Output::Sync { id, bytes } => self.send_sync_frame(i, id, bytes),
             Output::SyncClose { id } => self.close_sync_stream(i, id),
@@ -57,6 +63,10 @@ impl Cluster {
                 self.hosts[i].disk.write(&mut self.bytes_interner, batch, writes);
                 self.start_next_transaction(i);
             }
+            Output::Reply { id: CONTACTS_FILE_COMMAND, result: Err(why) } => {
+                self.report_violation(Some(i), "contacts", format!("refused its contacts file: {why}"));
+            }
+            Output::Reply { id: CONTACTS_FILE_COMMAND, result: Ok(()) } => {}
             Output::Reply { id, result } => {
                 self.hosts[i].replies.insert(id.0, result);
             }
@@ -65,7 +75,21 @@ impl Cluster {
                 self.hosts[i].record_event(time, *event, hosts);
             }
             Output::Renewed { certificate } => self.hosts[i].certificate = certificate,
+            Output::Published { id, result } => {
+                result.into_iter().for_each(|message| self.on_message_published(id, message));
+            }
+            Output::Deliver(delivery) => self.start_delivery(i, *delivery),
+            Output::StoreResult { id, result } => self.on_store_response(i, id, result),
+            Output::FetchObject(fetch) => self.fetch_object(i, &fetch),
+            Output::Transfer(transfer) => self.start_contact_transfer(i, transfer),
+            Output::FullState { batch } => self.hosts[i].disk.replace_with_batches_until(batch),
+            Output::FetchSpare(fetch) => self.fetch_spare(i, fetch),
+            Output::Audit(record) => {
+                self.hosts[i].disk.ledger_entries.insert((Ledger::Audit, Hash::of(record.bytes())));
+            }
             Output::RoutesChanged => {}
+            // The lint above fails if the core has a variant that is missing here.
+            _ => {}
         }
     }
 
@@ -108,7 +132,7 @@ impl Cluster {
 
     /// Returns whether peers may fetch a blob from a host. A job's blob is served only if the node has shared
     /// that blob with the members.
-    fn serves_blob(&self, host: usize, hash: &Hash) -> bool {
+    pub(super) fn serves_blob(&self, host: usize, hash: &Hash) -> bool {
         let host = &self.hosts[host];
         host.stored_blobs.contains(hash)
             && (host.shared_job_blobs.contains(hash) || !self.job_blobs.contains(hash))

@@ -4,9 +4,9 @@ use super::event::HostEvent;
 use super::observe::Observed;
 use super::{Cluster, QueuedEvent};
 use crate::disk::WRITE_RETRY_DELAY;
-use orbweave_core::durability::StoreEvent;
+use orbweave_core::ExecutorEvent;
+use orbweave_core::interface::Input;
 use orbweave_core::io::LotOutput;
-use orbweave_core::{ExecutorEvent, Input};
 use orbweave_model::Mono;
 use std::time::Duration;
 
@@ -95,16 +95,16 @@ impl Cluster {
             HostEvent::DiskSynced if self.hosts[i].disk_full => {
                 self.hosts[i].disk.record_write_outcome(false);
                 self.schedule_host_event(i, WRITE_RETRY_DELAY, HostEvent::DiskSynced);
-                self.feed(i, Input::Disk { writes: false });
+                self.send_input(i, Input::Disk { writes: false });
             }
             HostEvent::DiskSynced => {
                 if self.hosts[i].disk.record_write_outcome(true) {
-                    self.feed(i, Input::Disk { writes: true });
+                    self.send_input(i, Input::Disk { writes: true });
                 }
                 // A disk keeps working while its process is frozen.
                 for _ in 0..self.hosts[i].disk.batches_in_transaction() {
                     if let Some(batch) = self.sync_disk(i) {
-                        self.feed(i, Input::Persisted { batch });
+                        self.send_input(i, Input::Persisted { batch });
                     }
                 }
                 self.start_next_transaction(i);
@@ -113,8 +113,9 @@ impl Cluster {
                 if outcome.is_ok() {
                     self.hosts[i].stored_blobs.insert(hash);
                 }
-                self.feed(i, Input::Blob { hash, outcome });
+                self.send_input(i, Input::Blob { hash, outcome });
             }
+            HostEvent::SpareTransferEnded(fetch, source) => self.finish_spare_transfer(i, *fetch, source),
             HostEvent::TransferStep(transfer) => self.advance_contact_transfer(i, transfer),
             HostEvent::ComponentCompiled(hash) => drop(self.hosts[i].compiled_components.insert(hash)),
             HostEvent::InstanceStateChanged(instance, event) => {
@@ -128,7 +129,7 @@ impl Cluster {
                 }
                 let uses_shared_store =
                     event == ExecutorEvent::Running && self.uses_shared_store(i, &workload);
-                self.feed(i, Input::Executor { instance, event });
+                self.send_input(i, Input::Executor { instance, event });
                 if starts_counter {
                     self.increment_counter(i, instance);
                 }
@@ -147,7 +148,7 @@ impl Cluster {
                 if let Ok(LotOutput { output, .. }) = &outcome {
                     self.hosts[i].stored_blobs.insert(output.hash);
                 }
-                self.feed(i, Input::Lot { job, lot: batch_index, outcome });
+                self.send_input(i, Input::BatchFinished { job, lot: batch_index, outcome });
             }
             HostEvent::TransportTimer => self.handle_endpoint_timer(i),
             HostEvent::HandshakeFinished { peer_index: peer } => self.finish_handshake(i, peer as usize),
@@ -159,8 +160,10 @@ impl Cluster {
                     self.close_link(i, peer as usize);
                 }
             }
-            HostEvent::CertificateRenewed(certificate) => self.feed(i, Input::Certified { certificate }),
-            HostEvent::SyncStreamFailed(id) => self.feed(i, Input::SyncClosed { id }),
+            HostEvent::CertificateRenewed(certificate) => {
+                self.send_input(i, Input::Certified { certificate })
+            }
+            HostEvent::SyncStreamFailed(id) => self.send_input(i, Input::SyncClosed { id }),
         }
     }
 
@@ -182,43 +185,38 @@ impl Cluster {
     }
 
     /// Passes an input to a node, or queues it while the node is frozen.
-    pub fn feed(&mut self, i: usize, input: Input) {
-        let now = self.hosts[i].now(self.time);
-        let host = &mut self.hosts[i];
-        if host.frozen {
-            return host.queued_inputs.push_back(input);
+    pub fn send_input(&mut self, i: usize, input: Input) {
+        if self.hosts[i].frozen {
+            return self.hosts[i].queued_inputs.push_back(input);
         }
-        let Some(node) = host.node.as_mut() else { return };
         let leaves = matches!(input, Input::Leave);
-        self.processing_timer.measure(i, || node.handle(now, input));
-        if leaves {
-            self.observe(i, &Observed::Leaving);
+        if self.pass_input(i, input) {
+            if leaves {
+                self.observe(i, &Observed::Leaving);
+            }
+            self.drain_outputs(i);
         }
-        self.drain_outputs(i);
+    }
+
+    /// Passes an input to a node without draining its outputs. Returns `false` if the node is down.
+    pub(crate) fn pass_input(&mut self, i: usize, input: Input) -> bool {
+        let now = self.hosts[i].now(self.time);
+        let Some(node) = self.hosts[i].node.as_mut() else { return false };
+        let name: &'static str = (&input).into();
+        match self.input_counts.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, count)) => *count += 1,
+            None => self.input_counts.push((name, 1)),
+        }
+        self.processing_timer.measure(i, || node.handle_input(now, input));
+        true
     }
 
     /// Executes all of a node's pending outputs and arms its timer.
     pub(crate) fn drain_outputs(&mut self, i: usize) {
-        while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_output()) {
+        while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll()) {
             self.output_trace.add_output(self.time, i as u32, &output);
             self.observe(i, &Observed::Output(&output));
             self.intercept_and_execute(i, output);
-        }
-        while let Some(output) = self.hosts[i].node.as_mut().and_then(|node| node.poll_message_output()) {
-            self.output_trace.add_message_output(self.time, i as u32, &output);
-            self.observe_message_output(i, &output);
-            self.handle_message_output(i, output);
-        }
-        while let Some(event) = self.hosts[i].node.as_mut().and_then(|node| node.poll_store_event()) {
-            self.output_trace.add_store_event(self.time, i as u32, &event);
-            match event {
-                StoreEvent::Completed { id, result } => self.on_store_response(i, id, result),
-                StoreEvent::FetchObject(fetch) => self.fetch_object(i, &fetch),
-            }
-        }
-        while let Some(transfer) = self.hosts[i].node.as_mut().and_then(|node| node.poll_transfer()) {
-            self.output_trace.add_transfer(self.time, i as u32, &transfer);
-            self.start_contact_transfer(i, transfer);
         }
         self.observe(i, &Observed::Settled);
         self.exit_if_duplicate(i);

@@ -5,8 +5,8 @@ use super::Cluster;
 use super::event::HostEvent;
 use crate::history::{Call, RegisterOperation, check};
 use crate::host::Instance;
-use orbweave_core::Input;
 use orbweave_core::durability::StoreError;
+use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
 use orbweave_model::uses::StoreUse;
@@ -69,7 +69,9 @@ impl Cluster {
         // A workload that is deployed concurrently has no single history.
         let is_contested =
             self.storage_clients.as_ref().is_some_and(|data| data.contested_workloads.contains_key(workload));
-        !is_contested && uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
+        !is_contested
+            && self.store_responses.is_none()
+            && uses.is_some_and(|uses| uses.stores.values().any(StoreUse::is_of_mesh))
     }
 
     /// Checks that every running replica can reach its store, provided that a quorum of the store's voters is
@@ -154,7 +156,7 @@ impl Cluster {
             operation,
             within: STORE_OPERATION_TIMEOUT,
         };
-        self.feed(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
+        self.send_input(i, Input::Store { id: CommandId(fresh), request: Box::new(request) });
     }
 
     pub(crate) fn on_store_response(
@@ -163,6 +165,9 @@ impl Cluster {
         id: CommandId,
         result: Result<StoreOutcome, StoreError>,
     ) {
+        if let Some(responses) = &mut self.store_responses {
+            return drop(responses.insert(id.0, result));
+        }
         let Some((instance, key, index)) = self.store_history.pending_calls_by_command.remove(&id.0) else {
             return self.queue_storage_response(i, id, result);
         };

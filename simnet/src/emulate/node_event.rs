@@ -2,9 +2,9 @@
 //! ones.
 
 use super::times::Times;
-use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::{EventKind, Output};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{EventKind, Output};
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -56,7 +56,7 @@ impl Told {
         Some((at_ms, parsed))
     }
 
-    fn from_event(event: &orbweave_core::Event) -> Option<Self> {
+    fn from_event(event: &orbweave_core::interface::Event) -> Option<Self> {
         let slot = || Some((event.workload.as_ref()?.to_string(), event.slot?));
         let parsed = match event.kind {
             EventKind::WorkloadAccepted => Self::Accepted(event.text.clone()),
@@ -72,7 +72,7 @@ impl Told {
 }
 
 /// A checker that collects the timings of a simulated run. Add it with
-/// [`Run::watched_also_by`](crate::Run::watched_also_by).
+/// [`Run::add_checker`](crate::Run::add_checker).
 #[derive(Debug, Default)]
 pub struct TimesOfRun(pub Rc<RefCell<Times>>);
 
@@ -127,7 +127,7 @@ mod tests {
         let text = include_str!("../../scenarios/five-nodes-failover.toml");
         let times = Rc::new(RefCell::new(Times::default()));
         let run = Run::of(Schedule::parse(text).expect("a scenario"), 1);
-        let report = run.watched_also_by(Box::new(TimesOfRun(times.clone()))).execute();
+        let report = run.add_checker(Box::new(TimesOfRun(times.clone()))).execute();
         let times = times.borrow();
         assert!(report.recovery_ms.p50.is_some());
         assert_eq!(times.failover(), report.recovery_ms);

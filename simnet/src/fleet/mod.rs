@@ -126,7 +126,7 @@ impl Fleet {
             options
         };
         let hosts = self.plans.iter().enumerate().map(host).collect();
-        let mut cluster = Cluster::across(topology, hosts, seed, Faults::default()).watched_by(Vec::new());
+        let mut cluster = Cluster::across(topology, hosts, seed, Faults::default()).with_checkers(Vec::new());
         let capacity = LinkCapacity {
             uplink_bytes_per_s: Some(UPLINK_BYTES_PER_S),
             downlink_bytes_per_s: Some(DOWNLINK_BYTES_PER_S),

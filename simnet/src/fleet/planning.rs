@@ -6,11 +6,11 @@
 
 use super::workload::draw_shape;
 use super::{Fleet, WARM_UP, percentile};
-use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
 use crate::decision_timer::{ProcessingTimer, WallClock};
 use crate::dice::Dice;
-use orbweave_core::{EventKind, Output};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_model::Mono;
 use serde::Serialize;
 use std::cell::RefCell;
@@ -79,7 +79,7 @@ pub fn measure_planning(
     }
     let mut cluster = fleet.cluster(fleet.links(LINKS_SPAN)?, 1, seed);
     let assigned = Rc::new(RefCell::new(BTreeMap::new()));
-    cluster.watched_also_by(Box::new(AssignmentRecorder(assigned.clone())));
+    cluster.add_checker(Box::new(AssignmentRecorder(assigned.clone())));
     cluster.run(WARM_UP);
     let (mut dice, mut samples) = (Dice::new(seed), Vec::new());
     for k in 0..planners + warm_jobs {

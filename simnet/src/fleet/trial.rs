@@ -2,12 +2,13 @@
 
 use super::Fleet;
 use super::workload::Job;
-use crate::check::{Checker, Jobs, Observed, jobs_told};
+use crate::check::{Jobs, jobs_told};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_core::io::Write;
 use orbweave_core::job::outcome::Conclusion;
 use orbweave_core::job::ticket::STEWARDS_MAX;
-use orbweave_core::{EventKind, Output};
 use orbweave_model::Mono;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,8 +58,8 @@ pub(super) fn run(
     end: Mono,
 ) -> Result<Outcome, String> {
     let outcome = Rc::new(RefCell::new(Outcome::default()));
-    cluster.watched_also_by(Box::<Jobs>::default());
-    cluster.watched_also_by(Box::new(EndingRecorder { outcome: outcome.clone(), written: BTreeMap::new() }));
+    cluster.add_checker(Box::<Jobs>::default());
+    cluster.add_checker(Box::new(EndingRecorder { outcome: outcome.clone(), written: BTreeMap::new() }));
     fleet.satellites().for_each(|i| cluster.join(i));
     let mut pinned: Vec<(&str, usize)> = Vec::new();
     for job in jobs {

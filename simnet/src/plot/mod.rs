@@ -44,7 +44,7 @@ pub fn story(schedule: Schedule, seed: u64) -> Story {
 #[doc(hidden)]
 pub fn execute_and_plot(run: Run) -> Story {
     let recording = Rc::new(RefCell::new(RunRecording::default()));
-    let run = run.watched_also_by(Box::new(RunRecorder(recording.clone())));
+    let run = run.add_checker(Box::new(RunRecorder(recording.clone())));
     let schedule = run.schedule().clone();
     let report = run.execute();
     let svg = panels::render_svg(&schedule, &report, &recording.borrow());

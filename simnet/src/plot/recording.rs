@@ -1,8 +1,9 @@
 //! Records the data for a plot by sampling the cluster once per second, from outside the nodes.
 
-use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
-use orbweave_core::{EventKind, Output, WorkloadSpec};
+use crate::hooks::{Checker, Observed};
+use orbweave_core::WorkloadSpec;
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_model::Mono;
 use orbweave_state::membership::MemberState;
 use orbweave_state::record::RecordKind;

@@ -9,11 +9,12 @@ use crate::schedule::{Action, Deploy, Kind, ServiceLine, Timed, WeatherLine};
 use crate::world::BEGIN;
 use orbweave_core::cordon::Cordon;
 use orbweave_core::exclusive::Exclusive;
+use orbweave_core::interface::Input;
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::quota::Quota;
 use orbweave_core::workload::{Revision, Rollout, WorkloadOptions};
-use orbweave_core::{Input, Node, WorkloadSpec};
+use orbweave_core::{Node, WorkloadSpec};
 use orbweave_model::{Namespace, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::quota::Bounds;
 use orbweave_state::record::RecordId;
@@ -175,7 +176,7 @@ impl ActiveRun {
         match action {
             Action::Leave(_) if host.is_up() => {
                 self.operator_log.graceful_leaves.insert((i, host.life));
-                self.cluster.feed(i, Input::Leave);
+                self.cluster.send_input(i, Input::Leave);
             }
             // These faults have no effect on a host that is off.
             Action::FillDisk(_) | Action::Break(_) | Action::JumpClock { .. } if host.node.is_none() => {
@@ -315,7 +316,7 @@ impl ActiveRun {
     fn start_adversary(&mut self, adversary: &str, node: &str, seed: u64) -> bool {
         let Some(i) = self.find_host(node).filter(|i| self.cluster.hosts[*i].is_up()) else { return false };
         let Some(adversary) = adversary::by_name(adversary, seed, i) else { return false };
-        self.cluster.admit_adversary(adversary);
+        self.cluster.add_adversary(adversary);
         true
     }
 
@@ -451,6 +452,13 @@ impl ActiveRun {
     pub(super) fn delete_workload(&mut self, workload: &str, node: &str) -> bool {
         let known = self.operator_log.workload_specs.get(workload).filter(|spec| !spec.deleted);
         let Some((known, i)) = known.zip(self.host_for_operator_command(node)) else { return false };
+        // `orbweave delete` reads the voters from its node, and fails if that node does not know the workload.
+        if self
+            .name_with_lineage(workload)
+            .is_some_and(|name| self.cluster.hosts[i].up().is_none_or(|node| node.spec_of(&name).is_none()))
+        {
+            return false;
+        }
         let deletion = WorkloadSpec::deletion(known.generation + 1);
         let spec = WorkloadSpec { exclusive: known.exclusive.clone(), ..deletion };
         let mut options = WorkloadOptions::default();

@@ -50,7 +50,11 @@ impl ActiveRun {
                     voters.truncate(if voters.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT });
                     spec.exclusive = before.or_else(|| Some(first(voters, EXCLUSIVE_LEASE_MS)));
                 } else if let StaleCommand::Deploy(kind) = command {
-                    let voters = node.choose_initial_voters(name, kind == DataKind::StoresAcrossZones);
+                    let voters = node.choose_initial_voters(
+                        name,
+                        kind == DataKind::StoresAcrossZones,
+                        &Default::default(),
+                    );
                     let voters =
                         first(Some(voters).filter(|all| !all.is_empty())?, LEASE.0.as_millis() as u64);
                     options.stores.get_or_insert(StoreVoters { voters, since: self.cluster.wall() });

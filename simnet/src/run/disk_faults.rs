@@ -6,7 +6,7 @@ use crate::disk::Disk;
 use crate::link::Weather;
 use crate::schedule::DiskFault;
 use orbweave_core::durability::VoterGroupHealth;
-use orbweave_core::entry::{Entry, StoreEntry};
+use orbweave_core::entry::{DatabaseEntry, StoreEntry};
 use orbweave_model::{WorkloadName, limit, wire};
 use std::time::Duration;
 
@@ -109,7 +109,7 @@ impl ActiveRun {
     fn flip_values(&mut self, i: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
         let hosts = &self.cluster.hosts;
         let flip = |(key, value): (&[u8], &[u8])| {
-            let Entry::Store(StoreEntry::Register(mut entry)) =
+            let DatabaseEntry::Store(StoreEntry::Register(mut entry)) =
                 wire::decode_open("an entry", value, 2 * limit::LETTER_BYTES_MAX).ok()?
             else {
                 return None;
@@ -118,7 +118,7 @@ impl ActiveRun {
             let is_replicated = voters.iter().all(|voter| hosts[*voter].disk.entry(key) == Some(value));
             let is_eligible = entry.key.starts_with("once-") && voters.contains(&i) && is_replicated;
             *entry.content.value.as_mut().filter(|_| is_eligible)?.first_mut()? ^= 1;
-            Some((key.to_vec(), wire::encode(&Entry::Store(StoreEntry::Register(entry)))))
+            Some((key.to_vec(), wire::encode(&DatabaseEntry::Store(StoreEntry::Register(entry)))))
         };
         let flipped: Vec<_> = hosts[i].disk.durable_entries().step_by(2).filter_map(flip).collect();
         flipped.iter().for_each(|(key, value)| self.cluster.hosts[i].disk.overwrite_entry(key, value));

@@ -4,12 +4,12 @@ use super::failure_detection::HostFailures;
 use super::fill_rate::PlacementRateTracker;
 use super::reconvergence::{ReconvergenceTracker, Reunion};
 use super::satellites::ContactTimes;
-use crate::check::{Checker, Observed};
 use crate::cluster::Cluster;
+use crate::hooks::{Checker, Observed};
 use crate::host::Instance;
 use crate::schedule::{Expect, Kind, Schedule};
+use orbweave_core::interface::{EventKind, Output};
 use orbweave_core::io::Write;
-use orbweave_core::{EventKind, Output};
 use orbweave_model::{Mono, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use serde::Serialize;
@@ -61,7 +61,7 @@ impl Coverage {
         Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.count_fault(kind));
         RECORD_KIND_NAMES.iter().for_each(|(kind, _)| all.count_records(*kind, 1));
         all.count_records(RecordKind(u8::MAX), 1);
-        EventKind::ALL.into_iter().for_each(|kind| all.count_events(kind, 1));
+        EventKind::of_core().for_each(|kind| all.count_events(kind, 1));
         all
     }
 }
@@ -230,7 +230,7 @@ impl RunMetrics {
         }
     }
 
-    fn record_event(&mut self, cluster: &Cluster, host: usize, event: &orbweave_core::Event) {
+    fn record_event(&mut self, cluster: &Cluster, host: usize, event: &orbweave_core::interface::Event) {
         *self.event_counts.entry(event.kind).or_default() += 1;
         self.contact_times.observe(cluster, host, event.kind);
         let now = Mono(0) + cluster.time();

@@ -34,9 +34,10 @@ pub use reconvergence::Reunion;
 pub use report::{Bytes, Report};
 pub use stopwatch::Measurement;
 
-use crate::check::{Checker, SurplusReplicaChecker, Violation};
+use crate::check::{SurplusReplicaChecker, Violation};
 use crate::cluster::Cluster;
 use crate::decision_timer::ProcessingTimer;
+use crate::hooks::Checker;
 use crate::schedule::{
     ConnectivityPlan, DataAction, Expect, Expectation, FaultOptions, PathAction, Scenario, Schedule,
     StorageTestPlan,
@@ -139,12 +140,12 @@ impl Run {
     }
 
     /// Replaces the default checkers with `checkers`.
-    pub fn watched_by(self, checkers: Vec<Box<dyn Checker>>) -> Self {
+    pub fn with_checkers(self, checkers: Vec<Box<dyn Checker>>) -> Self {
         Self { checkers: Some(checkers), ..self }
     }
 
     /// Adds a checker.
-    pub fn watched_also_by(mut self, checker: Box<dyn Checker>) -> Self {
+    pub fn add_checker(mut self, checker: Box<dyn Checker>) -> Self {
         self.extra_checkers.push(checker);
         self
     }
@@ -165,7 +166,7 @@ impl Run {
         let mut cluster = boot::build_cluster(&self.schedule, self.seed);
         if let Some(plan) = &self.network_paths_plan {
             cluster.enable_path_simulation(plan);
-            cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
+            cluster.add_checker(Box::<SurplusReplicaChecker>::default());
         }
         self.stored_data_plan.iter().for_each(|plan| cluster.enable_storage_clients(plan));
         boot::start_initial_hosts(&mut cluster, &self.schedule);
@@ -205,7 +206,7 @@ impl Run {
         let mut cluster = boot::build_cluster(&schedule, seed);
         if let Some(plan) = &paths {
             cluster.enable_path_simulation(plan);
-            cluster.watched_also_by(Box::<SurplusReplicaChecker>::default());
+            cluster.add_checker(Box::<SurplusReplicaChecker>::default());
         }
         data.iter().for_each(|plan| cluster.enable_storage_clients(plan));
         let fills = |e: &Expectation| matches!(e.that, Expect::FilledWithin { .. });
@@ -214,11 +215,11 @@ impl Run {
         }
         let stopwatch = Stopwatch::new(clock.unwrap_or_else(|| Rc::new(|| 0.0)));
         if let Some(checkers) = checkers.or_else(|| (!schedule.watched).then(Vec::new)) {
-            cluster = cluster.watched_by(checkers);
+            cluster = cluster.with_checkers(checkers);
         }
-        extra_checkers.into_iter().for_each(|checker| cluster.watched_also_by(checker));
+        extra_checkers.into_iter().for_each(|checker| cluster.add_checker(checker));
         let measured = Rc::new(RefCell::new(RunMetrics::for_schedule(&schedule, record_all_events)));
-        cluster.watched_also_by(Box::new(MetricsObserver(measured.clone())));
+        cluster.add_checker(Box::new(MetricsObserver(measured.clone())));
         cluster.stop_on_violation = stop_on_violation;
         let mut stage = ActiveRun {
             cluster,
@@ -398,6 +399,7 @@ impl ActiveRun {
                     if now >= resubmit_at {
                         self.repeat_rejected_deploys();
                         self.repeat_lost_drains();
+                        self.move_data_out_of_exhausted_zones();
                         self.resubmit_rejected_records();
                         resubmit_at = now + RESUBMIT_INTERVAL;
                     }

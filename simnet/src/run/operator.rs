@@ -4,15 +4,15 @@
 use super::ActiveRun;
 use crate::check;
 use crate::cluster::data::{CONTAINER_NAME, STORE_NAME};
-use crate::disk::Disk;
 use crate::host::Host;
 use crate::schedule::{DataAction, DataKind, ServiceLine};
+use orbweave_core::copies::drain::Verdict;
 use orbweave_core::cordon::Service;
-use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeRequest};
+use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeRequest};
 use orbweave_core::exclusive::{Exclusive, LEASE};
+use orbweave_core::interface::Input;
 use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
-use orbweave_core::{Input, Node};
 use orbweave_model::uses::{ContainerUse, MESH, StoreUse, Uses};
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_state::record::RecordKind;
@@ -109,20 +109,47 @@ impl ActiveRun {
         }
     }
 
+    /// Names new voters for each store whose zone has run out of nodes. The mesh does not move it by itself.
+    pub(super) fn move_data_out_of_exhausted_zones(&mut self) {
+        for name in self.cluster.storage_test_workloads().cloned().collect::<Vec<_>>() {
+            let is_open = |host: &&Host| {
+                host.up().is_some_and(|node| {
+                    node.service(host.id) == Service::Open && !node.authority().is_revoked(&host.id.into())
+                })
+            };
+            let open = || self.cluster.hosts.iter().filter(is_open);
+            let reports = open().filter_map(|host| Some((host, host.up()?.voter_group_report(&name)?)));
+            let Some((at, report)) =
+                reports.min_by_key(|(host, report)| report.voters.iter().all(|voter| voter.node != host.id))
+            else {
+                continue;
+            };
+            let at_home = open().filter(|host| report.home.zones.contains(&host.options.zone)).count();
+            if report.obstacle != Some(VoterChangeObstacle::NoSpareNode)
+                || report.home.zones.is_empty()
+                || at_home >= report.voters.len()
+            {
+                continue;
+            }
+            let mut hosts: Vec<&Host> = open().collect();
+            hosts.sort_by_key(|host| report.voters.iter().all(|voter| voter.node != host.id));
+            let voters = hosts.iter().take(TARGET_COPY_COUNT).map(|host| host.name.clone()).collect();
+            let order = DataAction::Order { workload: name.to_string(), voters, at: at.name.clone() };
+            self.perform_or_queue_operator_action(&order);
+        }
+    }
+
     /// Checks that the operator has no pending action.
     pub(super) fn check_no_pending_action(&self) -> Result<(), String> {
         let Some(action) = self.pending_operator_actions.first() else { return Ok(()) };
-        let risks = match action {
-            DataAction::Retire { node, at } => {
-                self.find_host(node).zip(self.host_for_operator_command(at)).and_then(|(i, entry)| {
-                    Some(self.cluster.hosts[entry].up()?.risks_of_stopping(self.cluster.hosts[i].id))
-                })
-            }
+        let verdict = match action {
+            DataAction::Retire { node, at } => self
+                .find_host(node)
+                .zip(self.host_for_operator_command(at))
+                .and_then(|(i, entry)| self.cluster.assess_drain(entry, i)),
             _ => None,
         };
-        Err(format!(
-            "the operator is still waiting to perform {action:?}; risks of stopping the node: {risks:?}"
-        ))
+        Err(format!("the operator is still waiting to perform {action:?}; verdict on the drain: {verdict:?}"))
     }
 
     /// Attempts an operator action. Returns the name of the report counter for the action, or `None` if its
@@ -139,35 +166,35 @@ impl ActiveRun {
                     self.submit_cordon(node, ServiceLine::Drained, at);
                 }
                 let entry = self.host_for_operator_command(at)?;
-                let (id, queried) = (self.cluster.hosts[i].id, self.cluster.hosts[entry].up()?);
-                let knows_all =
-                    self.cluster.storage_test_workloads().all(|name| queried.current_voters(name).is_some());
-                // The queried node may be out of date, so the command also queries the drained node.
-                let is_reachable = |host: &usize| *host == entry || self.cluster.is_reachable(entry, *host);
-                let drained = self.cluster.hosts[i].up().filter(|_| is_reachable(&i));
-                let blocks_stop = |node: &Node| {
-                    node.service(id) != Service::Drained || !node.risks_of_stopping(id).is_empty()
-                };
-                if !knows_all
+                let queried = self.cluster.hosts[entry].up()?;
+                // An operator waits for the response to a command before wiping the machine that has it.
+                let awaits_response =
+                    self.operator_log.host_and_command_by_record.values().any(|(host, command)| {
+                        *host == i
+                            && self.cluster.hosts[i].is_up()
+                            && !self.cluster.hosts[i].replies.contains_key(command)
+                    });
+                // A verdict from before a revocation would count the revoked node's copy.
+                let misses_revocation = self.operator_log.revoked_hosts.iter().any(|revoked| {
+                    !queried.authority().is_revoked(&self.cluster.hosts[*revoked].key.public())
+                });
+                if awaits_response
+                    || misses_revocation
                     || self.has_contested_data()
-                    || blocks_stop(queried)
-                    || drained.is_some_and(blocks_stop)
+                    || !self
+                        .cluster
+                        .storage_test_workloads()
+                        .all(|name| queried.current_voters(name).is_some())
                 {
                     return None;
                 }
-                // If that node does not respond, the command queries the voters instead.
-                let confirms = |voter: NodeId, name: &WorkloadName| {
-                    let host = self.cluster.host_of(&voter).filter(is_reachable);
-                    host.and_then(|v| self.cluster.hosts[v].up()).is_some_and(|voter| {
-                        voter.service(id) == Service::Drained
-                            && voter.risks_of_stopping(id).iter().all(|risk| risk.workload != *name)
-                    })
-                };
-                if drained.is_none() && !queried.workloads_with_unconfirmed_drain(id, confirms).is_empty() {
+                let verdict = self.cluster.assess_drain(entry, i)?;
+                if !verdict.blockers.is_empty() {
+                    self.follow_drain_advice(&verdict, at);
                     return None;
                 }
                 if self.cluster.hosts[i].is_up() {
-                    self.cluster.feed(i, Input::Leave);
+                    self.cluster.send_input(i, Input::Leave);
                 }
                 self.destroy_host(i);
                 Some("retired")
@@ -208,14 +235,24 @@ impl ActiveRun {
         }
     }
 
+    /// Drains the destroyed machines that a verdict waits for, as it advises.
+    fn follow_drain_advice(&mut self, verdict: &Verdict, at: &str) {
+        for lost in self.operator_log.lost_hosts.clone() {
+            let name = self.cluster.hosts[lost].name.clone();
+            let is_advised = verdict
+                .blockers
+                .iter()
+                .any(|blocker| blocker.text.contains(&format!("`orbweave drain {name}`")));
+            if is_advised && !self.operator_log.cordon_generations.contains_key(&lost) {
+                self.submit_cordon(&name, ServiceLine::Drained, at);
+            }
+        }
+    }
+
     /// Permanently removes a host and wipes its disk.
     fn destroy_host(&mut self, i: usize) {
-        self.cluster.kill(i);
+        self.cluster.destroy(i);
         self.operator_log.lost_hosts.insert(i);
-        let host = &mut self.cluster.hosts[i];
-        host.disk = Disk::default();
-        host.stored_blobs.clear();
-        host.partial_blobs.clear();
     }
 
     /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could
@@ -288,7 +325,10 @@ impl ActiveRun {
         } else {
             let across_zones = kind == DataKind::StoresAcrossZones;
             let voters = known.unwrap_or_else(|| {
-                first(node.choose_initial_voters(name, across_zones), LEASE.0.as_millis() as u64)
+                first(
+                    node.choose_initial_voters(name, across_zones, &Default::default()),
+                    LEASE.0.as_millis() as u64,
+                )
             });
             let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
             (options.uses, options.stores) =

@@ -169,6 +169,7 @@ impl ActiveRun {
         let mut coverage = measured.coverage();
         let branches = Branch::take_counts().into_iter();
         coverage.0.extend(branches.map(|(branch, count)| (format!("branch:{branch:?}"), count)));
+        coverage.0.extend(cluster.input_counts.iter().map(|(name, count)| (format!("input:{name}"), *count)));
         let path_coverage = cluster.path_network.iter().flat_map(|network| &network.path_and_fault_counts);
         coverage.0.extend(path_coverage.map(|(name, count)| (format!("paths:{name}"), *count)));
         let data_coverage = cluster.storage_clients.iter().flat_map(|data| &data.report_counters);

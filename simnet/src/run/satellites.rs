@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use crate::link::{Body, SkyLinks, Topology};
 use crate::schedule::Schedule;
 use crate::world::BEGIN;
-use orbweave_core::EventKind;
+use orbweave_core::interface::EventKind;
 use orbweave_core::link_plan::LinkPlan;
 use orbweave_model::Mono;
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
 //! Tests that malicious members and unauthenticated attackers cannot harm honest nodes.
 
 use crate::{assert_no_violations, cluster_with_app, secs};
-use orbweave_simnet::adversary::{Adversary, LIES, Liar, Lie, NOISES, Noise, Stranger};
+use orbweave_simnet::adversary::{LIES, Liar, Lie, NOISES, Noise, Stranger};
 use orbweave_simnet::dice::Dice;
+use orbweave_simnet::hooks::Adversary;
 use orbweave_simnet::{Cluster, Faults, check};
 
 /// Starts the adversaries, changes the mesh while they act, then removes them and asserts that the mesh soon
@@ -11,7 +12,7 @@ fn assert_withstands(seed: u64, faults: Faults, adversaries: Vec<Box<dyn Adversa
     let names: Vec<&str> = adversaries.iter().map(|adversary| adversary.name()).collect();
     let mut cluster = cluster_with_app(7, 5, seed, faults);
     for adversary in adversaries {
-        cluster.admit_adversary(adversary);
+        cluster.add_adversary(adversary);
     }
     cluster.run(secs(20));
     let mut spec = cluster.spec("more", 4);
@@ -69,7 +70,7 @@ fn mesh_withstands_random_adversaries() {
 #[test]
 fn member_with_inflated_epochs_wins_slots_and_loses_them_when_it_dies() {
     let mut cluster = cluster_with_app(5, 3, 1, Faults::default());
-    cluster.admit_adversary(Box::new(Liar::new(Dice::new(1), 4, Lie::InflatesEpochs)));
+    cluster.add_adversary(Box::new(Liar::new(Dice::new(1), 4, Lie::InflatesEpochs)));
     cluster.run(secs(60));
     let honest_instances = |c: &Cluster| c.hosts[..4].iter().map(|h| h.instances.len()).sum::<usize>();
     // Some of its epochs exceed the limit and are rejected, but a claim within the limit wins.

@@ -1,7 +1,7 @@
 //! Tests that the checkers detect the violations that they are meant to detect.
 
 use crate::{cluster_with_app, secs};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_simnet::adversary::{Liar, Lie};
 use orbweave_simnet::dice::Dice;
 use orbweave_simnet::{Cluster, Faults, HostOptions, check};
@@ -10,7 +10,7 @@ use orbweave_simnet::{Cluster, Faults, HostOptions, check};
 fn the_same_seed_gives_the_same_trace_with_adversaries_too() {
     let trace = |seed| {
         let mut cluster = cluster_with_app(6, 3, seed, Faults::rough());
-        cluster.admit_adversary(Box::new(Liar::new(Dice::new(seed), 2, Lie::FalsifiesFrames)));
+        cluster.add_adversary(Box::new(Liar::new(Dice::new(seed), 2, Lie::FalsifiesFrames)));
         cluster.run(secs(60));
         (cluster.trace(), cluster.violations().len())
     };
@@ -64,7 +64,7 @@ fn forged_record_on_disk_is_detected() {
     let mesh = cluster.world.mesh;
     let stolen =
         orbweave_state::record::Record::sign(&key, mesh, id.kind, &id.key, hlc, record.body().to_vec());
-    cluster.feed(0, Input::Gossip { bytes: stolen });
+    cluster.send_input(0, Input::Gossip { bytes: stolen });
     let seen = cluster
         .violations()
         .iter()

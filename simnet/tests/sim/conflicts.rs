@@ -159,7 +159,19 @@ fn new_stores_do_not_get_two_suspects_as_voters() {
     };
     cluster.expect(secs(20), |cluster| (suspects(cluster).len() == 2).then_some(()).ok_or_else(String::new));
     for name in ["a", "b", "c", "d", "e", "f"] {
-        let voters = cluster.hosts[0].up().unwrap().choose_initial_voters(&name.parse().unwrap(), false);
+        let voters = cluster.hosts[0].up().unwrap().choose_initial_voters(
+            &name.parse().unwrap(),
+            false,
+            &Default::default(),
+        );
         assert_eq!(voters.iter().filter(|voter| suspects(&cluster).contains(voter)).count(), 1, "{name}");
     }
+}
+
+#[test]
+fn a_node_refuses_to_delete_exclusive_work_that_it_does_not_know() {
+    let mut cluster = mesh(&["a"; 3], 1);
+    let deletion = WorkloadSpec { exclusive: Some(sole_voter(&cluster, 0)), ..WorkloadSpec::deletion(1) };
+    let refusal = submit(&mut cluster, 1, (deletion, WorkloadOptions::default())).unwrap_err();
+    assert!(refusal.contains("does not know shop"), "{refusal}");
 }

@@ -102,7 +102,7 @@ fn future_dated_record_is_deferred_until_its_timestamp() {
     assert!(
         cluster.hosts[0].replies[&id].as_ref().is_err_and(|why| why.contains("ahead of this node's clock"))
     );
-    cluster.feed(1, orbweave_core::Input::Gossip { bytes: record });
+    cluster.send_input(1, orbweave_core::interface::Input::Gossip { bytes: record });
     cluster.run(secs(60));
     let known = |c: &Cluster, i: usize| c.hosts[i].up().is_some_and(|n| !n.workloads().is_empty());
     assert!(!(0..3).any(|i| known(&cluster, i)));

@@ -1,7 +1,7 @@
 //! Tests that network coordinates let nodes estimate the latency between any two other nodes.
 
 use crate::{assert_no_violations, secs};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_model::Label;
 use orbweave_scheduler::policy::{Near, Policy, Target};
 use orbweave_simnet::link::{LinkModel, RoundTrips};
@@ -51,7 +51,7 @@ fn workload_near_two_targets_runs_between_them() {
                 if one != other {
                     let rtt = Duration::from_micros(round_trip_us(one, other).into());
                     let peer = cluster.hosts[other].id;
-                    cluster.feed(one, Input::Rtt { peer, rtt });
+                    cluster.send_input(one, Input::Rtt { peer, rtt });
                 }
             }
         }

@@ -1,10 +1,10 @@
 //! Measures protocol overhead: bytes sent between nodes, and entries persisted.
 
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
-use orbweave_core::message::Message;
+use orbweave_core::message::Datagram;
 use orbweave_simnet::Cluster;
-use orbweave_simnet::check::{Checker, Observed};
+use orbweave_simnet::hooks::{Checker, Observed};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -34,14 +34,14 @@ impl Checker for CostObserver {
     fn observe(&mut self, _: &Cluster, _: usize, event: &Observed<'_>) -> Result<(), String> {
         let cost = &self.0;
         match event {
-            Observed::Output(Output::Letter { bytes, .. }) => add(&cost.message_bytes, bytes.len()),
+            Observed::Output(Output::Message { bytes, .. }) => add(&cost.message_bytes, bytes.len()),
             Observed::Output(Output::Persist { writes, .. }) => {
                 let entry =
                     |write: &&Write| matches!(write, Write::PutEntry { .. } | Write::DropEntry { .. });
                 add(&cost.entry_writes, writes.iter().filter(entry).count());
             }
             Observed::Said { message: Ok(message), .. } => {
-                if matches!(message, Message::LeaseRequest(_) | Message::LeaseAnswer(_)) {
+                if matches!(message, Datagram::LeaseRequest(_) | Datagram::LeaseAnswer(_)) {
                     add(&cost.lease_bytes, message.encode().len());
                 }
             }

@@ -1,8 +1,9 @@
 //! Tests of workloads with one replica on every eligible node, in two zones.
 
 use crate::{assert_no_violations, secs};
+use orbweave_core::WorkloadSpec;
 use orbweave_core::cordon::{Cordon, Service};
-use orbweave_core::{Input, WorkloadSpec};
+use orbweave_core::interface::Input;
 use orbweave_model::limit;
 use orbweave_scheduler::policy::Policy;
 use orbweave_simnet::{Cluster, Faults, HostOptions, check};
@@ -86,7 +87,7 @@ fn draining_stops_a_nodes_replica_and_a_replica_count_makes_the_workload_ordinar
     let node = cluster.hosts[2].id;
     let set_service = |c: &mut Cluster, generation, service| {
         let bytes = c.world.cordon(node, &Cordon { generation, service }, c.wall());
-        c.feed(1, Input::Gossip { bytes });
+        c.send_input(1, Input::Gossip { bytes });
     };
     set_service(&mut cluster, 1, Service::Drained);
     expect_running_counts(&mut cluster, 30, [1, 1, 0, 1, 1, 1, 0, 0]);

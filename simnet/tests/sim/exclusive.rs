@@ -59,7 +59,7 @@ fn a_lease_is_renewed_by_a_few_datagrams() {
     cluster.submit(0, "till", &spec);
     cluster.expect(secs(60), |c| check::placed(c, "till", 1));
     let cost = Rc::new(Cost::default());
-    cluster.watched_also_by(Box::new(CostObserver(Rc::clone(&cost))));
+    cluster.add_checker(Box::new(CostObserver(Rc::clone(&cost))));
     cluster.run(secs(1_000));
     let bytes = cost.lease_bytes.get() as f64 / 1_000.0;
     println!("a ten-second lease costs {bytes:.0} bytes per second");

@@ -1,9 +1,9 @@
 //! Tests that forged or malformed input has no effect on a node.
 
 use crate::{cluster_with_app, secs};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::io::SyncId;
-use orbweave_core::message::Message;
+use orbweave_core::message::Datagram;
 use orbweave_model::Hash;
 use orbweave_simnet::{Cluster, Faults, check};
 use proptest::prelude::*;
@@ -30,7 +30,7 @@ fn is_unchanged_by(inputs: impl FnOnce(&Cluster) -> Vec<Input>) -> bool {
     CLUSTER.with_borrow_mut(|cluster| {
         let before = node_snapshot(cluster);
         for input in inputs(cluster) {
-            cluster.feed(0, input);
+            cluster.send_input(0, input);
         }
         node_snapshot(cluster) == before
     })
@@ -71,7 +71,7 @@ proptest! {
                 return Vec::new();
             }
             let from = cluster.hosts[1].id;
-            let datagram = Message::Record(&bytes).encode();
+            let datagram = Datagram::Record(&bytes).encode();
             vec![Input::Gossip { bytes: bytes.clone() }, Input::Datagram { from, bytes: datagram }, Input::Datagram { from, bytes }]
         });
         prop_assert!(sound);
@@ -136,8 +136,8 @@ fn offers_and_responses_with_extreme_numbers_cause_no_panic() {
                 power_milliwatt: Some(small),
             };
             let response = Answer { id: n, verdict: Verdict::Fits, free, held: small, load: small };
-            for message in [Message::Offer(offer), Message::Answer(response)] {
-                cluster.feed(0, Input::Datagram { from, bytes: message.encode() });
+            for message in [Datagram::Offer(offer), Datagram::Answer(response)] {
+                cluster.send_input(0, Input::Datagram { from, bytes: message.encode() });
             }
         }
     }
@@ -163,7 +163,7 @@ fn records_signed_by_a_non_member_are_ignored() {
     ] {
         let hlc = Hlc { wall: cluster.wall(), count: 0 };
         let bytes = Record::sign(&outsider_key, cluster.world.mesh, kind, &key, hlc, body);
-        cluster.feed(0, Input::Gossip { bytes });
+        cluster.send_input(0, Input::Gossip { bytes });
     }
     assert_eq!(node_snapshot(&cluster), before);
 }
@@ -188,7 +188,7 @@ fn claim_from_a_forgotten_incarnation_is_retracted() {
         let bytes = Record::sign(key, cluster.world.mesh, RecordKind::CLAIM, "app", hlc, body);
         // Gossip delivers the claim to every node, and to its author last.
         for host in [1, 2, 0].map(|offset| (author + offset) % 3) {
-            cluster.feed(host, Input::Gossip { bytes: bytes.clone() });
+            cluster.send_input(host, Input::Gossip { bytes: bytes.clone() });
         }
         cluster.run(secs(1));
         cluster.expect(secs(3), |c| check::healthy(c, "app", 1));

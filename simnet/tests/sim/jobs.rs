@@ -54,7 +54,7 @@ fn hundred_thousand_short_tasks_run_on_a_hundred_nodes_even_if_two_fail() {
     for with_failures in [false, true] {
         let mut cluster = converged_cluster(100, 1);
         let cost = Rc::new(Cost::default());
-        cluster.watched_also_by(Box::new(CostObserver(Rc::clone(&cost))));
+        cluster.add_checker(Box::new(CostObserver(Rc::clone(&cost))));
         let spec = cluster.job(100_000, 98, &[0, 1, 2]);
         cluster.submit_job(7, "many", &spec);
         let half = |c: &Cluster| {

@@ -1,8 +1,8 @@
 //! Tests that a new node receives its share of slots, and that no slot moves twice.
 
 use crate::{assert_no_violations, secs};
-use orbweave_core::Input;
 use orbweave_core::cordon::{Cordon, Service};
+use orbweave_core::interface::Input;
 use orbweave_simnet::adversary::{Liar, Lie};
 use orbweave_simnet::dice::Dice;
 use orbweave_simnet::{Cluster, Faults, check};
@@ -82,7 +82,7 @@ fn a_node_that_joins_receives_its_share_within_a_minute_and_no_slot_moves_twice(
 fn new_node_that_accepts_no_slots_does_not_block_another() {
     for lie in [Lie::OnlyAnswersProbes, Lie::AdmitsEverything] {
         let mut cluster = cluster_with_hosts_off(2, 7, 10, 1);
-        cluster.admit_adversary(Box::new(Liar::new(Dice::new(1), 6, lie)));
+        cluster.add_adversary(Box::new(Liar::new(Dice::new(1), 6, lie)));
         cluster.boot(5);
         cluster.boot(6);
         let took = cluster.until(secs(115), |c| running_count(c, 5) >= 4);
@@ -96,7 +96,7 @@ fn briefly_suspected_node_does_not_count_as_new() {
     let mut cluster = cluster_with_hosts_off(1, 6, 10, 2);
     let set_service = |c: &mut Cluster, generation, service| {
         let bytes = c.world.cordon(c.hosts[5].id, &Cordon { generation, service }, c.wall());
-        c.feed(0, Input::Gossip { bytes });
+        c.send_input(0, Input::Gossip { bytes });
     };
     set_service(&mut cluster, 1, Service::Cordoned);
     cluster.boot(5);

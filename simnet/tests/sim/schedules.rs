@@ -1,17 +1,22 @@
 //! Tests that a schedule starts exactly one job per tick, despite failures, partitions and daylight-saving time.
 
 mod changes;
+mod replacement;
+mod sites;
 
 use crate::{assert_no_violations, secs};
-use orbweave_core::Output;
+use orbweave_core::interface::Output;
 use orbweave_core::job::message::JobMessage;
 use orbweave_core::job::outcome::Conclusion;
 use orbweave_core::job::ticket::{JobOptions, JobSpec};
-use orbweave_core::letter::Letter;
-use orbweave_core::schedules::{Change, ChangeError, Plan, Problem, Schedule, ScheduleReport, job_of_tick};
-use orbweave_model::uses::EXTENSIONS_LABEL;
+use orbweave_core::peer_message::PeerMessage;
+use orbweave_core::schedules::{
+    ChangeError, Plan, Problem, Schedule, ScheduleChange, ScheduleReport, job_of_tick,
+};
+use orbweave_model::uses::{EXTENSIONS_LABEL, SITE_LABEL};
 use orbweave_model::{Hash, Label, Wall, WorkloadName, wire};
-use orbweave_simnet::check::{self, Checker, Observed, jobs_told};
+use orbweave_simnet::check::{self, jobs_told};
+use orbweave_simnet::hooks::{Checker, Observed};
 use orbweave_simnet::{BEGIN, ClockModel, Cluster, Disk, Faults, HostOptions, JobShape};
 use orbweave_trust::{Release, Strict};
 use std::cell::RefCell;
@@ -19,11 +24,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-const FORCED: Change = Change { is_removal: false, is_forced: true };
-const REMOVAL: Change = Change { is_removal: true, is_forced: false };
+const FORCED: ScheduleChange = ScheduleChange { is_removal: false, is_forced: true, is_per_site: false };
+const REMOVAL: ScheduleChange = ScheduleChange { is_removal: true, is_forced: false, is_per_site: false };
 const DAY: Duration = secs(86_400);
 
-/// The digests of the tickets under which workers ran each job.
+/// The digests of the tickets under which workers ran each job, with the name of its site appended.
 type Runs = Rc<RefCell<BTreeMap<String, BTreeSet<Hash>>>>;
 
 struct RunObserver(Runs);
@@ -38,11 +43,12 @@ impl Checker for RunObserver {
     }
 
     fn observe(&mut self, cluster: &Cluster, host: usize, event: &Observed<'_>) -> Result<(), String> {
-        let Observed::Output(Output::RunLot(run)) = event else { return Ok(()) };
+        let Observed::Output(Output::RunBatch(run)) = event else { return Ok(()) };
         let ticket =
             cluster.hosts[host].up().and_then(|node| node.worker_ticket(&run.job)).ok_or("no ticket")?;
         let mut runs = self.0.borrow_mut();
-        let tickets = runs.entry(run.job.to_string()).or_default();
+        let site = cluster.hosts[host].options.labels.get(SITE_LABEL).unwrap_or_default();
+        let tickets = runs.entry(format!("{}{site}", run.job)).or_default();
         tickets.insert(Hash::of(ticket));
         if tickets.len() == 1 { Ok(()) } else { Err(format!("two jobs ran as {}", run.job)) }
     }
@@ -81,7 +87,7 @@ impl Mesh {
 
     fn with(mut cluster: Cluster) -> Self {
         let runs = Runs::default();
-        cluster.watched_also_by(Box::new(RunObserver(Rc::clone(&runs))));
+        cluster.add_checker(Box::new(RunObserver(Rc::clone(&runs))));
         cluster.expect(secs(40), check::members_agree);
         let release = cluster.world.release("program", 1, BEGIN - DAY, BEGIN + DAY * 365).into();
         let plan = Plan {
@@ -97,7 +103,7 @@ impl Mesh {
     }
 
     /// Changes the schedule on a host, as the command does, and returns the hosts that coordinate it.
-    fn change(&mut self, host: usize, change: Change) -> Result<Vec<usize>, ChangeError> {
+    fn change(&mut self, host: usize, change: ScheduleChange) -> Result<Vec<usize>, ChangeError> {
         let cluster = &mut self.cluster;
         cluster.until(secs(15), |c| c.hosts[host].up().unwrap().has_caught_up()).unwrap();
         let term = cluster.hosts[host].up().unwrap().next_schedule_term(&name(), change)?;
@@ -112,7 +118,7 @@ impl Mesh {
     }
 
     fn set(&mut self, host: usize) -> Vec<usize> {
-        let coordinators = self.change(host, Change::default()).unwrap();
+        let coordinators = self.change(host, ScheduleChange::default()).unwrap();
         self.cluster.run(secs(5));
         coordinators
     }
@@ -202,7 +208,7 @@ fn a_time_that_daylight_saving_omits_or_repeats_has_one_job() {
         let clock = ClockModel { skew_ms: (start - BEGIN.0).cast_signed(), drift_ppm: 0 };
         let hosts = vec![HostOptions { clock, ..current_release() }; 3];
         // The other checkers compare timestamps with the simulator's own date.
-        let mut mesh = Mesh::with(Cluster::with(hosts, 1, Faults::default()).watched_by(Vec::new()));
+        let mut mesh = Mesh::with(Cluster::with(hosts, 1, Faults::default()).with_checkers(Vec::new()));
         (mesh.plan.cron, mesh.plan.time_zone) = ("30 2,14 * * *".into(), time_zone.into());
         mesh.plan.runs_missed_tick = true;
         let coordinators = mesh.set(0);
@@ -264,14 +270,14 @@ fn new_coordinators_wait_for_the_old_ones_across_a_partition() {
     mesh.run_to(2, 10);
     // The change is made before the partition is noticed. Each side then has a majority of one version.
     mesh.cluster.partition(&old[2..]);
-    let new = mesh.change(host, Change::default()).unwrap();
+    let new = mesh.change(host, ScheduleChange::default()).unwrap();
     assert_ne!(new, old);
     mesh.cluster.heal();
     mesh.cluster.partition(&[old[0], old[2]]);
     mesh.cluster.start(old[0]);
     mesh.run_to(5, 10);
     assert!(mesh.report(host).problems.iter().any(|problem| matches!(problem, Problem::HandoverPending(_))));
-    assert!(matches!(mesh.change(host, Change::default()), Err(ChangeError::Unreachable(_))));
+    assert!(matches!(mesh.change(host, ScheduleChange::default()), Err(ChangeError::Unreachable(_))));
     mesh.cluster.heal();
     mesh.run_to(8, 30);
     mesh.assert_ran(1..=8);
@@ -285,7 +291,7 @@ fn lost_majority_is_replaced_only_on_the_operators_word() {
     mesh.run_to(1, 10);
     old[..2].iter().for_each(|host| mesh.cluster.kill(*host));
     mesh.run_to(3, 10);
-    assert!(matches!(mesh.change(old[2], Change::default()), Err(ChangeError::Unreachable(_))));
+    assert!(matches!(mesh.change(old[2], ScheduleChange::default()), Err(ChangeError::Unreachable(_))));
     mesh.change(old[2], FORCED).unwrap();
     mesh.run_to(5, 10);
     // A coordinator that returns alone cannot start jobs of its version.
@@ -307,23 +313,19 @@ fn nodes_without_the_label_of_this_release_never_coordinate() {
 }
 
 #[test]
-fn expiry_is_announced_and_revocation_stops_the_schedule() {
+fn a_schedule_outlasts_its_release_and_stops_at_a_revocation() {
     let mut mesh = Mesh::of(3, 7);
-    let expires = minute(2) + secs(30);
-    mesh.plan.job.release = mesh.cluster.world.release("program", 1, BEGIN - DAY, expires).into();
+    mesh.plan.job.release =
+        mesh.cluster.world.release("program", 1, BEGIN - DAY, minute(2) + secs(30)).into();
     mesh.set(0);
-    assert_eq!(mesh.report(1).problems, [Problem::ReleaseExpires(expires)]);
     mesh.run_to(3, 30);
-    assert!(matches!(&mesh.report(1).problems[0], Problem::Invalid(why) if why.contains("has expired")));
-    mesh.plan.job.release = mesh.cluster.world.release("program", 1, BEGIN - DAY, BEGIN + DAY * 90).into();
-    mesh.set(1);
+    assert_eq!(mesh.report(1).problems, []);
     mesh.run_to(4, 30);
     let operator = mesh.cluster.world.operator.public();
     let revocation = mesh.cluster.world.revocation(operator, mesh.cluster.wall());
     mesh.cluster.submit_record(0, revocation);
     mesh.run_to(6, 30);
     assert_eq!(mesh.report(2).problems, [Problem::OperatorRevoked(operator)]);
-    // The renewal came while the third tick was still punctual.
     mesh.assert_ran(1..=4);
 }
 
@@ -338,9 +340,10 @@ fn only_due_ticks_of_the_current_version_are_admitted() {
     let request = |mesh: &mut Mesh, tick: u64| {
         let ticket = orbweave_core::schedules::ticket_of_tick(&record, minute(tick));
         let (from, bytes) =
-            (mesh.cluster.hosts[sender].id, Letter::Job(JobMessage::Take(ticket.into())).encode());
+            (mesh.cluster.hosts[sender].id, PeerMessage::Job(JobMessage::Take(ticket.into()), None).encode());
         for host in &coordinators {
-            mesh.cluster.feed(*host, orbweave_core::Input::Letter { from, bytes: bytes.clone() });
+            mesh.cluster
+                .send_input(*host, orbweave_core::interface::Input::Message { from, bytes: bytes.clone() });
         }
         mesh.cluster.run(secs(10));
     };

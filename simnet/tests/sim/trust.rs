@@ -1,8 +1,8 @@
 //! Tests of revocations, certificates and releases, with records arriving in any order.
 
 use crate::{assert_no_violations, cluster_with_app, secs};
-use orbweave_core::Input;
 use orbweave_core::exclusive::Exclusive;
+use orbweave_core::interface::Input;
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::{InstanceId, Wall};
@@ -28,7 +28,7 @@ fn a_revoked_nodes_records_vanish_in_any_order_of_arrival() {
         let at = [0, all.len() / 2, all.len()][seed as usize % 3];
         all.insert(at, revocation);
         for bytes in all {
-            cluster.feed(late, Input::Gossip { bytes });
+            cluster.send_input(late, Input::Gossip { bytes });
         }
         cluster.expect(secs(60), |c| {
             check::placed(c, "app", 4)?;
@@ -91,11 +91,14 @@ fn node_with_an_expired_certificate_renews_it_and_reconnects() {
     let mut cluster = Cluster::strangers(hosts.to_vec(), 5, Faults::default());
     (0..3).for_each(|i| cluster.start(i));
     cluster.introduce(1, 0);
-    // The node with the expired certificate only has the address of a peer that cannot renew it.
+    cluster.run(secs(5));
+    // The node with the expired certificate only has the address of a peer that cannot reach the admitting node.
+    cluster.partition(&[0]);
     cluster.introduce(2, 1);
     cluster.run(secs(30));
     assert!(cluster.hosts[1].up().unwrap().members().len() == 2, "an expired certificate gets no link");
-    cluster.introduce(2, 0);
+    cluster.heal();
+    cluster.introduce(2, 1);
     cluster.expect(secs(60), |c| check::members_agree(c).and_then(|()| check::converged(c)));
     assert_no_violations(&cluster);
 }

@@ -56,7 +56,7 @@ fn newer_version_records_survive_forwarding_and_restarts() {
         // Node 0 acts as the newer version, so its disk already has the record.
         cluster.plant(0, &unknown);
         let id = cluster.submit_record(0, deploy.clone());
-        cluster.feed(0, orbweave_core::Input::Gossip { bytes: unknown.clone() });
+        cluster.send_input(0, orbweave_core::interface::Input::Gossip { bytes: unknown.clone() });
         cluster.run(secs(60));
         assert_eq!(cluster.hosts[0].replies[&id], Ok(()));
         cluster.restart(1, secs(1));

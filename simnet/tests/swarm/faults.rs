@@ -1,6 +1,6 @@
 //! Tests that individual faults have their documented effect.
 
-use orbweave_core::EventKind;
+use orbweave_core::interface::EventKind;
 use orbweave_simnet::schedule::{Action, Kind};
 use orbweave_simnet::{Cluster, FaultOptions, Faults, Schedule, check};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,8 @@ fn node_with_a_full_disk_keeps_running_but_accepts_no_new_work() {
     let entry = (full + 1) % 4;
     let everywhere = cluster.spec("other", 4);
     cluster.submit(entry, "other", &everywhere);
-    let has_event = |cluster: &Cluster, kind| cluster.hosts[full].events.iter().any(|(_, e)| e.kind == kind);
+    let has_event =
+        |cluster: &Cluster, kind| cluster.hosts[full].recent_events.iter().any(|(_, e)| e.kind == kind);
     cluster.expect(Duration::from_secs(30), |c| {
         let refuses = has_event(c, EventKind::DiskFailed);
         if refuses { Ok(()) } else { Err("the node has not reported the disk failure".to_owned()) }

@@ -50,7 +50,7 @@ fn traces_path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/swarm/traces.txt")
 }
 
-/// The committed traces are the same in debug and release builds and on every machine; docs/SIMNET.md
+/// The committed traces are the same in debug and release builds and on every machine; docs/internals/SIMNET.md
 /// explains why. `cargo test -p orbweave-simnet --test swarm traces` runs this test in debug mode, which
 /// takes a few minutes.
 ///

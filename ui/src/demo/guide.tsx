@@ -40,8 +40,8 @@ export function NextSteps() {
         ))}
       </ol>
       <p>
-        The tutorial, <code>docs/TUTORIAL.md</code>, explains each step, then adds stored data and a node
-        failure.
+        The tutorial, <code>docs/start/TUTORIAL.md</code>, explains each step, then adds stored data and a
+        node failure.
       </p>
     </footer>
   );

@@ -11,7 +11,15 @@ fn isolation(permissions: &[[&str; 3]]) -> Isolation {
     Isolation {
         namespaces: Namespaces(namespaces.into()),
         permissions: [("a--api".parse().unwrap(), permissions.collect())].into(),
+        template_by_workload: [("b--till-at-ship".to_owned(), "b--till".parse().unwrap())].into(),
     }
+}
+
+#[test]
+fn a_permission_for_a_template_covers_the_workloads_of_its_sites() {
+    let (isolation, api) = (isolation(&[["calls", "", "b--till"]]), "a--api".parse().unwrap());
+    assert!(isolation.check_call("b--till-at-ship", &api).is_ok());
+    assert!(isolation.check_call("b--till-at-random", &api).is_err());
 }
 
 #[test]

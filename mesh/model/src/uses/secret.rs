@@ -21,4 +21,8 @@ pub struct SecretUse {
     /// `Authorization`.
     #[n(2)]
     pub header: Option<String>,
+    /// Whether each site has its own secret, under the name that it has in that site.
+    #[doc(hidden)]
+    #[n(3)]
+    pub is_per_site: Option<bool>,
 }

@@ -17,6 +17,7 @@ pub const SHARED_STORE_ENTRY_NAME: &str = "default";
 pub const SHARED_STORES_LABEL: &str = "orbweave.dev/shared-stores";
 
 const SHARED_STORE_SCHEME: &str = "shared:";
+const MIRROR_SCHEME: &str = "mirror:";
 const OWNER_WORKLOAD_NAME_PREFIX: &str = "shared--";
 const OWNER_WORKLOAD_NAME_SEPARATOR: &str = "--";
 /// Maximum combined length of a shared store's name and namespace.
@@ -86,6 +87,19 @@ impl SharedStoreName {
         &self.namespace
     }
 
+    /// Returns the URL with which a workload refers to the store, or to its mirror.
+    pub fn to_url(&self, is_mirror: bool) -> String {
+        let url = self.to_string();
+        if is_mirror { url.replacen(SHARED_STORE_SCHEME, MIRROR_SCHEME, 1) } else { url }
+    }
+
+    fn from_url(url: &str) -> Option<Self> {
+        match url.strip_prefix(MIRROR_SCHEME) {
+            Some(name) => format!("{SHARED_STORE_SCHEME}{name}").parse().ok(),
+            None => url.starts_with(SHARED_STORE_SCHEME).then(|| url.parse().ok())?,
+        }
+    }
+
     /// Parses a command-line argument that names a workload or a shared store. For a shared store, returns
     /// the name of the record that owns it.
     pub fn parse_workload_or_store_name(text: &str) -> Result<WorkloadName, String> {
@@ -136,7 +150,12 @@ impl StoreUse {
 
     /// Returns the shared store that this entry refers to, if any.
     pub fn shared_store_name(&self) -> Option<SharedStoreName> {
-        self.url.as_ref().filter(|url| url.starts_with(SHARED_STORE_SCHEME))?.parse().ok()
+        SharedStoreName::from_url(self.url.as_ref()?)
+    }
+
+    /// Returns whether this entry refers to the mirror of a shared store.
+    pub fn is_mirror(&self) -> bool {
+        self.url.as_ref().is_some_and(|url| url.starts_with(MIRROR_SCHEME))
     }
 }
 
@@ -149,7 +168,12 @@ impl ContainerUse {
 
     /// Returns the shared store that this entry refers to, if any.
     pub fn shared_store_name(&self) -> Option<SharedStoreName> {
-        self.s3.as_ref().filter(|url| url.starts_with(SHARED_STORE_SCHEME))?.parse().ok()
+        SharedStoreName::from_url(self.s3.as_ref()?)
+    }
+
+    /// Returns whether this entry refers to the mirror of a shared store.
+    pub fn is_mirror(&self) -> bool {
+        self.s3.as_ref().is_some_and(|url| url.starts_with(MIRROR_SCHEME))
     }
 }
 
@@ -159,6 +183,28 @@ impl Uses {
     pub fn shared_store_names(&self) -> BTreeSet<SharedStoreName> {
         let containers = self.containers.values().filter_map(ContainerUse::shared_store_name);
         self.all_key_value_stores().filter_map(StoreUse::shared_store_name).chain(containers).collect()
+    }
+
+    /// Returns the shared stores whose mirrors the workload reads.
+    pub fn mirrored_store_names(&self) -> BTreeSet<SharedStoreName> {
+        let containers =
+            self.containers.values().filter(|of| of.is_mirror()).filter_map(ContainerUse::shared_store_name);
+        self.stores
+            .values()
+            .filter(|of| of.is_mirror())
+            .filter_map(StoreUse::shared_store_name)
+            .chain(containers)
+            .collect()
+    }
+
+    /// Replaces the references to shared stores for which `rename` returns another name.
+    pub fn rename_shared_stores(&mut self, rename: impl Fn(&SharedStoreName) -> Option<SharedStoreName>) {
+        let of_containers = self.containers.values_mut().flat_map(|container| &mut container.s3);
+        for url in self.stores.values_mut().flat_map(|store| &mut store.url).chain(of_containers) {
+            if let Some(other) = SharedStoreName::from_url(url).and_then(|name| rename(&name)) {
+                *url = other.to_url(url.starts_with(MIRROR_SCHEME));
+            }
+        }
     }
 
     /// Removes the references to shared stores that are not allowed.

@@ -115,6 +115,7 @@ impl Uses {
     #[doc(hidden)]
     pub fn into_storage_kept_after_deletion(self) -> Self {
         let mut retained = self.clone().into_swaps();
+        (retained.per_site, retained.mirror_to) = (self.per_site, self.mirror_to);
         retained.stores.extend(self.stores.into_iter().filter(|(_, store)| store.is_of_mesh()));
         retained
             .containers

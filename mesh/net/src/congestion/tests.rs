@@ -196,7 +196,7 @@ fn blob_fetches_cannot_take_the_whole_window_of_a_link() {
     assert!(fetches < u64::from(LINK_WINDOW_BYTES) / 8 * 7 && fetches < SEND_WINDOW_BYTES);
 }
 
-/// Prints the comparison in `docs/CONGESTION.md`.
+/// Prints the comparison in `docs/internals/CONGESTION.md`.
 #[test]
 #[ignore = "a measurement: run with --ignored --nocapture"]
 fn compare_with_quinns_controllers() {

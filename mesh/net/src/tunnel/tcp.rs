@@ -9,17 +9,37 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use socket2::{Domain, Protocol, Type};
+use std::collections::VecDeque;
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
-use std::sync::LazyLock;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tower_service::Service;
 
 /// The proxy settings from `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY`.
 static PROXY_SETTINGS: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
+/// The DNS names that were resolved to peers' addresses, oldest first. A proxy may allow only the name.
+static HOST_NAMES: Mutex<VecDeque<(IpAddr, String)>> = Mutex::new(VecDeque::new());
+const HOST_NAMES_MAX: usize = 1_024;
 const LISTEN_BACKLOG: i32 = 128;
+
+/// Notes that a DNS name has resolved to `address`, so that a proxy is asked for that name.
+pub fn remember_host_name(address: IpAddr, name: &str) {
+    let mut names = HOST_NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    names.retain(|(known, _)| *known != address);
+    if names.len() == HOST_NAMES_MAX {
+        names.pop_front();
+    }
+    names.push_back((address, name.to_owned()));
+}
+
+fn named_target(address: SocketAddr) -> Option<Uri> {
+    let names = HOST_NAMES.lock().unwrap_or_else(PoisonError::into_inner);
+    let (_, name) = names.iter().find(|(known, _)| *known == address.ip())?;
+    format!("https://{name}:{}", address.port()).parse().ok()
+}
 
 /// Listens for tunnels. `::` also accepts IPv4.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -39,12 +59,24 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
     let direct = async { TcpStream::connect(address).await.map_err(classify_io_error) };
     let direct = async { timeout(DIAL_DEADLINE, direct).await.unwrap_or(Err(Failure::Timeout)) };
-    let stream = match proxy_for(address) {
+    let named = named_target(address);
+    let is_exempt = named.as_ref().is_some_and(|named| PROXY_SETTINGS.intercept(named).is_none());
+    let via_proxy = |proxy: Intercept, target| async move {
+        let Some(named) = named else { return connect_via_proxy(proxy, target).await };
+        match connect_via_proxy(proxy.clone(), named).await {
+            // The proxy may allow only the address, or be unable to resolve the name.
+            Err(Failure::ProxyFailed { cause: ProxyError::Rejected, .. }) => {
+                connect_via_proxy(proxy, target).await
+            }
+            result => result,
+        }
+    };
+    let stream = match proxy_for(address).filter(|_| !is_exempt) {
         None => direct.await?,
         Some((proxy, target)) if crate::ip::is_private(address.ip()) => {
-            select_ok([direct.boxed(), connect_via_proxy(proxy, target).boxed()]).await?.0
+            select_ok([direct.boxed(), via_proxy(proxy, target).boxed()]).await?.0
         }
-        Some((proxy, target)) => connect_via_proxy(proxy, target).await?,
+        Some((proxy, target)) => via_proxy(proxy, target).await?,
     };
     stream.set_nodelay(true).map_err(classify_io_error)?;
     Ok(stream)

@@ -113,3 +113,16 @@ fn renewals_of_a_barred_key_are_removed_in_any_arrival_order() {
     assert_eq!(store.merge(renewal(&barred)), Merge::Barred);
     assert_eq!(store.len(), 1);
 }
+
+#[test]
+fn the_range_of_an_unknown_kind_sets_its_scope_and_lifetime() {
+    use orbweave_state::record::Scope::{Mesh, Zone};
+    for (number, scope, is_permanent) in
+        [(40, Zone, false), (70, Zone, true), (100, Mesh, false), (140, Mesh, true), (211, Zone, false)]
+    {
+        let kind = RecordKind(number);
+        let mut store = store_of(&[open(&signed_envelope(1, kind, "a", 10, 0, b""))]);
+        store.expire(Wall(u64::MAX), &key(3).public(), |_| false);
+        assert_eq!((kind.scope(), store.len() == 1), (scope, is_permanent), "kind {number}");
+    }
+}

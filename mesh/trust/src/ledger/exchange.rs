@@ -102,6 +102,12 @@ pub fn is_authorised_update(authority: &Authority, now: Wall, bytes: &[u8]) -> b
     verify_update(authority, now, bytes).is_ok()
 }
 
+/// Returns the nonce of an update for which [`is_authorised_update`] holds.
+#[doc(hidden)]
+pub fn nonce_of_authorised_update(authority: &Authority, now: Wall, bytes: &[u8]) -> Option<Hash> {
+    verify_update(authority, now, bytes).ok().map(|update| update.nonce)
+}
+
 fn sign_update(me: &Admitter<'_>, nonce: Hash, entries: Vec<Entry>, digest: Option<Hash>) -> Vec<u8> {
     let update = LedgerUpdate { sender: me.node, nonce, entries, ledger_digest: digest };
     wire::encode(&Signed::new(UPDATE_PREFIX, me.authority.mesh(), me.key, update))

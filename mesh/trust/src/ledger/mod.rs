@@ -11,7 +11,7 @@
 mod exchange;
 mod signed;
 
-pub use exchange::{LedgerUpdateError, is_authorised_update};
+pub use exchange::{LedgerUpdateError, is_authorised_update, nonce_of_authorised_update};
 pub use signed::TicketProof;
 
 use crate::authority::Authority;
@@ -376,12 +376,20 @@ impl Entry {
             || me.authority.is_revoked(&self.terms.value.issuer.into())
     }
 
+    /// A site's key redeems its own tickets, and no others.
+    fn is_signer_trusted(&self, me: &Admitter<'_>) -> bool {
+        match me.authority.is_site_key(&me.key.public(), me.now) {
+            true => self.terms.signer == me.key.public(),
+            false => me.authority.may(&self.terms.signer, Roles::ADMIT, me.now),
+        }
+    }
+
     fn check_validity(&self, me: &Admitter<'_>) -> Result<(), TicketRefusal> {
         if self.is_removed {
             Err(TicketRefusal::Removed)
         } else if self.terms.value.expires <= me.now {
             Err(TicketRefusal::Expired)
-        } else if self.is_revoked(me) || !me.authority.may(&self.terms.signer, Roles::ADMIT, me.now) {
+        } else if self.is_revoked(me) || !self.is_signer_trusted(me) {
             Err(TicketRefusal::IssuerUntrusted)
         } else {
             Ok(())

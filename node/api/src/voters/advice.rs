@@ -23,11 +23,17 @@ pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
     match obstacle {
         Obstacle::NoSpareNode => {
             let nodes = if group.voters.len() == 1 { "until there are three" } else { "to have a spare one" };
-            let zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
+            let voters_zone = if group.kind == GroupKind::Exclusive { " to the voters' zone" } else { "" };
+            let zone = group.home.describe_suitable_nodes() + voters_zone;
             format!(
                 "{start_or}add nodes{zone} {nodes}: `orbweave ticket create` here, then `orbweave join TICKET -d` there"
             )
         }
+        Obstacle::WaitingForVoter if !group.home.zones.is_empty() => format!(
+            "{start_or}wait: if zone {} has a spare node, that takes over after the delay, or immediately with: \
+             orbweave voters {name} --replace",
+            group.home.zones.join(" or ")
+        ),
         Obstacle::WaitingForVoter => {
             format!(
                 "{start_or}wait: a spare node takes over after the delay, or immediately with: orbweave voters {name} --replace"
@@ -53,7 +59,7 @@ pub fn advice_for_obstacle(group: &GroupView, obstacle: Obstacle) -> String {
                     "accept the incomplete copy with `orbweave store recover {name} --from {node}`, and then import an export"
                 ),
                 (0, None) => format!(
-                    "delete the data (`orbweave delete {name} --data`), deploy again and import an export"
+                    "run `orbweave store restore {name}` if it has a mirror, or else delete the data (`orbweave delete {name} --data`), deploy again and import an export"
                 ),
                 _ => format!("rebuild from the surviving copy: orbweave store recover {name}"),
             };

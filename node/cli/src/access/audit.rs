@@ -24,7 +24,7 @@ struct Export {
 }
 
 /// Verifies all signatures, and returns the mesh, the records and their entries.
-pub(super) fn open(
+pub(crate) fn open(
     evidence: &Evidence,
     mesh: Option<MeshId>,
 ) -> Result<(MeshId, Vec<Record>, Vec<Entry>), Failure> {

@@ -1,7 +1,7 @@
 //! `cordon`, `drain` and `uncordon`: take nodes out of service and back into it.
 
 use super::drain;
-use crate::args::{CordonArgs, DrainArgs, DrainFlags};
+use crate::args::{CordonArgs, DrainArgs};
 use crate::client::get_json_if_supported;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::nodes::find_node_in_any_zone;
@@ -10,22 +10,17 @@ use orbweave_api::Client;
 use orbweave_api::drain::CordonView;
 use orbweave_api::types::{NodeView, Service as ServiceView, Status};
 use orbweave_core::cordon::{Cordon, Service};
-use orbweave_dir::{KeyFile, StateDir};
+use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
-use std::path::Path;
+use orbweave_trust::SecretKey;
 
 /// Stops placing new work on a node.
 pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
-    let (node, changed) = submit_cordon_record(
-        client,
-        dir,
-        &args.node,
-        args.operator_key.as_deref(),
-        (Service::Cordoned, false),
-    )
-    .await?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let (node, changed) =
+        submit_cordon_record(client, &operator, &args.node, (Service::Cordoned, false)).await?;
     let name = &node.name;
     output::print(&match changed {
         true => format!("Cordoned {name}: no new work will be placed on it\n"),
@@ -35,9 +30,8 @@ pub async fn cordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result
 
 /// Uncordons a node, so that it accepts new work again.
 pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Result<(), Failure> {
-    let (node, changed) =
-        submit_cordon_record(client, dir, &args.node, args.operator_key.as_deref(), (Service::Open, false))
-            .await?;
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let (node, changed) = submit_cordon_record(client, &operator, &args.node, (Service::Open, false)).await?;
     let name = &node.name;
     output::print(&match changed {
         true => format!("Uncordoned {name}: it accepts new work again\n"),
@@ -46,18 +40,13 @@ pub async fn uncordon(client: &Client, dir: &StateDir, args: CordonArgs) -> Resu
 }
 
 /// Cordons a node and moves its replicas, messages and copies of data to other nodes.
-pub async fn drain(
-    client: &Client,
-    dir: &StateDir,
-    args: DrainArgs,
-    flags: DrainFlags,
-) -> Result<(), Failure> {
-    let wanted = (Service::Drained, flags.keep_data);
-    let (node, changed) =
-        submit_cordon_record(client, dir, &args.node, args.operator_key.as_deref(), wanted).await?;
+pub async fn drain(client: &Client, dir: &StateDir, args: DrainArgs) -> Result<(), Failure> {
+    let wanted = (Service::Drained, args.keep_data);
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let (node, changed) = submit_cordon_record(client, &operator, &args.node, wanted).await?;
     let name = &node.name;
     output::print(&match changed {
-        true if flags.keep_data => {
+        true if args.keep_data => {
             format!("Draining {name}: its replicas move to other nodes, and its copies of data stay\n")
         }
         true => format!("Draining {name}: its replicas, messages and data move to other nodes\n"),
@@ -67,39 +56,17 @@ pub async fn drain(
         return Ok(());
     }
     let hint = || format!("the drain of {name} continues; to cancel it: orbweave uncordon {name}");
-    run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await?;
-    // With `--admin`, the directory may belong to another machine than the node that responds.
-    let is_local = dir.read_key(KeyFile::Node).is_ok_and(|key| key.node_id() == node.id);
-    if is_local && !flags.keep_data {
-        warn_about_keys(dir, name);
-    }
-    Ok(())
-}
-
-/// Warns if the drained node's directory has keys of the mesh, because nothing copies them to other nodes.
-fn warn_about_keys(dir: &StateDir, name: &str) {
-    let keys = [KeyFile::Root, KeyFile::Admission, KeyFile::Publisher, KeyFile::Operator];
-    let present: Vec<&str> =
-        keys.into_iter().filter(|key| dir.key(*key).exists()).map(KeyFile::name).collect();
-    if !present.is_empty() {
-        output::warn(&format!(
-            "a drain does not move keys: copy {} from {} before you wipe the disk of {name}",
-            present.join(", "),
-            dir.path().display()
-        ));
-    }
+    run_until_interrupted(drain::wait_until_safe_to_stop(client, &node, args.timeout.0), hint).await
 }
 
 /// Submits a cordon record unless the node already has the requested state. Returns the node and whether a
 /// record was submitted.
-async fn submit_cordon_record(
+pub(crate) async fn submit_cordon_record(
     client: &Client,
-    dir: &StateDir,
+    operator: &SecretKey,
     node: &str,
-    key: Option<&Path>,
     (service, keeps_data): (Service, bool),
 ) -> Result<(NodeView, bool), Failure> {
-    let operator = signing::load_operator_key(dir, key)?;
     let node = find_node_in_any_zone(client, node).await?;
     let current = get_json_if_supported(client, &format!("/v1/nodes/{}/cordon", node.id)).await?.unwrap_or(
         CordonView {
@@ -122,7 +89,7 @@ async fn submit_cordon_record(
     let body = if keeps_data { cordon.encode_keeping_data() } else { cordon.encode() };
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let hlc = Hlc { wall: Wall(output::now_ms().max(current.since_ms + 1)), count: 0 };
-    let record = Record::sign(&operator, status.mesh, RecordKind::CORDON, &node.id.to_string(), hlc, body);
+    let record = Record::sign(operator, status.mesh, RecordKind::CORDON, &node.id.to_string(), hlc, body);
     client.post_bytes("/v1/records", record.into()).await?;
     Ok((node, true))
 }

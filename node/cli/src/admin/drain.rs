@@ -51,10 +51,15 @@ pub async fn wait_until_safe_to_stop(
         let Some(first) = view.blockers.first() else {
             drop(progress);
             view.notes.iter().for_each(|note| output::note(note));
-            output::note(&format!(
-                "{name} holds no replicas and is safe to stop: no data is lost, and enough nodes remain for \
-                 every majority vote"
-            ));
+            output::note(&match view.needs_disk {
+                false => format!(
+                    "{name} holds no replicas and is safe to stop: no data is lost, and enough nodes remain for \
+                     every majority vote"
+                ),
+                true => format!(
+                    "{name} holds no replicas and is safe to stop, but read the notes above before you wipe its disk"
+                ),
+            });
             return Ok(());
         };
         progress.show(&match view.blockers.len() {
@@ -135,6 +140,7 @@ async fn check_drain_on_older_node(client: &Client, node: &NodeView) -> Result<D
             "messages still queued on the disk of {name}: {messages}"
         )));
     }
+    view.needs_disk = true;
     view.notes.push(format!(
         "the node that was queried is too old to check secrets, jobs and other nodes' messages: keep the disk of {name}"
     ));

@@ -1,7 +1,6 @@
 //! The `ticket` command, which creates, lists and removes join tickets.
 
-use crate::args::access::TicketCreateFlags;
-use crate::args::ticket::{TicketExtensionCommand, TicketRemoveArgs, TicketWithHosts};
+use crate::args::ticket::{TicketRemoveArgs, TicketWithHosts};
 use crate::args::{TicketCommand, TicketCreateArgs};
 use crate::inspect::paths;
 use crate::output::{self, Format, TextColour, cell, format_table, sanitise_for_terminal};
@@ -17,10 +16,19 @@ use orbweave_model::{Hash, Labels};
 use orbweave_trust::Ticket;
 use std::net::SocketAddr;
 
+/// Runs a `ticket` subcommand.
+pub async fn run(client: &Client, command: TicketCommand) -> Result<(), Failure> {
+    match command {
+        TicketCommand::Create(args) => create_ticket(client, args).await,
+        TicketCommand::Ls(output) => list_tickets(client, output.format).await,
+        TicketCommand::Rm(args) => remove_ticket(client, args).await,
+    }
+}
+
 /// Creates a ticket. Only the ticket goes to standard output, so that it can be piped.
-pub async fn run(client: &Client, command: TicketCommand, flags: TicketCreateFlags) -> Result<(), Failure> {
-    let TicketCommand::Create(TicketCreateArgs { uses, ttl, output }) = command;
-    let (ttl_ms, labels) = (ttl.millis(), Labels::from_iter(flags.labels));
+async fn create_ticket(client: &Client, args: TicketCreateArgs) -> Result<(), Failure> {
+    let TicketCreateArgs { uses, ttl, output, labels } = args;
+    let (ttl_ms, labels) = (ttl.millis(), Labels::from_iter(labels));
     let response: TicketResponse = match labels.is_empty() {
         true => client.post("/v1/tickets", &TicketRequest { uses, ttl_ms }).await?,
         false => client.post("/v1/tickets/labelled", &LabelledTicketRequest { uses, ttl_ms, labels }).await?,
@@ -71,17 +79,6 @@ pub async fn run(client: &Client, command: TicketCommand, flags: TicketCreateFla
             }
             output::print(&format!("{}\n", response.ticket))
         }
-    }
-}
-
-/// Runs `ticket ls` or `ticket rm`.
-pub(crate) async fn run_ticket_command(
-    client: &Client,
-    command: TicketExtensionCommand,
-) -> Result<(), Failure> {
-    match command {
-        TicketExtensionCommand::Ls(output) => list_tickets(client, output.format).await,
-        TicketExtensionCommand::Rm(args) => remove_ticket(client, args).await,
     }
 }
 

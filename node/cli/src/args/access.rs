@@ -1,28 +1,11 @@
 //! Arguments of the commands for namespaces, users, policies and the audit log.
 
-use super::{ListArgs, NODE_SELECTION_HEADING, OutputArg};
+use super::{ListArgs, OutputArg};
 use clap::{Args, Subcommand, ValueEnum};
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::uses::{PluginInterface, SharedStoreName};
-use orbweave_model::{Label, MeshId, Namespace, Selector, WorkloadName};
+use orbweave_model::uses::PluginInterface;
+use orbweave_model::{MeshId, Namespace, WorkloadName};
 use std::path::PathBuf;
-
-/// The global flags that the released `GlobalArgs` lacks.
-#[derive(Debug, Args)]
-pub(crate) struct TargetArgs {
-    /// Work in this namespace [default: the context's, or else all]
-    #[arg(short = 'n', long = "namespace", global = true, env = "ORBWEAVE_NAMESPACE", value_name = "NAME")]
-    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
-    pub selected_namespace: Option<Namespace>,
-    /// Work remotely with this context, or on this machine's node with `local`
-    #[arg(long, global = true, env = "ORBWEAVE_CONTEXT", value_name = "NAME")]
-    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
-    pub context: Option<WorkloadName>,
-    /// With a context, use this node, through other members if necessary
-    #[arg(long, global = true, env = "ORBWEAVE_VIA", value_name = "NODE")]
-    #[arg(hide_env_values = true, help_heading = NODE_SELECTION_HEADING)]
-    pub via: Option<String>,
-}
 
 #[derive(Debug, Args)]
 pub(crate) struct SignerArgs {
@@ -213,52 +196,4 @@ pub(crate) struct AuditArgs {
     pub mesh: Option<MeshId>,
     #[command(flatten)]
     pub output: OutputArg,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum RolloutExtensionCommand {
-    /// List a workload's generations, with their authors and differences
-    History {
-        /// The workload
-        #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
-        name: WorkloadName,
-        #[command(flatten)]
-        output: OutputArg,
-    },
-    /// Keep one of a workload's concurrent changes
-    Resolve(ResolveArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ResolveArgs {
-    /// The workload, or shared:NAME
-    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
-    pub name: WorkloadName,
-    /// The version to keep, as `rollout history` lists it [default: the one in effect]
-    #[arg(long, value_name = "VERSION")]
-    pub keep: Option<String>,
-    /// Operator key file [default: operator.key in the state directory]
-    #[arg(long, value_name = "FILE")]
-    pub operator_key: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DeployFlags {
-    /// Accept new exclusive work although most nodes are unreachable; it runs twice if they have it too
-    #[arg(long)]
-    pub without_quorum: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct TicketCreateFlags {
-    /// Fix a label in the certificates of the joining nodes; its key starts with trusted.orbweave.dev/
-    #[arg(long = "label", value_name = "KEY=VALUE")]
-    pub labels: Vec<Label>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct SecretSetFlags {
-    /// Give the value only to nodes with these labels; '' lifts the restriction [default: as before]
-    #[arg(long, value_name = "SELECTOR")]
-    pub requires: Option<Selector>,
 }

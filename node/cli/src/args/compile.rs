@@ -2,7 +2,6 @@
 
 use clap::Args;
 use orbweave_input::manifest::quantity::{Memory, QuantityError, Span};
-use std::ffi::OsString;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -28,21 +27,6 @@ pub struct CompileArgs {
     /// $XDG_CACHE_HOME/orbweave/compiled or ~/.cache/orbweave/compiled; for root, /var/cache/orbweave/compiled]
     #[arg(long, value_name = "DIR")]
     pub cache: Option<PathBuf>,
-}
-
-impl CompileArgs {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> impl Iterator<Item = OsString> {
-        let time = self.compile_time.map(|time| format!("--compile-time={time}").into());
-        let memory = self.compile_memory.map(|memory| format!("--compile-memory={memory}").into());
-        let cache = self.cache.as_ref().map(|dir| {
-            let mut arg = OsString::from("--cache=");
-            // The background process has a different working directory.
-            arg.push(std::path::absolute(dir).unwrap_or_else(|_| dir.clone()));
-            arg
-        });
-        [time, memory, cache].into_iter().flatten()
-    }
 }
 
 /// The CPU time limit for compiling one component.

@@ -36,27 +36,6 @@ pub(crate) struct ClientAccessArgs {
     pub redirect_to_https: bool,
 }
 
-impl ClientAccessArgs {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> Vec<String> {
-        let addresses = [
-            ("http", self.http_address),
-            ("https", self.https_address),
-            ("mesh", self.mesh_address),
-            ("admin", self.admin_address),
-        ];
-        let mut args: Vec<String> = addresses
-            .into_iter()
-            .filter_map(|(name, at)| Some(format!("--{name}-address={}", at?)))
-            .collect();
-        let token_file = self.metrics_token_file.as_deref().map(to_absolute_path);
-        args.extend(token_file.map(|path| format!("--metrics-token-file={}", path.display())));
-        args.extend(self.sni_certs.iter().map(|files| format!("--sni-cert={files}")));
-        args.extend(self.redirect_to_https.then(|| "--redirect-to-https".to_owned()));
-        args
-    }
-}
-
 /// An IP address and a port other than 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ListenAddress(pub SocketAddr);

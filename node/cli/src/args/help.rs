@@ -11,8 +11,11 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
         &["deploy", "plan", "scale", "rollout", "part", "delete", "job", "schedule", "call", "sign", "push"],
     ),
     ("Inspect workloads", &["get", "ps", "top", "describe", "why", "logs", "events", "messages", "ui"]),
-    ("Manage data", &["store", "voters", "provider", "secret"]),
-    ("Manage nodes", &["nodes", "zones", "contacts", "route", "plugin", "cordon", "drain", "uncordon"]),
+    ("Manage data", &["store", "voters", "provider", "secret", "backup", "restore"]),
+    (
+        "Manage nodes",
+        &["nodes", "zones", "sites", "contacts", "route", "plugin", "cordon", "drain", "uncordon"],
+    ),
     ("Control access", &["namespace", "invite", "access", "policy", "audit", "grant", "revoke", "quota"]),
     ("Work remotely", &["accept", "context"]),
     ("Troubleshoot", &["status", "doctor", "support-bundle"]),

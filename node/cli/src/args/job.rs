@@ -5,9 +5,10 @@ use super::{OutputArg, RegistryArgs};
 use clap::{Args, Subcommand};
 use orbweave_core::job::ticket::OUTPUTS_BYTES_MAX;
 use orbweave_input::manifest::field::EnvValue;
-use orbweave_input::manifest::jobs::{Job, MaxOutput, RETRIES_MAX, TaskNeed};
+use orbweave_input::manifest::is_folder_name;
+use orbweave_input::manifest::jobs::{MaxOutput, RETRIES_MAX, TaskNeed};
+use orbweave_input::manifest::model::Job;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Span};
-use orbweave_input::manifest::{Uses, is_folder_name};
 use orbweave_model::{Selector, WorkloadName};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +31,8 @@ pub enum JobCommand {
     Logs(JobLogsArgs),
     /// Cancel a job's remaining tasks
     Cancel(JobCancelArgs),
+    /// List or save the files that a job's tasks wrote to their output directory
+    Files(JobFilesArgs),
 }
 
 /// Arguments of `orbweave job run`.
@@ -108,11 +111,20 @@ pub struct JobRunArgs {
     /// Output format: the tasks' output as text, or the job's result as JSON
     #[command(flatten)]
     pub output: OutputArg,
+    #[command(flatten)]
+    pub planning: JobPlanningArgs,
+    /// Give each task an empty directory at this path, such as /out, and return the files that it writes there, up
+    /// to --max-output
+    #[arg(long, value_name = "PATH", conflicts_with = "file")]
+    pub output_dir: Option<String>,
+    /// Save the returned files in this local directory [default: the job's name]
+    #[arg(long, value_name = "DIR", conflicts_with = "detach")]
+    pub save_to: Option<PathBuf>,
 }
 
-/// The flags of `orbweave job run` that were added after [`JobRunArgs`] was released.
-#[derive(Debug, Default, Args)]
-pub(crate) struct JobRunFlags {
+/// The flags of `orbweave job run` for jobs that run where their data is, such as on satellites.
+#[derive(Debug, Clone, Default, Args)]
+pub struct JobPlanningArgs {
     /// Run one task on a node that has this folder (`up --allow-folder`), once for each object whose name starts
     /// with PREFIX, with the object as standard input; only the output is transferred
     #[arg(long, value_name = "NAME[/PREFIX]", value_parser = parse_input_folder, conflicts_with_all = ["file", "input", "lines", "tasks", "from"])]
@@ -123,25 +135,11 @@ pub(crate) struct JobRunFlags {
     /// Expected output per task, for planning across contacts [default: the last measurement, or 4Ki]
     #[arg(long, value_name = "SIZE", value_parser = parse_expected_output, conflicts_with = "file")]
     pub expect_output: Option<u64>,
-    /// Give each task an empty directory at this path, such as /out, and return the files that it writes there, up
-    /// to --max-output
-    #[arg(long, value_name = "PATH", conflicts_with = "file")]
-    pub output_dir: Option<String>,
-    /// Save the returned files in this local directory [default: the job's name]
-    #[arg(long, value_name = "DIR", conflicts_with = "detach")]
-    pub save_to: Option<PathBuf>,
-}
-
-/// Subcommands of `orbweave job` that were added after [`JobCommand`] was released.
-#[derive(Debug, Subcommand)]
-pub(crate) enum JobExtensionCommand {
-    /// List or save the files that a job's tasks wrote to their output directory
-    Files(JobFilesArgs),
 }
 
 /// Arguments of `orbweave job files`.
 #[derive(Debug, Args)]
-pub(crate) struct JobFilesArgs {
+pub struct JobFilesArgs {
     /// Job name
     pub name: WorkloadName,
     /// Select only the files of the task with this index
@@ -160,24 +158,16 @@ impl JobRunArgs {
     /// Returns the job that the flags describe, or `None` if a manifest is used. In `--input FILE COMPONENT`, clap
     /// assigns both values to `--input`, so the last input is taken as the component.
     pub fn job(&self) -> Option<Job> {
-        let env = self.env.iter().map(|(name, value)| (name.clone(), EnvValue(value.clone())));
         let mut input = self.input.clone();
-        Some(Job {
-            component: self.component.clone().or_else(|| input.pop())?,
-            args: self.args.clone(),
-            env: env.collect(),
-            input,
-            lines: self.lines.clone(),
-            tasks: self.tasks,
-            from: self.from.clone(),
-            requires: self.requires.clone(),
-            resources: TaskNeed { cpu: self.cpu, memory: self.memory },
-            max_output: self.max_output,
-            uses: Uses::default(),
-            time: self.time,
-            deadline: self.deadline,
-            retries: self.retries,
-        })
+        let mut job = Job::new(self.component.clone().or_else(|| input.pop())?);
+        (job.args, job.lines, job.tasks) = (self.args.clone(), self.lines.clone(), self.tasks);
+        job.env = self.env.iter().map(|(name, value)| (name.clone(), EnvValue(value.clone()))).collect();
+        (job.input, job.from) = (input, self.from.clone());
+        (job.requires, job.resources) =
+            (self.requires.clone(), TaskNeed { cpu: self.cpu, memory: self.memory });
+        (job.max_output, job.time, job.deadline, job.retries) =
+            (self.max_output, self.time, self.deadline, self.retries);
+        Some(job)
     }
 }
 

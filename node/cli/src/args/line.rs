@@ -1,15 +1,9 @@
-//! The whole command line: the [`Cli`] of the released API, plus the subcommands and flags that were added
-//! later.
-//!
-//! Callers can match on [`Command`] and construct its argument structs, so extending those types would break
-//! the API. Add a new subcommand to [`ExtensionCommand`] instead. To add flags to a released subcommand, register
-//! a struct in [`build_command`] and read it with [`ExtensionFlags::parse`].
+//! The tree of all commands.
 
-use super::access::{self, RolloutExtensionCommand, TargetArgs};
+use super::backup::{BackupArgs, RestoreArgs};
 use super::contacts::{ContactsArgs, RouteArgs};
 use super::convert::ConvertArgs;
 use super::develop::{DevArgs, InspectArgs};
-use super::node_flags::{self, NodeFlags};
 use super::part::PartCommand;
 use super::plugin::PluginCommand;
 use super::project::{BuildArgs, NewArgs};
@@ -17,15 +11,133 @@ use super::schedule::ScheduleCommand;
 use super::start::{self, StartArgs};
 use super::store::StoreCommand;
 use super::telemetry::TopArgs;
-use super::ticket::{self, JoinCommand, TicketExtensionCommand};
-use super::{Cli, Command, GlobalArgs, JobExtensionCommand, UpArgs};
-use clap::error::ErrorKind;
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Subcommand};
-use std::path::PathBuf;
+use super::ticket::{self, JoinArgs};
+use super::*;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser};
+use clap_complete::Shell;
+use orbweave_demo::DemoArgs;
+use orbweave_input::manifest::SchemaOf;
 
-/// Subcommands that were added after the public [`Command`] enum was released.
+/// Runs signed WebAssembly components over a fleet of nodes, with no broker and no control plane.
+#[derive(Debug, Parser)]
+#[command(name = "orbweave", version = orbweave_api::version::current(), max_term_width = 100)]
+pub(crate) struct CommandLine {
+    /// Flags that apply to every command.
+    #[command(flatten)]
+    pub global: GlobalArgs,
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: Command,
+    /// Whether `--dir` or `--admin` is a flag, and `--context` is not.
+    #[arg(skip)]
+    pub names_local_node: bool,
+}
+
+/// The subcommands of `orbweave`. `help.rs` sorts them into groups.
 #[derive(Debug, Subcommand)]
-pub(crate) enum ExtensionCommand {
+pub(crate) enum Command {
+    /// Create a mesh, with its keys and its first node
+    Init(InitArgs),
+    /// Start this node
+    Up(Box<UpArgs>),
+    /// Join a mesh with a ticket, and start the node
+    Join(Box<JoinArgs>),
+    /// Run this node as a service; create or join a mesh on the first start
+    Start(Box<StartArgs>),
+    /// Create, list or remove the tickets that let other nodes join
+    #[command(subcommand)]
+    Ticket(TicketCommand),
+    /// Deploy a service or an application from a manifest
+    Deploy(DeployArgs),
+    /// Sign a release of a component
+    Sign(SignArgs),
+    /// Push a component to a registry
+    Push(PushArgs),
+    /// Delete workloads or applications
+    Delete(DeleteArgs),
+    /// List replicas and their nodes
+    Ps(PsArgs),
+    /// List workloads
+    Get(GetArgs),
+    /// List nodes
+    Nodes(ListArgs),
+    /// List zones
+    Zones(ListArgs),
+    /// List sites with their last contact, their versions and the age of their mirrors
+    Sites(ListArgs),
+    /// List the messages queued on this node, and their destinations
+    Messages(ListArgs),
+    /// Show the details of a workload or a node
+    Describe(DescribeArgs),
+    /// Explain a replica's placement, or what a job is waiting for
+    Why(WhyArgs),
+    /// Preview a deploy; exits with 0 for no changes, 1 for changes, 255 on error
+    Plan(PlanArgs),
+    /// Change the number of replicas of a workload
+    Scale(ScaleArgs),
+    /// Show or replace the voters of a store or of exclusive work
+    Voters(VotersArgs),
+    /// Watch, pause, resume or undo an update
+    #[command(subcommand)]
+    Rollout(RolloutCommand),
+    /// List, set or remove the resource quotas of namespaces
+    #[command(subcommand)]
+    Quota(QuotaCommand),
+    /// Set, list or delete secrets
+    #[command(subcommand)]
+    Secret(SecretCommand),
+    /// List or change the providers of a workload's stores
+    #[command(subcommand)]
+    Provider(ProviderCommand),
+    /// Run batch jobs and get their results
+    #[command(subcommand)]
+    Job(JobCommand),
+    /// Stop placing new work on a node
+    Cordon(CordonArgs),
+    /// Cordon a node, and move its replicas, messages and data to other nodes
+    Drain(DrainArgs),
+    /// Return a cordoned or drained node to service
+    Uncordon(CordonArgs),
+    /// Permanently ban a node or a key from the mesh
+    Revoke(RevokeArgs),
+    /// Allow a key to publish releases, operate workloads or admit nodes
+    Grant {
+        #[command(flatten)]
+        args: GrantArgs,
+        /// With --role admit: the key admits nodes to this zone only, also while the zone is cut off
+        #[arg(long, value_name = "ZONE")]
+        zone: Option<super::node::ZoneArg>,
+    },
+    /// Call an exported function, with arguments and result in WAVE syntax
+    Call(CallArgs),
+    /// Print a workload's logs, or all logs of this node
+    Logs(LogsArgs),
+    /// Print a workload's events, or all events of this node
+    Events(EventsArgs),
+    /// Print the dashboard's address, and open it in a browser
+    Ui(UiArgs),
+    /// Show this node's addresses, peers, capacity and problems
+    Status(ListArgs),
+    /// Diagnose problems and suggest fixes; exits with 1 if one is serious
+    Doctor(ListArgs),
+    /// Create a diagnostic report that contains no secrets
+    SupportBundle(SupportBundleArgs),
+    /// Stop this node
+    Down,
+    /// Run a demo of clouds, ground stations and satellites on this machine
+    Demo(DemoArgs),
+    /// Print the JSON Schema of manifests
+    Schema {
+        /// Kind of manifest
+        #[arg(value_enum, default_value_t)]
+        kind: SchemaOf,
+    },
+    /// Print a shell completion script: source <(orbweave completion bash)
+    Completion {
+        /// Shell
+        shell: Shell,
+    },
     /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
@@ -72,6 +184,10 @@ pub(crate) enum ExtensionCommand {
     Policy(access::PolicyCommand),
     /// List who changed what and when
     Audit(access::AuditArgs),
+    /// Write an encrypted backup of the whole mesh
+    Backup(BackupArgs),
+    /// Restore a mesh from a backup, and start its first node
+    Restore(Box<RestoreArgs>),
     /// Write the man pages to a directory
     Man {
         /// Directory for the pages, such as /usr/local/share/man/man1; created if it does not exist
@@ -82,134 +198,33 @@ pub(crate) enum ExtensionCommand {
 
 /// Builds the clap definition used for parsing, help and completion.
 pub(crate) fn build_command() -> clap::Command {
-    let released = with_extension_flags::<TargetArgs>(Cli::command())
-        .mut_subcommand("rollout", |rollout| {
-            augment_preserving_description(rollout, RolloutExtensionCommand::augment_subcommands)
-        })
-        .mut_subcommand("secret", |secret| {
-            secret.mut_subcommand("set", with_extension_flags::<access::SecretSetFlags>)
-        })
-        .mut_subcommand("up", node_flags::add_node_flags)
-        .mut_subcommand("join", |join| ticket::add_ticket_sources(node_flags::add_node_flags(join)))
-        .subcommand(start::command())
-        .mut_subcommand("ticket", |ticket| {
-            augment_preserving_description(ticket, TicketExtensionCommand::augment_subcommands)
-                .mut_subcommand("create", with_extension_flags::<access::TicketCreateFlags>)
-        })
-        .mut_subcommand("job", |job| {
-            augment_preserving_description(job, JobExtensionCommand::augment_subcommands)
-                .mut_subcommand("run", with_extension_flags::<super::JobRunFlags>)
-        })
-        .mut_subcommand("deploy", with_extension_flags::<access::DeployFlags>)
-        .mut_subcommand("drain", with_extension_flags::<super::DrainFlags>)
-        .mut_subcommand("revoke", with_extension_flags::<crate::args::trust::RevokeFlags>)
-        .mut_subcommand("voters", with_extension_flags::<super::VotersFlags>);
-    super::help::with_grouped_help(augment_preserving_description(
-        released,
-        ExtensionCommand::augment_subcommands,
-    ))
-}
-
-/// Adds the flags `F` to a subcommand.
-pub(super) fn with_extension_flags<F: Args>(command: clap::Command) -> clap::Command {
-    augment_preserving_description(command, F::augment_args)
-}
-
-/// Applies `augment` and restores the description, which derived code overwrites with its type's doc comment.
-fn augment_preserving_description(
-    command: clap::Command,
-    augment: fn(clap::Command) -> clap::Command,
-) -> clap::Command {
-    let about = command.get_about().cloned().unwrap_or_default();
-    augment(command).about(about).long_about(None)
-}
-
-/// A parsed command line.
-#[derive(Debug)]
-pub(crate) struct CommandLine {
-    pub global: GlobalArgs,
-    pub target: TargetArgs,
-    /// Whether `--dir` or `--admin` is a flag, and `--context` is not.
-    pub names_local_node: bool,
-    pub subcommand: ParsedSubcommand,
-}
-
-/// The subcommand of a [`CommandLine`]: either one from the released [`Command`] enum, or one that was added
-/// later.
-#[derive(Debug)]
-pub(crate) enum ParsedSubcommand {
-    PublicApi(Box<Command>, ExtensionFlags),
-    Extension(ExtensionCommand),
-    /// `join`, whose released arguments cannot express a ticket in a file.
-    Join(Box<JoinCommand>, Box<NodeFlags>),
-    Start(Box<StartArgs>, Box<NodeFlags>),
-    Ticket(TicketExtensionCommand),
-    Job(JobExtensionCommand),
-    /// A subcommand of `rollout` that the released enum lacks.
-    Rollout(RolloutExtensionCommand),
-}
-
-/// The flags that were added to a subcommand after its public argument struct was released.
-#[derive(Debug)]
-pub(crate) struct ExtensionFlags {
-    matches: ArgMatches,
-    /// The added flags of `up`. Other subcommands get the default value.
-    pub node_flags: Box<NodeFlags>,
-}
-
-impl ExtensionFlags {
-    /// Parses the added flags. `F` must be the struct that [`build_command`] adds to this subcommand, or to its
-    /// nested subcommand if it has one.
-    pub fn parse<F: FromArgMatches>(&self) -> Result<F, orbweave_failure::Failure> {
-        let matches = self.matches.subcommand().map_or(&self.matches, |(_, nested)| nested);
-        F::from_arg_matches(matches).map_err(orbweave_failure::Failure::new)
-    }
+    let with_variables =
+        |root: clap::Command, name| root.mut_subcommand(name, node_flags::name_variables_in_help);
+    help::with_grouped_help(
+        ["up", "join", "start", "restore"].into_iter().fold(CommandLine::command(), with_variables),
+    )
 }
 
 impl CommandLine {
-    /// Builds the parsed command line from the matches that clap produced for [`build_command`].
+    /// Builds the command line from the matches of [`build_command`], and from the variables of node flags.
     pub fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let global = GlobalArgs::from_arg_matches(matches)?;
-        let (name, subcommand_matches) =
-            matches.subcommand().ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
-        let released = |command, node_flags| {
-            let flags =
-                ExtensionFlags { matches: subcommand_matches.clone(), node_flags: Box::new(node_flags) };
-            ParsedSubcommand::PublicApi(Box::new(command), flags)
-        };
-        let subcommand = match name {
-            "up" => node_flags::parse_with_node_flags(subcommand_matches, |up: &mut UpArgs| &mut up.node)
-                .map(|(args, flags)| released(Command::Up(args), flags))?,
-            "join" => ticket::parse_join(subcommand_matches)
-                .map(|(args, flags)| ParsedSubcommand::Join(Box::new(args), Box::new(flags)))?,
-            "start" => start::parse(subcommand_matches)
-                .map(|(args, flags)| ParsedSubcommand::Start(Box::new(args), Box::new(flags)))?,
-            "ticket"
-                if subcommand_matches
-                    .subcommand_name()
-                    .is_some_and(TicketExtensionCommand::has_subcommand) =>
-            {
-                ParsedSubcommand::Ticket(TicketExtensionCommand::from_arg_matches(subcommand_matches)?)
+        let mut line = Self::from_arg_matches(matches)?;
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        line.names_local_node = (is_flag("dir") || is_flag("admin")) && !is_flag("context");
+        let matches = matches.subcommand().map_or(matches, |(_, matches)| matches);
+        match &mut line.command {
+            Command::Up(args) => args.node = node_flags::parse_with_variables(matches)?,
+            Command::Restore(args) => args.node = node_flags::parse_with_variables(matches)?,
+            Command::Join(args) => {
+                args.ticket_source = ticket::select_ticket_source(args, matches)?;
+                args.up.node = node_flags::parse_with_variables(matches)?;
             }
-            "job"
-                if subcommand_matches.subcommand_name().is_some_and(JobExtensionCommand::has_subcommand) =>
-            {
-                ParsedSubcommand::Job(JobExtensionCommand::from_arg_matches(subcommand_matches)?)
+            Command::Start(args) => {
+                args.node = node_flags::parse_with_variables(matches)?;
+                start::check_ticket_file(args, matches)?;
             }
-            "rollout"
-                if subcommand_matches
-                    .subcommand_name()
-                    .is_some_and(RolloutExtensionCommand::has_subcommand) =>
-            {
-                ParsedSubcommand::Rollout(RolloutExtensionCommand::from_arg_matches(subcommand_matches)?)
-            }
-            _ if ExtensionCommand::has_subcommand(name) => {
-                ParsedSubcommand::Extension(ExtensionCommand::from_arg_matches(matches)?)
-            }
-            _ => released(Command::from_arg_matches(matches)?, NodeFlags::default()),
-        };
-        let is_flag = |id| matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
-        let names_local_node = (is_flag("dir") || is_flag("admin")) && !is_flag("context");
-        Ok(Self { global, target: TargetArgs::from_arg_matches(matches)?, names_local_node, subcommand })
+            _ => {}
+        }
+        Ok(line)
     }
 }

@@ -31,18 +31,6 @@ pub struct NetworkArgs {
     pub port_mapping: bool,
 }
 
-impl NetworkArgs {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> Vec<String> {
-        let mut args: Vec<String> = self.advertise.iter().map(|at| format!("--advertise={at}")).collect();
-        args.extend(self.no_relay.then(|| "--no-relay".to_owned()));
-        args.extend(self.relay_limit.map(|limit| format!("--relay-limit={limit}")));
-        args.extend(self.fallback_port.map(|port| format!("--fallback-port={port}")));
-        args.extend(self.port_mapping.then(|| "--port-mapping".to_owned()));
-        args
-    }
-}
-
 /// A relay rate limit in bytes per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RelayRateLimit(pub u64);

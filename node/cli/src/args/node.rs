@@ -1,20 +1,25 @@
 //! Node configuration flags, which are saved between starts.
 
 use super::compile::CompileArgs;
+use super::front::ClientAccessArgs;
+use super::network::NetworkArgs;
 use super::path_mapping::FolderArg;
-use clap::{Args, ValueEnum};
+use super::plugin::PluginArg;
+use super::settings::Forget;
+use super::telemetry::TelemetryArgs;
+use clap::Args;
 use orbweave_ingress::proxies::IpRange;
 use orbweave_input::address::HostPort;
-use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
+use orbweave_input::manifest::quantity::{Cpu, Memory, Power, QuantityError, Span};
 use orbweave_model::{Label, NodeId, limit};
-use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::Duration;
 
 /// The node configuration flags of `up` and `join`. They are saved in node.yaml in the state directory and apply to
-/// later starts.
+/// later starts. Each saved flag has a row in `settings.rs`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct NodeArgs {
     /// Node label, used for placement; may be repeated
@@ -94,109 +99,29 @@ pub struct NodeArgs {
     /// Also serve the admin API on loopback at PORT + 2, with token authentication
     #[arg(long)]
     pub admin_tcp: bool,
+    #[command(flatten)]
+    pub(crate) network: NetworkArgs,
+    #[command(flatten)]
+    pub(crate) front: ClientAccessArgs,
+    #[command(flatten)]
+    pub(crate) telemetry: TelemetryArgs,
+    /// How long a voter can be down before another node replaces it and copies its data; use the same value on all
+    /// nodes [default: 5m]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) replace_voters_after: Option<DelayArg>,
+    /// How long to keep unused components and job data on disk [default: 1h]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) reclaim_after: Option<DelayArg>,
+    /// Offer an interface that a native process serves over wRPC on this Unix socket; may be repeated
+    #[arg(long = "plugin", value_name = "INTERFACE=SOCKET")]
+    pub(crate) plugins: Vec<PluginArg>,
+    /// After SIGTERM or `down`, fail the readiness check and keep serving for this long, so that load balancers can
+    /// react; this flag is not saved [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = super::start::parse_shutdown_delay)]
+    pub(crate) shutdown_delay: Option<Span>,
     /// Reset a flag saved by an earlier start to its default; may be repeated
     #[arg(long, value_name = "FLAG")]
     pub forget: Vec<Forget>,
-}
-
-/// A value of `--forget`: the saved node flag to reset to its default.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Forget {
-    /// Node labels
-    Label,
-    /// Zone
-    Zone,
-    /// First port
-    Port,
-    /// Listen address
-    Listen,
-    /// Initial peers
-    Peer,
-    /// Re-enable mDNS discovery
-    NoMdns,
-    /// Re-enable gossip
-    NoGossip,
-    /// CPU capacity
-    Cpu,
-    /// Memory capacity
-    Memory,
-    /// Replica limit
-    Instances,
-    /// Accelerator capacity
-    Accelerators,
-    /// Power capacity
-    Power,
-    /// Denied interfaces
-    Deny,
-    /// Contact file
-    Contacts,
-    /// Link emulation
-    Links,
-    /// CPU time limit for compilation
-    CompileTime,
-    /// Memory limit for compilation
-    CompileMemory,
-    /// Cache directory for compiled components
-    Cache,
-    /// TLS certificate and its private key
-    TlsCert,
-    /// TLS private key
-    TlsKey,
-    /// Trusted proxies
-    TrustedProxy,
-    /// Allowed address ranges
-    AllowNetwork,
-    /// Allowed directories
-    AllowFolder,
-    /// Size limit for scratch directories
-    Scratch,
-    /// Admin API on loopback
-    AdminTcp,
-    /// All saved flags
-    All,
-}
-
-impl NodeArgs {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> Vec<OsString> {
-        let mut args: Vec<String> = Vec::new();
-        args.extend(self.zone.as_ref().map(|zone| format!("--zone={zone}")));
-        args.extend(self.port.map(|port| format!("--port={port}")));
-        args.extend(self.listen.map(|ip| format!("--listen={ip}")));
-        args.extend(self.instances.map(|n| format!("--instances={n}")));
-        args.extend(self.labels.iter().map(|l| format!("--label={}={}", l.key, l.value)));
-        args.extend(self.peers.iter().map(|p| format!("--peer={}@{}", p.node, p.address)));
-        args.extend(self.cpu.map(|cpu| format!("--cpu={cpu}")));
-        args.extend(self.memory.map(|memory| format!("--memory={memory}")));
-        args.extend(self.accelerators.map(|n| format!("--accelerators={n}")));
-        args.extend(self.power.map(|power| format!("--power={power}")));
-        args.extend(self.scratch.map(|size| format!("--scratch={size}")));
-        args.extend(self.denies.iter().map(|interface| format!("--deny={interface}")));
-        args.extend(self.trusted_proxies.iter().map(|range| format!("--trusted-proxy={range}")));
-        args.extend(self.allowed_networks.iter().map(|range| format!("--allow-network={range}")));
-        let forget = self.forget.iter().filter_map(ValueEnum::to_possible_value);
-        args.extend(forget.map(|flag| format!("--forget={}", flag.get_name())));
-        let flags =
-            [(self.no_mdns, "--no-mdns"), (self.no_gossip, "--no-gossip"), (self.admin_tcp, "--admin-tcp")];
-        args.extend(flags.iter().filter(|(set, _)| *set).map(|(_, flag)| (*flag).to_owned()));
-        let mut args: Vec<OsString> = args.into_iter().map(OsString::from).collect();
-        args.extend(self.compile.to_args());
-        let files = [
-            ("--contacts=", &self.contacts),
-            ("--links=", &self.links),
-            ("--tls-cert=", &self.tls_cert),
-            ("--tls-key=", &self.tls_key),
-        ];
-        let files = files.into_iter().filter_map(|(flag, path)| Some((flag.to_owned(), path.as_ref()?)));
-        let folders = self.allowed_folders.iter().map(|f| (format!("--allow-folder={}=", f.name), &f.path));
-        args.extend(files.chain(folders).map(|(flag, path)| {
-            // The background process has a different working directory.
-            let mut arg = OsString::from(flag);
-            arg.push(to_absolute_path(path));
-            arg
-        }));
-        args
-    }
 }
 
 /// A validated zone name, as given to `--zone`.
@@ -264,6 +189,27 @@ impl FromStr for PeerArg {
             node.parse().map_err(|e| format!("{e}; `orbweave status` on that node prints the full id"))?;
         let address = address.parse().map_err(|e| format!("{e}"))?;
         Ok(Self { node, address })
+    }
+}
+
+const DELAY_FLAG_MIN: Duration = Duration::from_secs(1);
+const DELAY_FLAG_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+
+/// The value of `--replace-voters-after` or `--reclaim-after`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DelayArg(pub Span);
+
+impl FromStr for DelayArg {
+    type Err = QuantityError;
+
+    fn from_str(text: &str) -> Result<Self, QuantityError> {
+        text.parse::<Span>()?.bounded(DELAY_FLAG_MIN, DELAY_FLAG_MAX).map(Self)
+    }
+}
+
+impl fmt::Display for DelayArg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

@@ -1,238 +1,55 @@
-//! Flags of `up` and `join` that were added after the public [`NodeArgs`] struct was released.
+//! Combines the node flags on the command line with their environment variables.
 
 use super::environment;
-use super::front::ClientAccessArgs;
-use super::line::with_extension_flags;
-use super::network::NetworkArgs;
-use super::node::{Forget, NodeArgs};
-use super::plugin::PluginArg;
-use super::telemetry::TelemetryArgs;
-use clap::builder::{EnumValueParser, PossibleValue};
-use clap::error::ErrorKind;
-use clap::{Arg, ArgMatches, Args, FromArgMatches, ValueEnum};
-use orbweave_input::manifest::quantity::{QuantityError, Span};
+use super::node::NodeArgs;
+use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use std::ffi::OsString;
-use std::fmt;
-use std::str::FromStr;
-use std::sync::LazyLock;
-use std::time::Duration;
 
-const DELAY_FLAG_MIN: Duration = Duration::from_secs(1);
-const DELAY_FLAG_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
-
-/// The flags of `up` and `join` that were added after [`NodeArgs`] was released. They are saved in node.yaml,
-/// like [`NodeArgs`].
-#[derive(Debug, Clone, Default, PartialEq, Args)]
-pub(crate) struct NodeFlags {
-    #[command(flatten)]
-    pub network: NetworkArgs,
-    #[command(flatten)]
-    pub front: ClientAccessArgs,
-    #[command(flatten)]
-    pub telemetry: TelemetryArgs,
-    /// How long a voter can be down before another node replaces it and copies its data; use the same value on all
-    /// nodes [default: 5m]
-    #[arg(long, value_name = "DURATION")]
-    pub replace_voters_after: Option<DelayArg>,
-    /// How long to keep unused components and job data on disk [default: 1h]
-    #[arg(long, value_name = "DURATION")]
-    pub reclaim_after: Option<DelayArg>,
-    /// Offer an interface that a native process serves over wRPC on this Unix socket; may be repeated
-    #[arg(long = "plugin", value_name = "INTERFACE=SOCKET")]
-    pub plugins: Vec<PluginArg>,
-    /// After SIGTERM or `down`, fail the readiness check and keep serving for this long, so that load balancers can
-    /// react; this flag is not saved [default: 0s]
-    #[arg(long, value_name = "DURATION", value_parser = super::start::parse_shutdown_delay)]
-    pub shutdown_delay: Option<Span>,
-    /// The values of `--forget` that name one of these flags.
-    #[arg(skip)]
-    pub forgotten: Vec<ForgettableNodeFlag>,
-}
-
-impl NodeFlags {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> Vec<String> {
-        let mut args = [self.network.to_args(), self.front.to_args(), self.telemetry.to_args()].concat();
-        args.extend(self.replace_voters_after.map(|delay| format!("--replace-voters-after={delay}")));
-        args.extend(self.reclaim_after.map(|delay| format!("--reclaim-after={delay}")));
-        args.extend(self.plugins.iter().map(|plugin| format!("--plugin={plugin}")));
-        args.extend(self.shutdown_delay.map(|delay| format!("--shutdown-delay={delay}")));
-        let forgotten = self.forgotten.iter().filter_map(ValueEnum::to_possible_value);
-        args.extend(forgotten.map(|flag| format!("--forget={}", flag.get_name())));
-        args
-    }
-}
-
-/// A value of `--forget` that resets one of the flags in [`NodeFlags`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ForgettableNodeFlag {
-    /// Advertised addresses
-    Advertise,
-    /// Re-enable relaying
-    NoRelay,
-    /// Relay rate limit
-    RelayLimit,
-    /// Additional TCP port
-    FallbackPort,
-    /// Port mapping
-    PortMapping,
-    /// Address of the HTTP ingress
-    HttpAddress,
-    /// Address of the HTTPS ingress
-    HttpsAddress,
-    /// Address for traffic between nodes
-    MeshAddress,
-    /// Address of the admin API
-    AdminAddress,
-    /// Metrics token
-    MetricsTokenFile,
-    /// Additional TLS certificates
-    SniCert,
-    /// Redirect to HTTPS
-    RedirectToHttps,
-    /// OTLP collector
-    OtlpEndpoint,
-    /// Share of traces to record
-    TraceSample,
-    /// Size of the telemetry buffer
-    TelemetryBuffer,
-    /// Access log
-    AccessLog,
-    /// Delay before a voter is replaced
-    ReplaceVotersAfter,
-    /// Delay before unused data is removed
-    ReclaimAfter,
-    /// Plugins
-    Plugin,
-}
-
-/// A value of `--forget`, which names either a flag of the released [`NodeArgs`] or a flag that was added
-/// later.
-#[derive(Debug, Clone, Copy)]
-enum ForgettableSetting {
-    PublicApi(Forget),
-    Extension(ForgettableNodeFlag),
-}
-
-impl ValueEnum for ForgettableSetting {
-    fn value_variants<'a>() -> &'a [Self] {
-        static ALL: LazyLock<Vec<ForgettableSetting>> = LazyLock::new(|| {
-            let released = Forget::value_variants().iter().filter(|flag| **flag != Forget::All);
-            let added =
-                ForgettableNodeFlag::value_variants().iter().copied().map(ForgettableSetting::Extension);
-            let all = ForgettableSetting::PublicApi(Forget::All);
-            released.copied().map(ForgettableSetting::PublicApi).chain(added).chain([all]).collect()
-        });
-        &ALL
-    }
-
-    fn to_possible_value(&self) -> Option<PossibleValue> {
-        match self {
-            Self::PublicApi(flag) => flag.to_possible_value(),
-            Self::Extension(flag) => flag.to_possible_value(),
-        }
-    }
-}
-
-/// Adds the flags in [`NodeFlags`] to a subcommand that has [`NodeArgs`], and names the variable of each node
-/// flag in the help.
-pub(super) fn add_node_flags(command: clap::Command) -> clap::Command {
+/// Names the variable of each node flag in a subcommand's help.
+pub(super) fn name_variables_in_help(command: clap::Command) -> clap::Command {
     let node_flags = node_flag_definition();
     let is_node_flag = |flag: &Arg| node_flags.get_arguments().any(|other| other.get_id() == flag.get_id());
-    with_added_flags(command)
-        .mut_args(|flag| if is_node_flag(&flag) { environment::with_variable_in_help(flag) } else { flag })
-}
-
-/// Adds the flags in [`NodeFlags`], and moves `--forget` to the end of the help.
-fn with_added_flags(command: clap::Command) -> clap::Command {
-    with_extension_flags::<NodeFlags>(command).mut_arg("forget", |forget| {
-        forget.value_parser(EnumValueParser::<ForgettableSetting>::new()).display_order(900)
-    })
+    command.mut_args(|flag| if is_node_flag(&flag) { environment::with_variable_in_help(flag) } else { flag })
 }
 
 /// Returns a command with all node flags and no others.
 fn node_flag_definition() -> clap::Command {
-    with_added_flags(NodeArgs::augment_args(clap::Command::new("orbweave")))
+    NodeArgs::augment_args(clap::Command::new("orbweave"))
 }
 
-/// Parses the released arguments `A` and the added flags, and applies the environment variables of node
-/// flags. `node` selects the [`NodeArgs`] inside `A`.
-pub(super) fn parse_with_node_flags<A: FromArgMatches>(
-    matches: &ArgMatches,
-    node: impl FnOnce(&mut A) -> &mut NodeArgs,
-) -> Result<(A, NodeFlags), clap::Error> {
+/// Parses the node flags of a subcommand, and takes those that it lacks from the environment.
+pub(super) fn parse_with_variables(matches: &ArgMatches) -> Result<NodeArgs, clap::Error> {
     let definition = node_flag_definition();
     for (name, _) in std::env::vars_os() {
         if let Some(warning) = environment::misspelling_warning(&definition, &name.to_string_lossy()) {
             crate::output::warn(&warning);
         }
     }
-    let (node_args, flags) = parse_node_flags(matches, |name| std::env::var_os(name))?;
-    let mut matches = matches.clone();
-    take_settings_to_forget(&mut matches)?;
-    let mut args = A::from_arg_matches(&matches)?;
-    *node(&mut args) = node_args;
-    Ok((args, flags))
+    parse_node_flags(matches, |name| std::env::var_os(name))
 }
 
 fn parse_node_flags(
     command_line: &ArgMatches,
     read_variable: impl Fn(&str) -> Option<OsString>,
-) -> Result<(NodeArgs, NodeFlags), clap::Error> {
-    let mut matches = environment::merge(&node_flag_definition(), command_line, read_variable)?;
-    let forgotten = take_settings_to_forget(&mut matches)?;
-    let (mut args, mut flags) =
-        (NodeArgs::from_arg_matches(&matches)?, NodeFlags::from_arg_matches(&matches)?);
-    for flag in forgotten {
-        match flag {
-            ForgettableSetting::PublicApi(flag) => args.forget.push(flag),
-            ForgettableSetting::Extension(flag) => flags.forgotten.push(flag),
-        }
-    }
-    Ok((args, flags))
-}
-
-/// Removes the values of `--forget`, which [`NodeArgs`] would expect to be of the released type.
-fn take_settings_to_forget(matches: &mut ArgMatches) -> Result<Vec<ForgettableSetting>, clap::Error> {
-    let values = matches.try_remove_many::<ForgettableSetting>("forget");
-    let values = values.map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, error))?;
-    Ok(values.into_iter().flatten().collect())
-}
-
-/// The value of `--replace-voters-after` or `--reclaim-after`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct DelayArg(pub Span);
-
-impl FromStr for DelayArg {
-    type Err = QuantityError;
-
-    fn from_str(text: &str) -> Result<Self, QuantityError> {
-        text.parse::<Span>()?.bounded(DELAY_FLAG_MIN, DELAY_FLAG_MAX).map(Self)
-    }
-}
-
-impl fmt::Display for DelayArg {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
+) -> Result<NodeArgs, clap::Error> {
+    NodeArgs::from_arg_matches(&environment::merge(&node_flag_definition(), command_line, read_variable)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::args::line::build_command;
-    use crate::node::settings::Settings;
+    use crate::args::settings::Settings;
     use orbweave_model::NodeId;
 
-    fn parse(flags: &str, variables: &[(&str, &str)]) -> Result<(NodeArgs, NodeFlags), String> {
+    fn parse(flags: &str, variables: &[(&str, &str)]) -> Result<NodeArgs, String> {
         let matches = build_command().get_matches_from(format!("orbweave up {flags}").split_whitespace());
         let read = |name: &str| variables.iter().find(|(set, _)| *set == name).map(|(_, value)| value.into());
         parse_node_flags(matches.subcommand_matches("up").unwrap(), read).map_err(|error| error.to_string())
     }
 
     fn apply(saved: &Settings, flags: &str, variables: &[(&str, &str)]) -> Settings {
-        let (args, flags) = parse(flags, variables).unwrap();
-        saved.clone().with_overrides(&args, &flags)
+        saved.clone().with_overrides(&parse(flags, variables).unwrap())
     }
 
     #[test]
@@ -283,9 +100,9 @@ mod tests {
                 assert_eq!(apply(&set, &format!("--forget={long}"), &[(&variable, value)]), none, "{long}");
                 assert_eq!(apply(&set, "--forget=all", &[(&variable, value)]), set, "{long}");
 
-                let (args, flags) = parse("", &[(&variable, value)]).unwrap();
+                let args = parse("", &[(&variable, value)]).unwrap();
                 let words = args.to_args().into_iter().map(|word| word.into_string().unwrap());
-                let child = words.chain(flags.to_args()).collect::<Vec<_>>().join(" ");
+                let child = words.collect::<Vec<_>>().join(" ");
                 assert_eq!(apply(&none, &child, &[]), set, "{long}");
                 assert_eq!(apply(&none, &child, &[(&variable, value)]), set, "{long}");
             }
@@ -313,7 +130,7 @@ mod tests {
             assert_eq!(apply(&saved, flags, &variables), apply(&none, expected, &[]), "{flags}");
         }
         assert_eq!(apply(&saved, "", &[("ORBWEAVE_PORT", "tcp://10.0.0.1:80")]), saved);
-        assert_eq!(parse("--allow-folder a=/b,c", &[]).unwrap().0.allowed_folders.len(), 1);
+        assert_eq!(parse("--allow-folder a=/b,c", &[]).unwrap().allowed_folders.len(), 1);
     }
 
     #[test]
@@ -324,8 +141,8 @@ mod tests {
         for name in "SERVICE_HOST SERVICE_PORT PORT_8080_TCP RELEASED NIGHT VERSION ADMIN LOG".split(' ') {
             assert_eq!(warning(&format!("ORBWEAVE_{name}")), None);
         }
-        let start = crate::args::start::command();
-        for flag in start.get_arguments() {
+        let start = build_command();
+        for flag in start.find_subcommand("start").unwrap().get_arguments() {
             assert_eq!(warning(&environment::variable_name(flag)), None);
         }
     }

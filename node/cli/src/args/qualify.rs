@@ -1,29 +1,18 @@
 //! Replaces the names on a command line with their full names in the selected namespace.
 
-use super::access::RolloutExtensionCommand;
-use super::line::{ExtensionCommand, ParsedSubcommand};
+use super::line::Command;
 use super::part::PartCommand;
 use super::schedule::ScheduleCommand;
 use super::store::{DataCommand, StoreCommand};
-use super::{Command, JobCommand, JobExtensionCommand, ProviderCommand, RolloutCommand, SecretCommand};
+use super::{JobCommand, ProviderCommand, RolloutCommand, SecretCommand};
 use orbweave_failure::Failure;
 use orbweave_model::isolation::{DEFAULT, full_name};
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Namespace, WorkloadName};
 
-pub(crate) fn qualify_command(command: &mut ParsedSubcommand, namespace: &Namespace) -> Result<(), Failure> {
-    let names = match command {
-        ParsedSubcommand::PublicApi(command, _) => {
-            qualify_texts(command, namespace);
-            released_names(command)
-        }
-        ParsedSubcommand::Extension(command) => extension_names(command),
-        ParsedSubcommand::Job(JobExtensionCommand::Files(args)) => vec![&mut args.name],
-        ParsedSubcommand::Rollout(RolloutExtensionCommand::History { name, .. }) => vec![name],
-        ParsedSubcommand::Rollout(RolloutExtensionCommand::Resolve(args)) => vec![&mut args.name],
-        ParsedSubcommand::Join(..) | ParsedSubcommand::Start(..) | ParsedSubcommand::Ticket(_) => Vec::new(),
-    };
-    names.into_iter().try_for_each(|name| qualify(namespace, name))
+pub(crate) fn qualify_command(command: &mut Command, namespace: &Namespace) -> Result<(), Failure> {
+    qualify_texts(command, namespace);
+    names(command).into_iter().try_for_each(|name| qualify(namespace, name))
 }
 
 /// Replaces the name of a workload, a job or a shared store's record with its full name.
@@ -57,7 +46,7 @@ fn qualify_texts(command: &mut Command, namespace: &Namespace) {
     }
 }
 
-fn released_names(command: &mut Command) -> Vec<&mut WorkloadName> {
+fn names(command: &mut Command) -> Vec<&mut WorkloadName> {
     match command {
         Command::Sign(args) => vec![&mut args.name],
         Command::Delete(args) => args.names.iter_mut().collect(),
@@ -84,26 +73,22 @@ fn released_names(command: &mut Command) -> Vec<&mut WorkloadName> {
         Command::Call(args) => vec![&mut args.workload],
         Command::Logs(args) => args.workload.iter_mut().collect(),
         Command::Events(args) => args.workload.iter_mut().collect(),
-        _ => Vec::new(),
-    }
-}
-
-fn extension_names(command: &mut ExtensionCommand) -> Vec<&mut WorkloadName> {
-    match command {
-        ExtensionCommand::Store(StoreCommand::Recover(args)) => vec![&mut args.name],
-        ExtensionCommand::Store(StoreCommand::Discard(args)) => vec![&mut args.name.owner_workload],
-        ExtensionCommand::Store(StoreCommand::Data(command)) => vec![match command {
+        Command::Job(JobCommand::Files(args)) => vec![&mut args.name],
+        Command::Rollout(RolloutCommand::History { name, .. }) => vec![name],
+        Command::Rollout(RolloutCommand::Resolve(args)) => vec![&mut args.name],
+        Command::Store(StoreCommand::Recover(args)) => vec![&mut args.name],
+        Command::Store(StoreCommand::Restore(args)) => vec![&mut args.name],
+        Command::Store(StoreCommand::Discard(args)) => vec![&mut args.name.owner_workload],
+        Command::Store(StoreCommand::Data(command)) => vec![match command {
             DataCommand::Keys(args) => &mut args.store.name.owner_workload,
             DataCommand::Get(args) => &mut args.store.name.owner_workload,
             DataCommand::Export(args) => &mut args.name.owner_workload,
             DataCommand::Import(args) => &mut args.name.owner_workload,
         }],
-        ExtensionCommand::Part(PartCommand::Update(args)) => {
-            args.only.iter_mut().chain(&mut args.except).collect()
-        }
-        ExtensionCommand::Schedule(ScheduleCommand::Set(args)) => vec![&mut args.change.name],
-        ExtensionCommand::Schedule(ScheduleCommand::Rm(args)) => vec![&mut args.name],
-        ExtensionCommand::Top(args) => args.workload.iter_mut().collect(),
+        Command::Part(PartCommand::Update(args)) => args.only.iter_mut().chain(&mut args.except).collect(),
+        Command::Schedule(ScheduleCommand::Set(args)) => vec![&mut args.change.name],
+        Command::Schedule(ScheduleCommand::Rm(args)) => vec![&mut args.name],
+        Command::Top(args) => args.workload.iter_mut().collect(),
         _ => Vec::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! Generates the command reference, `docs/COMMANDS.md`, from the clap definition.
+//! Generates the command reference, `docs/reference/COMMANDS.md`, from the clap definition.
 
 use clap::{Arg, Command};
 use std::fmt::Write;
@@ -88,5 +88,5 @@ fn escape_markdown(text: &str) -> String {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    orbweave_golden::assert_generated("docs/COMMANDS.md", &render_command_reference());
+    orbweave_golden::assert_generated("docs/reference/COMMANDS.md", &render_command_reference());
 }

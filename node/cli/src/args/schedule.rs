@@ -4,9 +4,9 @@ use super::job::parse_env_var;
 use super::{ListArgs, OutputArg, RegistryArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use orbweave_core::schedules::SCHEDULE_NAME_BYTES_MAX;
-use orbweave_input::manifest::Uses;
 use orbweave_input::manifest::field::EnvValue;
-use orbweave_input::manifest::jobs::{Job, MaxOutput, RETRIES_MAX, TaskNeed};
+use orbweave_input::manifest::jobs::{MaxOutput, RETRIES_MAX, TaskNeed};
+use orbweave_input::manifest::model::Job;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Span};
 use orbweave_model::{Selector, WorkloadName};
 use std::path::PathBuf;
@@ -72,6 +72,9 @@ pub(crate) struct ScheduleSetArgs {
     /// IANA time zone of the cron expression, such as Europe/Berlin
     #[arg(long, value_name = "ZONE", default_value = "UTC")]
     pub time_zone: String,
+    /// Run in every zone that has a node for the job, including zones that join later or are cut off
+    #[arg(long)]
+    pub per_site: bool,
     /// Policy for ticks at which no job could start within a minute
     #[arg(long, value_name = "POLICY", default_value = "skip")]
     pub missed: Missed,
@@ -132,22 +135,15 @@ pub(crate) struct ScheduleSetArgs {
 impl ScheduleSetArgs {
     /// Returns the job that the flags describe, or `None` if a manifest is used.
     pub fn job(&self) -> Option<Job> {
-        Some(Job {
-            component: self.component.clone()?,
-            args: self.args.clone(),
-            env: self.env.iter().map(|(name, value)| (name.clone(), EnvValue(value.clone()))).collect(),
-            input: self.input.clone(),
-            lines: self.lines.clone(),
-            tasks: self.tasks,
-            from: None,
-            requires: self.requires.clone(),
-            resources: TaskNeed { cpu: self.cpu, memory: self.memory },
-            max_output: self.max_output,
-            uses: Uses::default(),
-            time: self.time,
-            deadline: self.deadline,
-            retries: self.retries,
-        })
+        let mut job = Job::new(self.component.clone()?);
+        (job.args, job.lines, job.tasks) = (self.args.clone(), self.lines.clone(), self.tasks);
+        job.env = self.env.iter().map(|(name, value)| (name.clone(), EnvValue(value.clone()))).collect();
+        job.input.clone_from(&self.input);
+        (job.requires, job.resources) =
+            (self.requires.clone(), TaskNeed { cpu: self.cpu, memory: self.memory });
+        (job.max_output, job.time, job.deadline, job.retries) =
+            (self.max_output, self.time, self.deadline, self.retries);
+        Some(job)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The arguments of `orbweave start`, and the value of `--shutdown-delay`.
 
 use super::NodeArgs;
-use super::node_flags::{self, NodeFlags};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
@@ -36,24 +35,14 @@ pub(crate) struct StartArgs {
     pub node: NodeArgs,
 }
 
-/// Builds the `start` subcommand.
-pub(super) fn command() -> clap::Command {
-    let command = StartArgs::augment_args(clap::Command::new("start"))
-        .about("Run this node as a service; create or join a mesh on the first start")
-        .long_about(None);
-    node_flags::add_node_flags(command)
-}
-
-/// Parses the matches of the `start` subcommand.
-pub(super) fn parse(matches: &ArgMatches) -> Result<(StartArgs, NodeFlags), clap::Error> {
-    let (mut args, flags) =
-        node_flags::parse_with_node_flags(matches, |start: &mut StartArgs| &mut start.node)?;
+/// Validates `--ticket-file`, and notes whether it is on the command line.
+pub(super) fn check_ticket_file(args: &mut StartArgs, matches: &ArgMatches) -> Result<(), clap::Error> {
     if args.ticket_file.as_ref().is_some_and(|file| file.as_os_str() == "-") {
         let message = "`start` reads the ticket file repeatedly, so it cannot be standard input";
         return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
     }
     args.is_ticket_file_a_flag = matches.value_source("ticket_file") == Some(ValueSource::CommandLine);
-    Ok((args, flags))
+    Ok(())
 }
 
 /// Parses the value of `--shutdown-delay`.

@@ -2,9 +2,10 @@
 
 use super::OutputArg;
 use clap::{Args, Subcommand};
+use orbweave_api::store_data::StoreAccess;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedStoreName;
+use orbweave_model::uses::{MIRROR_SUFFIX, SharedStoreName};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -18,6 +19,12 @@ pub(crate) enum StoreCommand {
     Data(DataCommand),
     /// Recover a store or exclusive workload from one surviving copy after a permanent loss of quorum
     Recover(RecoverArgs),
+    /// Replace the data of a lost site or store with its mirror
+    ///
+    /// Run it on a node of a zone that has the mirror, after a new node has joined the site. If the old nodes
+    /// return, their data is set aside.
+    #[command(after_help = "Examples:\n  orbweave store restore till-at-ship-7")]
+    Restore(RestoreArgs),
     /// Delete data that was set aside after concurrent deployments
     Discard(DiscardArgs),
 }
@@ -55,7 +62,7 @@ pub enum DataCommand {
 /// Arguments that select one store or container.
 #[derive(Debug, Clone, Args)]
 pub struct StoreSelectionArgs {
-    /// Store or container: WORKLOAD/STORE, WORKLOAD if the workload has only one, or shared:NAME
+    /// Store or container: WORKLOAD/STORE, WORKLOAD if the workload has only one, or shared:NAME. WORKLOAD@mirror reads the mirror
     pub name: StoreName,
     /// Select the container when a key-value store has the same name
     #[arg(long)]
@@ -112,11 +119,12 @@ pub struct ImportArgs {
 }
 
 /// A store name on the command line, written `OWNER` or `OWNER/STORE`. The owner is a workload or a shared
-/// store, followed by `@ID` for data that was set aside.
+/// store, followed by `@ID` for data that was set aside, or by `@mirror`.
 #[derive(Debug, Clone)]
 pub struct StoreName {
     pub owner_workload: WorkloadName,
     pub set_aside_id: Option<u64>,
+    pub access: Option<StoreAccess>,
     pub store: Option<String>,
 }
 
@@ -126,12 +134,13 @@ impl FromStr for StoreName {
     fn from_str(text: &str) -> Result<Self, String> {
         let (owner, store) = text.split_once('/').map_or((text, None), |(owner, store)| (owner, Some(store)));
         let (owner, id) = owner.split_once('@').map_or((owner, None), |(owner, id)| (owner, Some(id)));
-        let id = id
-            .map(str::parse)
-            .transpose()
-            .map_err(|_| "the ID after @ is a number: see `orbweave store ls`")?;
+        let access = (id == Some("mirror")).then_some(StoreAccess::Mirror);
+        let id = id.filter(|_| access.is_none()).map(str::parse).transpose().map_err(
+            |_| "after @, write `mirror` or the number of data that was set aside: see `orbweave store ls`",
+        )?;
         Ok(Self {
             set_aside_id: id,
+            access,
             owner_workload: SharedStoreName::parse_workload_or_store_name(owner)?,
             store: store.map(str::to_owned),
         })
@@ -142,6 +151,7 @@ impl fmt::Display for StoreName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&SharedStoreName::format_workload_or_store_name(&self.owner_workload))?;
         self.set_aside_id.iter().try_for_each(|id| write!(f, "@{id}"))?;
+        f.write_str(if self.access == Some(StoreAccess::Mirror) { MIRROR_SUFFIX } else { "" })?;
         self.store.iter().try_for_each(|store| write!(f, "/{store}"))
     }
 }
@@ -178,6 +188,19 @@ pub(crate) struct DiscardArgs {
     /// The data, as `store ls` shows it
     #[arg(value_name = "NAME@ID")]
     pub name: StoreName,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Workload name, such as till-at-ship-7, or shared:NAME[.NAMESPACE] for a shared store
+    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
+    pub name: WorkloadName,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    pub yes: bool,
     /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,

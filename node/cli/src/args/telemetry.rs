@@ -28,17 +28,6 @@ pub(crate) struct TelemetryArgs {
 }
 
 impl TelemetryArgs {
-    /// Converts the flags back to arguments for the background process.
-    pub fn to_args(&self) -> Vec<String> {
-        let args = [
-            self.otlp_endpoint.as_ref().map(|url| format!("--otlp-endpoint={url}")),
-            self.trace_sample.map(|ratio| format!("--trace-sample={ratio}")),
-            self.telemetry_buffer.map(|size| format!("--telemetry-buffer={size}")),
-            self.access_log_path().map(|path| format!("--access-log={}", path.display())),
-        ];
-        args.into_iter().flatten().collect()
-    }
-
     /// Returns the access log's absolute path, or `-`.
     pub fn access_log_path(&self) -> Option<PathBuf> {
         let path = self.access_log.as_deref()?;

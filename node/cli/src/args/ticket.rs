@@ -1,13 +1,9 @@
-//! The `ticket` subcommands and the ticket sources of `join` that were added after [`TicketCommand`] and
-//! [`JoinArgs`] were released.
-//!
-//! [`TicketCommand`]: super::TicketCommand
+//! The arguments of `join` and `ticket rm`, and the sources of a ticket.
 
-use super::node_flags::{self, NodeFlags};
-use super::{JoinArgs, OutputArg, UpArgs};
+use super::{OutputArg, UpArgs};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Subcommand, value_parser};
+use clap::{ArgMatches, Args};
 use orbweave_input::address::HostPort;
 use orbweave_model::WorkloadName;
 use orbweave_trust::{Ticket, TicketTextError};
@@ -19,18 +15,9 @@ pub(crate) const TICKET_VARIABLE: &str = "ORBWEAVE_TICKET";
 /// Maximum number of addresses that may follow a ticket.
 const HOSTS_MAX: usize = 8;
 
-/// The added subcommands of `orbweave ticket`.
-#[derive(Debug, Subcommand)]
-pub(crate) enum TicketExtensionCommand {
-    /// List the tickets that have not expired, including used and removed ones, without their secrets
-    Ls(OutputArg),
-    /// Invalidate a ticket on all admitting nodes; nodes that joined with it remain members
-    Rm(TicketRemoveArgs),
-}
-
 /// Arguments of `orbweave ticket rm`.
 #[derive(Debug, Args)]
-pub(crate) struct TicketRemoveArgs {
+pub struct TicketRemoveArgs {
     /// ID from `orbweave ticket ls`, or the ticket itself
     #[arg(value_name = "ID")]
     pub ticket: String,
@@ -39,22 +26,38 @@ pub(crate) struct TicketRemoveArgs {
     pub output: OutputArg,
 }
 
-/// The arguments of `orbweave join`: those of [`JoinArgs`], with a ticket from any source.
-#[derive(Debug)]
-pub(crate) struct JoinCommand {
-    pub ticket: TicketSource,
-    pub node_name: Option<WorkloadName>,
-    pub use_new_key: bool,
-    pub up_args: UpArgs,
+/// Arguments of `orbweave join`.
+#[derive(Debug, Args)]
+pub(crate) struct JoinArgs {
+    /// Ticket, from `orbweave ticket create` on a member; append @HOST:PORT to also try that address
+    // It is parsed later: clap would print a damaged ticket, which still contains the secret.
+    #[arg(value_name = "TICKET", env = TICKET_VARIABLE, hide_env_values = true)]
+    ticket: Option<String>,
+    /// Read the ticket from this file, or from standard input if FILE is -
+    #[arg(long, value_name = "FILE", env = "ORBWEAVE_TICKET_FILE", hide_env_values = true)]
+    ticket_file: Option<PathBuf>,
+    #[arg(skip)]
+    pub ticket_source: TicketSource,
+    /// Name of this node [default: the host name]
+    #[arg(long, value_name = "NAME")]
+    pub name: Option<WorkloadName>,
+    /// Join as a new node with a new key, after a disk was cloned or the key was lost. The former node's state moves
+    /// to former-ID in the state directory, and the settings are kept
+    #[arg(long)]
+    pub new_key: bool,
+    /// The flags of `up`.
+    #[command(flatten)]
+    pub up: UpArgs,
 }
 
 /// The source of the ticket for `orbweave join`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) enum TicketSource {
     Argument(TicketWithHosts),
     /// A file, or standard input if the path is `-`.
     File(PathBuf),
     /// The variable [`TICKET_VARIABLE`].
+    #[default]
     Environment,
 }
 
@@ -85,41 +88,13 @@ impl FromStr for TicketWithHosts {
     }
 }
 
-impl From<JoinArgs> for JoinCommand {
-    fn from(JoinArgs { ticket, name, new_key, up }: JoinArgs) -> Self {
-        Self {
-            ticket: TicketSource::Argument(TicketWithHosts { ticket, hosts: Vec::new() }),
-            node_name: name,
-            use_new_key: new_key,
-            up_args: up,
-        }
-    }
-}
-
-/// Makes the ticket of `join` optional, and adds its other sources.
-pub(crate) fn add_ticket_sources(join: clap::Command) -> clap::Command {
-    let file = Arg::new("ticket_file")
-        .long("ticket-file")
-        .value_name("FILE")
-        .value_parser(value_parser!(PathBuf))
-        .env("ORBWEAVE_TICKET_FILE")
-        .hide_env_values(true)
-        .display_order(0)
-        .help("Read the ticket from this file, or from standard input if FILE is -");
-    // The ticket is parsed later: clap would print a damaged one, which still contains the secret.
-    let as_text = |ticket: Arg| {
-        let help =
-            "Ticket, from `orbweave ticket create` on a member; append @HOST:PORT to also try that address";
-        ticket.required(false).value_parser(value_parser!(String)).help(help)
-    };
-    join.mut_arg("ticket", |ticket| as_text(ticket).env(TICKET_VARIABLE).hide_env_values(true)).arg(file)
-}
-
-/// Parses the arguments of a `join` that [`add_ticket_sources`] has adapted. The command line takes precedence over the
-/// environment.
-pub(crate) fn parse_join(matches: &ArgMatches) -> Result<(JoinCommand, NodeFlags), clap::Error> {
+/// Selects the source of the ticket. The command line takes precedence over the environment.
+pub(super) fn select_ticket_source(
+    join: &JoinArgs,
+    matches: &ArgMatches,
+) -> Result<TicketSource, clap::Error> {
     let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-    let ticket = match (matches.get_one::<String>("ticket"), matches.get_one::<PathBuf>("ticket_file")) {
+    Ok(match (&join.ticket, &join.ticket_file) {
         _ if is_typed("ticket") && is_typed("ticket_file") => {
             return Err(clap::Error::raw(ErrorKind::ArgumentConflict, "pass either TICKET or --ticket-file"));
         }
@@ -135,11 +110,5 @@ pub(crate) fn parse_join(matches: &ArgMatches) -> Result<(JoinCommand, NodeFlags
             );
             return Err(clap::Error::raw(ErrorKind::MissingRequiredArgument, message));
         }
-    };
-    let (up, flags) = node_flags::parse_with_node_flags(matches, |up: &mut UpArgs| &mut up.node)?;
-    let name = matches.get_one::<WorkloadName>("name").cloned();
-    Ok((
-        JoinCommand { ticket, node_name: name, use_new_key: matches.get_flag("new_key"), up_args: up },
-        flags,
-    ))
+    })
 }

@@ -16,6 +16,24 @@ pub struct RevokeArgs {
     /// Root key file; may be repeated [default: root.key in the state directory]
     #[arg(long = "root-key", value_name = "FILE")]
     pub root_keys: Vec<PathBuf>,
+    /// List the affected workloads, secrets and other records without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Re-sign the affected workloads and secrets with your keys so that they keep working; can also be used after the
+    /// key was revoked
+    #[arg(long)]
+    pub resign: bool,
+    /// Operator key file for signing the replacement records [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
+    /// Publisher key file for re-signing releases [default: publisher.key in the state directory]
+    #[arg(long, value_name = "FILE", requires = "resign")]
+    pub key: Option<PathBuf>,
+    /// Maximum time to wait for replicas of re-signed releases to start before revoking the key
+    #[arg(long, value_name = "TIME", default_value = "60s", requires = "resign")]
+    pub timeout: Span,
+    #[command(flatten)]
+    pub output: OutputArg,
 }
 
 /// Arguments of `orbweave grant`.
@@ -36,27 +54,4 @@ pub struct GrantArgs {
     /// Root key file; may be repeated [default: root.key in the state directory]
     #[arg(long = "root-key", value_name = "FILE")]
     pub root_keys: Vec<PathBuf>,
-}
-
-// The flags of `revoke` that `RevokeArgs` lacks. A doc comment here would replace the command's description.
-#[derive(Debug, Args)]
-pub struct RevokeFlags {
-    /// List the affected workloads, secrets and other records without changing anything
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Re-sign the affected workloads and secrets with your keys so that they keep working; can also be used after the
-    /// key was revoked
-    #[arg(long)]
-    pub resign: bool,
-    /// Operator key file for signing the replacement records [default: operator.key in the state directory]
-    #[arg(long, value_name = "FILE")]
-    pub operator_key: Option<PathBuf>,
-    /// Publisher key file for re-signing releases [default: publisher.key in the state directory]
-    #[arg(long, value_name = "FILE", requires = "resign")]
-    pub key: Option<PathBuf>,
-    /// Maximum time to wait for replicas of re-signed releases to start before revoking the key
-    #[arg(long, value_name = "TIME", default_value = "60s", requires = "resign")]
-    pub timeout: Span,
-    #[command(flatten)]
-    pub output: OutputArg,
 }

@@ -3,7 +3,7 @@
 
 use super::OutputArg;
 use clap::{Args, Subcommand};
-use orbweave_model::WorkloadName;
+use orbweave_model::{Selector, WorkloadName};
 use std::path::PathBuf;
 
 /// Subcommands of `orbweave secret`.
@@ -32,6 +32,9 @@ pub struct SecretSetArgs {
     /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
+    /// Give the value only to nodes with these labels; '' lifts the restriction [default: as before]
+    #[arg(long, value_name = "SELECTOR")]
+    pub requires: Option<Selector>,
 }
 
 /// Arguments of `orbweave secret rm`.

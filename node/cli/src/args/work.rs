@@ -26,6 +26,9 @@ pub struct DeployArgs {
     /// Output format
     #[command(flatten)]
     pub output: OutputArg,
+    /// Accept new exclusive work although most nodes are unreachable; it runs twice if they have it too
+    #[arg(long)]
+    pub without_quorum: bool,
 }
 
 /// The manifest and release arguments of `deploy` and `plan`.
@@ -108,6 +111,16 @@ pub enum RolloutCommand {
     Resume(RolloutChangeArgs),
     /// Roll back to the previous revision
     Undo(RolloutChangeArgs),
+    /// List a workload's generations, with their authors and differences
+    History {
+        /// The workload
+        #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
+        name: WorkloadName,
+        #[command(flatten)]
+        output: OutputArg,
+    },
+    /// Keep one of a workload's concurrent changes
+    Resolve(ResolveArgs),
 }
 
 /// Arguments of `orbweave rollout status`.
@@ -164,11 +177,6 @@ pub struct DrainArgs {
     /// Operator key file [default: operator.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub operator_key: Option<PathBuf>,
-}
-
-/// The flags of `drain` that were added after the public [`DrainArgs`] struct was released.
-#[derive(Debug, Args)]
-pub(crate) struct DrainFlags {
     /// Keep the node's copies of data in place for short maintenance; they are replaced if it is down for an hour
     #[arg(long)]
     pub keep_data: bool,
@@ -212,6 +220,9 @@ pub struct VotersArgs {
     /// Immediately replace voters that are down or out of service, without the usual delay
     #[arg(long, conflicts_with = "to")]
     pub replace: bool,
+    /// Replace the voters that are away from the data's zone, or lack a trusted label that the workload requires
+    #[arg(long, conflicts_with_all = ["to", "replace"])]
+    pub home: bool,
     /// Make these nodes the voters: 1 to 5, comma-separated, preferably 3 or 5; an exclusive workload's voters must
     /// stay in their zone
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
@@ -222,15 +233,24 @@ pub struct VotersArgs {
     /// Output format
     #[command(flatten)]
     pub output: OutputArg,
-}
-
-/// The flags of `voters` that were added after the public [`VotersArgs`] struct was released.
-#[derive(Debug, Args)]
-pub(crate) struct VotersFlags {
     /// Wait until the new voters have copied all data
     #[arg(long)]
     pub wait: bool,
     /// Maximum time to wait
     #[arg(long, value_name = "TIME", default_value = "10m", requires = "wait", value_parser = Span::of_call)]
     pub timeout: Span,
+}
+
+/// Arguments of `orbweave rollout resolve`.
+#[derive(Debug, Args)]
+pub struct ResolveArgs {
+    /// The workload, or shared:NAME
+    #[arg(value_parser = SharedStoreName::parse_workload_or_store_name)]
+    pub name: WorkloadName,
+    /// The version to keep, as `rollout history` lists it [default: the one in effect]
+    #[arg(long, value_name = "VERSION")]
+    pub keep: Option<String>,
+    /// Operator key file [default: operator.key in the state directory]
+    #[arg(long, value_name = "FILE")]
+    pub operator_key: Option<PathBuf>,
 }

@@ -4,7 +4,7 @@ use super::workloads::fetch_spec;
 use crate::args::parse::list_command_for_resource_kind;
 use orbweave_api::Client;
 use orbweave_api::job::JobView;
-use orbweave_api::types::{Describe, NodeView, WorkloadView};
+use orbweave_api::types::{NodeView, WorkloadDetails, WorkloadView};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_failure::Failure;
 use orbweave_input::nearest;
@@ -26,7 +26,7 @@ pub async fn fetch_application_workloads(
 
 /// Fetches a workload's details. Returns `None` if the workload does not exist, or if it is deleted and an
 /// application has the same name.
-pub async fn find_workload(client: &Client, name: &WorkloadName) -> Result<Option<Describe>, Failure> {
+pub async fn find_workload(client: &Client, name: &WorkloadName) -> Result<Option<WorkloadDetails>, Failure> {
     match crate::client::workloads::fetch_workload_details(client, name).await? {
         Some(known)
             if known.workload.deleted && !fetch_application_workloads(client, name).await?.is_empty() =>

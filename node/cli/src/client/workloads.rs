@@ -4,7 +4,7 @@ use crate::output;
 use bytes::Bytes;
 use http::StatusCode;
 use orbweave_api::conflicts::{LineageResponse, VersionView};
-use orbweave_api::types::Describe;
+use orbweave_api::types::WorkloadDetails;
 use orbweave_api::{ApiError, Client, ClientError};
 use orbweave_core::lineage::{ChangeIntent, with_lineage};
 use orbweave_core::workload::{Rollout, WorkloadOptions, WorkloadSpec};
@@ -25,7 +25,7 @@ pub async fn fetch_conflicts(client: &Client, name: &WorkloadName) -> Result<Vec
 pub async fn fetch_workload_details(
     client: &Client,
     name: &WorkloadName,
-) -> Result<Option<Describe>, Failure> {
+) -> Result<Option<WorkloadDetails>, Failure> {
     fetch_details_at_path(client, &format!("/v1/workloads/{name}")).await
 }
 
@@ -34,12 +34,12 @@ pub async fn fetch_workload_details(
 pub async fn fetch_workload_details_from_all_holders(
     client: &Client,
     name: &WorkloadName,
-) -> Result<Option<Describe>, Failure> {
+) -> Result<Option<WorkloadDetails>, Failure> {
     fetch_details_at_path(client, &format!("/v1/workloads/{name}?everywhere=true")).await
 }
 
-async fn fetch_details_at_path(client: &Client, path: &str) -> Result<Option<Describe>, Failure> {
-    match client.get::<Describe>(path).await {
+async fn fetch_details_at_path(client: &Client, path: &str) -> Result<Option<WorkloadDetails>, Failure> {
+    match client.get::<WorkloadDetails>(path).await {
         Ok(known) => Ok(Some(known)),
         Err(ClientError::Refused(ApiError { status: StatusCode::NOT_FOUND, .. })) => Ok(None),
         Err(error) => Err(error.into()),
@@ -129,10 +129,13 @@ async fn fetch_lineage(
     client: &Client,
     name: &WorkloadName,
     body: Vec<u8>,
-    ChangeIntent { discards, skips_quorum_check }: ChangeIntent,
+    ChangeIntent { discards, skips_quorum_check, restore }: ChangeIntent,
 ) -> Result<Option<LineageResponse>, Failure> {
     let discard = discards.map(|id| format!("&discard={}", id.0)).unwrap_or_default();
-    let path = format!("/v1/workloads/{name}/lineage?withoutQuorum={skips_quorum_check}{discard}");
+    let restore = restore
+        .map(|of| format!("&restoreFrom={}&restored={}", of.from.0, of.is_complete))
+        .unwrap_or_default();
+    let path = format!("/v1/workloads/{name}/lineage?withoutQuorum={skips_quorum_check}{discard}{restore}");
     match client.post_bytes(&path, body.into()).await {
         // The submission explains a missing role or an invalid specification better.
         Err(ClientError::Refused(error)) if matches!(error.status.as_u16(), 400 | 403 | 404 | 413) => {

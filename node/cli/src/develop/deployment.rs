@@ -12,8 +12,8 @@ use orbweave_api::types::{InstanceView, Phase, Status};
 use orbweave_core::workload::{Route, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
+use orbweave_input::manifest::model::{Jobs, ManifestFile};
 use orbweave_input::manifest::quantity::Span;
-use orbweave_input::manifest::{self, ManifestFile};
 use orbweave_model::{Selector, WorkloadName};
 use orbweave_scheduler::verdict::Verdict;
 use std::collections::BTreeSet;
@@ -64,6 +64,7 @@ impl Deployment {
         }
         self.services = wanted;
         let args = DeployArgs {
+            without_quorum: false,
             source: SourceArgs {
                 file: manifest.to_owned(),
                 expand_env: false,
@@ -145,12 +146,13 @@ impl Deployment {
     pub async fn run_jobs(&mut self, manifest: &Path) -> Result<bool, Failure> {
         self.run_count += 1;
         let prefix: WorkloadName = format!("run{}", self.run_count).parse().map_err(Failure::new)?;
-        let (jobs, output_dirs, ..) = manifest::read_jobs_and_output_dirs(manifest, None)?;
+        let (jobs, ..) = Jobs::read(manifest, None)?;
+        let returns_files = jobs.spec.jobs.values().any(|job| job.output_dir.is_some());
         self.unfinished_jobs =
             jobs.in_order(Some(prefix.clone()))?.into_iter().map(|(name, _)| name).collect();
         let mut command = self.job_command();
         command.args(["run", "--name", prefix.as_str(), "--file"]).arg(manifest);
-        if !output_dirs.is_empty() {
+        if returns_files {
             // Files in the project would count as a change, and start the next run.
             command.arg("--save-to").arg(self.dir.path().with_file_name("output"));
         }

@@ -3,7 +3,6 @@
 //! The node holds a pipe from its parent. When the pipe closes, the node deletes its state and exits, so it
 //! also cleans up after a parent that was killed.
 
-use crate::args::line::ParsedSubcommand;
 use crate::args::parse;
 use crate::node::start;
 use orbweave_api::Client;
@@ -148,13 +147,13 @@ pub(super) async fn run_as_child(root: &Path, flags: Vec<OsString>) -> Result<()
     }
     let argv: Vec<OsString> = ["orbweave".into(), "start".into()].into_iter().chain(flags).collect();
     let line = parse::parse_args(&argv).unwrap_or_else(|error| error.exit());
-    let ParsedSubcommand::Start(args, flags) = line.subcommand else {
+    let crate::args::line::Command::Start(args) = line.command else {
         return Err(Failure::new("the flags after `--` are not flags of a node"));
     };
     let dir = StateDir::locate(Some(root.join(STATE_DIR_NAME)))?;
     let parent_exit = tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink()));
     tokio::select! {
-        result = start::run(dir, *args, &flags) => return result,
+        result = start::run(dir, *args) => return result,
         _ = parent_exit => {}
     }
     for _ in 0..REMOVE_ATTEMPTS {

@@ -2,7 +2,8 @@
 
 use crate::project::Project;
 use orbweave_failure::Failure;
-use orbweave_input::manifest::{self, FileSource, ManifestFile, Uses};
+use orbweave_input::manifest::model::{Jobs, ManifestFile, Uses};
+use orbweave_input::manifest::{self, FileSource};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -26,16 +27,9 @@ impl Source {
     pub fn open(dir: &Path) -> Result<Self, Failure> {
         let project = Project::open(dir);
         let manifest = project.as_ref().map_or_else(|_| dir.join("orbweave.yaml"), Project::manifest_path);
-        let is_job =
-            project.as_ref().map_or_else(|_| manifest::read_jobs(&manifest).is_ok(), Project::is_job);
+        let is_job = project.as_ref().map_or_else(|_| Jobs::read(&manifest, None).is_ok(), Project::is_job);
         let named_paths = if is_job {
-            manifest::read_jobs(&manifest)?
-                .0
-                .spec
-                .jobs
-                .values()
-                .flat_map(|job| paths_of_job(job, dir))
-                .collect()
+            Jobs::read(&manifest, None)?.0.spec.jobs.values().flat_map(|job| paths_of_job(job, dir)).collect()
         } else {
             // The project's error also covers a missing manifest, and an invalid one for jobs.
             let files =
@@ -67,14 +61,14 @@ impl Source {
 }
 
 fn paths_of_service(file: &ManifestFile) -> Vec<PathBuf> {
-    let (spec, compose) = (&file.manifest.spec, &file.extensions().compose);
+    let (spec, compose) = (&file.manifest.spec, &file.manifest.spec.compose);
     let parts = compose.middleware.iter().chain(&compose.dependencies).map(|part| &part.component);
     let components =
         parts.chain([&spec.component]).flat_map(|source| source.release().into_iter().chain([source.file()]));
     components.chain(bundled_files(&spec.uses)).map(|path| file.folder().join(path)).collect()
 }
 
-fn paths_of_job(job: &manifest::jobs::Job, dir: &Path) -> Vec<PathBuf> {
+fn paths_of_job(job: &manifest::model::Job, dir: &Path) -> Vec<PathBuf> {
     let paths = bundled_files(&job.uses).chain(&job.input).chain(&job.lines).chain([&job.component]);
     paths.map(|path| dir.join(path)).collect()
 }

@@ -16,7 +16,7 @@ use crate::workload::{provider, rollout, uses};
 use orbweave_api::Client;
 use orbweave_api::activity::{Degraded, Load};
 use orbweave_api::paths::PathView;
-use orbweave_api::types::{Describe, InstanceView, NodeView, ReleaseView};
+use orbweave_api::types::{InstanceView, NodeView, ReleaseView, WorkloadDetails};
 use orbweave_api::uses::OutageView;
 use orbweave_api::voters::GroupView;
 use orbweave_core::workload::WorkloadSpec;
@@ -90,7 +90,7 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
 #[derive(Serialize)]
 struct WorkloadDescription<'a> {
     #[serde(flatten)]
-    known: &'a Describe,
+    known: &'a WorkloadDetails,
     /// The placement preferences and other settings from the workload's specification. Omitted for clients
     /// with read-only access.
     #[serde(flatten)]
@@ -217,7 +217,7 @@ fn format_workload(
         page.push_line("Conflict", conflict_text(&format_route(w.route.as_ref()), &names));
     }
     for (name, value) in &d.env {
-        if name == orbweave_input::manifest::extensions::program::ARGUMENTS_VARIABLE {
+        if name == orbweave_input::manifest::program::ARGUMENTS_VARIABLE {
             page.push_line("Arguments", value.clone());
         } else {
             page.push_line("Environment", format!("{name}={value}"));
@@ -263,7 +263,7 @@ fn format_workload(
 }
 
 /// Describes how the workload's replicas behave during a partition. Returns `None` for the default behaviour.
-fn format_partition_behaviour(d: &Describe, names: &NodeNames) -> Option<String> {
+fn format_partition_behaviour(d: &WorkloadDetails, names: &NodeNames) -> Option<String> {
     let span = |ms| Span(Duration::from_millis(ms));
     if let Some(exclusive) = &d.exclusive {
         let name = |node: &NodeId| names.get(node).cloned().unwrap_or_else(|| node.short());

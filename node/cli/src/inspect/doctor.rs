@@ -1,7 +1,8 @@
 //! `doctor`: reports the problems found by the node and in its files, each with the command that fixes it.
 
-use crate::args::{Cli, Command, ListArgs, UpArgs};
-use crate::node::settings::Settings;
+use crate::args::line::{Command, CommandLine};
+use crate::args::settings::Settings;
+use crate::args::{ListArgs, UpArgs};
 use crate::node::up;
 use crate::output::{self, Format, TextColour, colourise, hints, is_failing_finding, sanitise_for_terminal};
 use clap::Parser;
@@ -97,8 +98,8 @@ fn check_ports(dir: &StateDir) -> Option<Finding> {
 }
 
 fn default_up_args() -> Option<UpArgs> {
-    match Cli::try_parse_from(["orbweave", "up"]).ok()?.command {
-        Command::Up(args) => Some(args),
+    match CommandLine::try_parse_from(["orbweave", "up"]).ok()?.command {
+        Command::Up(args) => Some(*args),
         _ => None,
     }
 }
@@ -136,7 +137,9 @@ mod tests {
     fn a_certificate_that_the_next_start_restores_needs_no_other_member() {
         let temp = tempfile::tempdir().unwrap();
         let dir = StateDir::locate(Some(temp.path().join("state"))).unwrap();
-        let Command::Init(args) = Cli::parse_from(["orbweave", "init", "test"]).command else { panic!() };
+        let Command::Init(args) = CommandLine::parse_from(["orbweave", "init", "test"]).command else {
+            panic!()
+        };
         crate::node::init::run(&dir, args).unwrap();
         let member =
             || files::while_down(&dir, Wall(output::now_ms())).into_iter().find(|f| f.code == "member");

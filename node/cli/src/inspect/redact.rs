@@ -1,7 +1,7 @@
 //! Redacts secrets from text that will be shared with others.
 
 use orbweave_api::Client;
-use orbweave_api::types::{Describe, WorkloadView};
+use orbweave_api::types::{WorkloadDetails, WorkloadView};
 use orbweave_dir::{KeyFile, StateDir};
 
 /// The placeholder for a redacted secret.
@@ -33,7 +33,7 @@ impl Redactor {
         secrets.add_secret(&std::env::var("ORBWEAVE_TOKEN").unwrap_or_default());
         let workloads: Vec<WorkloadView> = client.get("/v1/workloads").await.unwrap_or_default();
         for WorkloadView { name, .. } in workloads {
-            let Ok(described) = client.get::<Describe>(&format!("/v1/workloads/{name}")).await else {
+            let Ok(described) = client.get::<WorkloadDetails>(&format!("/v1/workloads/{name}")).await else {
                 continue;
             };
             let values = described.env.values().filter(|value| !has_word(public, value));

@@ -6,6 +6,7 @@ use crate::job::find_job;
 use crate::logs::follow::{NodeNames, fetch_failure_events, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback};
 use orbweave_api::Client;
+use orbweave_api::event::NodeEvent;
 use orbweave_api::types::{InstanceView, NodeRef, Phase, PlaceView, Why};
 use orbweave_failure::Failure;
 
@@ -36,7 +37,7 @@ pub async fn run(client: &Client, args: WhyArgs) -> Result<(), Failure> {
     if !why.claims.iter().any(|claim| claim.phase == Phase::Running) {
         let mut troubles = fetch_failure_events(client, name).await?;
         troubles.retain(|event| event.slot.is_none_or(|of| of == slot));
-        why.last_failure = troubles.pop();
+        why.last_failure = troubles.pop().map(Into::into);
     }
     match args.output.format {
         Format::Json => output::print_json(&why),
@@ -52,7 +53,7 @@ fn first_slot_not_running(instances: &[InstanceView]) -> u32 {
 
 fn format_explanation(why: &Why, names: &NodeNames) -> String {
     let mut text = format!("{}\n", why.answer);
-    if let Some(event) = &why.last_failure {
+    if let Some(event) = &why.last_failure.clone().map(NodeEvent::from) {
         let event = format_event(event, names, output::colour_on_stdout());
         text.push_str(&format!("Last failure: {event}\n"));
     }

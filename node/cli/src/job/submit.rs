@@ -10,15 +10,17 @@ use super::{
     submit_job_ticket, wait_and_print_job_result, wait_until_finished,
 };
 use crate::args::qualify::qualify;
-use crate::args::{JobRunArgs, JobRunFlags};
-use crate::client::upload_blob;
+use crate::args::{JobPlanningArgs, JobRunArgs};
+use crate::client::{get_json_if_supported, upload_blob};
 use crate::output::{self, Format};
 use crate::signing;
+use crate::workload::deploy::shared::check_store_exists;
 use crate::workload::manifests;
 use coordinators::{select_coordinators, unreachable_coordinator_candidates};
 use orbweave_api::Client;
+use orbweave_api::drain::CordonView;
 use orbweave_api::job::JobView;
-use orbweave_api::types::{NodeView, Status};
+use orbweave_api::types::{NodeState, NodeView, Service, Status};
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::{JobOptions, JobSpec};
 use orbweave_dir::{StateDir, random_bytes};
@@ -26,9 +28,9 @@ use orbweave_failure::Failure;
 use orbweave_input::component::registry::PlainHttp;
 use orbweave_input::component::unmet::{self, Role};
 use orbweave_input::component::{Component, fit};
-use orbweave_input::manifest::jobs::Job;
+use orbweave_input::manifest::model::Job;
 use orbweave_model::isolation::{DEFAULT, ISOLATION_LABEL, JOB_PREFIX, SEPARATOR};
-use orbweave_model::uses::{EXTENSIONS_LABEL, input_folder_labels};
+use orbweave_model::uses::{EXTENSIONS_LABEL, SITE_LABEL, SharedStoreName, input_folder_labels};
 use orbweave_model::{Resources, Wall, WorkloadName, limit};
 use orbweave_trust::SecretKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,16 +56,11 @@ struct JobSubmitter<'a> {
     /// same name.
     force_submission: bool,
     plain_http_registries: PlainHttp,
-    flags: JobRunFlags,
+    planning: JobPlanningArgs,
 }
 
 /// Submits the jobs that the flags or a manifest describe, and waits for them unless `--detach` is set.
-pub async fn run(
-    client: &Client,
-    dir: &StateDir,
-    args: JobRunArgs,
-    flags: JobRunFlags,
-) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<(), Failure> {
     if args.component.is_none() && args.input.len() == 1 {
         return Err(Failure::new("the job has an input, but no component is specified")
             .fix("specify the component: `orbweave job run COMPONENT --input FILE`")
@@ -77,16 +74,16 @@ pub async fn run(
         nodes: client.get("/v1/nodes").await?,
         force_submission: args.force,
         plain_http_registries: args.registries.plain(),
-        flags,
+        planning: args.planning.clone(),
     };
     unmet::other_version(&submitter.node_status.version).iter().for_each(|text| output::note(text));
     let format = args.output.format;
-    let save_to = submitter.flags.save_to.as_ref();
+    let save_to = args.save_to.as_ref();
     let no_files_error = |fix: &str| {
         Failure::new("--save-to is set, but no output directory is declared").fix(fix).code(EXIT_USAGE)
     };
     if let Some(mut job) = args.job() {
-        let output_dir = submitter.flags.output_dir.as_deref();
+        let output_dir = args.output_dir.as_deref();
         match output_dir {
             Some(dir) => job.mount_output_dir(dir).map_err(|why| Failure::new(why).code(EXIT_USAGE))?,
             None if save_to.is_some() => return Err(no_files_error("add --output-dir PATH, such as /out")),
@@ -105,7 +102,7 @@ pub async fn run(
                 )
             }
         };
-        let name = submitter.submit(args.name, &job, program, output_dir).await?;
+        let name = submitter.submit(args.name, &job, program).await?;
         let save_to = output_dir.map(|_| save_to.cloned().unwrap_or_else(|| name.as_str().into()));
         return match (args.detach, format) {
             (false, _) => wait_and_print_job_result(client, &name, format, save_to.as_deref()).await,
@@ -114,14 +111,11 @@ pub async fn run(
         };
     }
     let path = args.file.unwrap_or_default();
-    let (mut jobs, output_dirs, base_dir) = manifests::read_jobs_and_output_dirs(&path, args.expand_env)?;
+    let (mut jobs, base_dir) = manifests::read_jobs(&path, args.expand_env)?;
     client.namespace().map_or(Ok(()), |namespace| qualify(namespace, &mut jobs.metadata.name))?;
-    if save_to.is_some() && output_dirs.is_empty() {
+    if save_to.is_some() && jobs.spec.jobs.values().all(|job| job.output_dir.is_none()) {
         return Err(no_files_error("add `outputDir: /out` to a job of the manifest"));
     }
-    let prefix = format!("{}-", args.name.as_ref().unwrap_or(&jobs.metadata.name));
-    let output_dir =
-        |name: &WorkloadName| output_dirs.get(name.as_str().strip_prefix(&prefix)?).map(String::as_str);
     let jobs = jobs.in_order(args.name).map_err(|mut e| {
         e.file = Some(path);
         e
@@ -137,7 +131,7 @@ pub async fn run(
         programs.insert(job.component.clone(), program);
     }
     for ((name, job), program) in jobs.iter().zip(packed) {
-        submitter.submit(Some(name.clone()), job, Some(program), output_dir(name)).await?;
+        submitter.submit(Some(name.clone()), job, Some(program)).await?;
         if args.detach && format == Format::Text {
             output::print(&format!("{name}\n"))?;
         }
@@ -166,7 +160,9 @@ pub async fn run(
             }
         }
     }
-    for job in views.iter().filter(|job| output_dir(&job.name).is_some()) {
+    let returns_files =
+        |name: &WorkloadName| jobs.iter().any(|(own, job)| own == name && job.output_dir.is_some());
+    for job in views.iter().filter(|job| returns_files(&job.name)) {
         let dir: PathBuf = save_to.cloned().unwrap_or_default().join(job.name.as_str());
         files::fetch(client, job, None, Some(&dir)).await?;
     }
@@ -189,13 +185,13 @@ impl JobSubmitter<'_> {
             ))
             .fix("build the component as a command, or deploy it as a service with `orbweave deploy`"));
         }
-        if self.flags.output_dir.is_some() && !component.interfaces.imports("wasi:filesystem/preopens") {
+        if job.output_dir.is_some() && !component.interfaces.imports("wasi:filesystem/preopens") {
             let problem =
                 format!("{} cannot write files: it does not import wasi:filesystem", path.display());
-            return Err(Failure::new(problem).fix("remove --output-dir"));
+            return Err(Failure::new(problem).fix("remove --output-dir, or `outputDir` in a manifest"));
         }
-        unmet::check_granted(&component, Role::Job, &fit::granted(&job.uses))
-            .and_then(|()| fit::idle_uses(&component.interfaces, &job.uses))
+        unmet::check_granted(&component, Role::Job, &fit::granted_capabilities(&job.uses))
+            .and_then(|()| fit::reject_idle_uses(&component.interfaces, &job.uses))
             .map_err(|failure| failure.about(path.display()))?;
         if cached.is_none() {
             component.tell();
@@ -210,7 +206,6 @@ impl JobSubmitter<'_> {
         name: Option<WorkloadName>,
         job: &Job,
         program: Option<Component>,
-        output_dir: Option<&str>,
     ) -> Result<WorkloadName, Failure> {
         let has_explicit_name = name.is_some();
         if let Some(name) = &name
@@ -225,7 +220,7 @@ impl JobSubmitter<'_> {
         let namespace = self.client.namespace().map(|name| name.as_str()).filter(|name| *name != DEFAULT);
         let name =
             name.map_or_else(|| generate_job_name(&job_name_prefix_in(namespace, &program.name)), Ok)?;
-        let described = self.describe(&name, has_explicit_name, job, &program, output_dir).await?;
+        let described = self.describe(&name, has_explicit_name, job, &program).await?;
         self.send(name, has_explicit_name, described).await
     }
 
@@ -236,7 +231,6 @@ impl JobSubmitter<'_> {
         has_explicit_name: bool,
         job: &Job,
         program: &Component,
-        output_dir: Option<&str>,
     ) -> Result<(JobSpec, JobOptions), Failure> {
         let (client, status) = (self.client, &self.node_status);
         let namespace = crate::client::isolated_namespace_of(client, name.as_str()).await?;
@@ -270,15 +264,18 @@ impl JobSubmitter<'_> {
             mesh,
             &job.component,
         )?;
-        let mut requires = fit::conditions(&job.uses, &job.requires)?;
-        for label in self.flags.input_folder.as_deref().into_iter().flat_map(input_folder_labels) {
+        let mut requires = fit::node_conditions(&job.uses, &job.requires)?;
+        for label in self.planning.input_folder.as_deref().into_iter().flat_map(input_folder_labels) {
             requires.and(&label).map_err(|error| {
                 Failure::new(format!("cannot select the nodes that have the input folder: {error}"))
                     .fix("remove a condition from --requires")
             })?;
         }
-        if output_dir.is_some() {
+        if job.output_dir.is_some() {
             requires.and(EXTENSIONS_LABEL).map_err(fit::too_many_conditions)?;
+        }
+        if job.uses.shared_stores().next().is_some() {
+            requires.and(SITE_LABEL).map_err(fit::too_many_conditions)?;
         }
         if namespace.is_some() {
             requires.and(ISOLATION_LABEL).map_err(fit::too_many_conditions)?;
@@ -311,11 +308,22 @@ impl JobSubmitter<'_> {
         let mut options = JobOptions::default();
         options.output_bytes_max = job.max_output.map(|max| max.0);
         options.uses = job.uses.as_agreed();
-        options.uses.iter_mut().for_each(|uses| uses.output_dir = output_dir.map(str::to_owned));
+        options.uses.iter_mut().for_each(|uses| uses.output_dir.clone_from(&job.output_dir));
         options.uses.iter_mut().for_each(|uses| uses.qualify_secrets(namespace.unwrap_or(DEFAULT)));
-        options.expected_task_ms = self.flags.expect_time.map(|time| time.millis());
-        options.expected_output_bytes = self.flags.expect_output;
-        options.input_folder.clone_from(&self.flags.input_folder);
+        let in_own_namespace = |store: &SharedStoreName| {
+            let own = namespace.filter(|_| store.namespace().as_str() == DEFAULT)?;
+            SharedStoreName::new(&own.parse().ok()?, store.name()).ok()
+        };
+        options.uses.iter_mut().for_each(|uses| uses.rename_shared_stores(in_own_namespace));
+        for used in job.uses.shared_stores() {
+            let name = in_own_namespace(&used.name).unwrap_or_else(|| used.name.clone());
+            if namespace.is_none_or(|own| name.namespace().as_str() == own) {
+                check_store_exists(client, &name, used.is_container).await?;
+            }
+        }
+        options.expected_task_ms = self.planning.expect_time.map(|time| time.millis());
+        options.expected_output_bytes = self.planning.expect_output;
+        options.input_folder.clone_from(&self.planning.input_folder);
         Ok((spec, options))
     }
 
@@ -353,7 +361,9 @@ impl JobSubmitter<'_> {
     async fn job_exists(&self, name: &WorkloadName) -> Result<bool, Failure> {
         let client = self.client;
         if let Some(existing) = find_job(client, name).await? {
-            if existing.answering as usize <= existing.stewards.len() / 2 {
+            if existing.tasks_over < existing.tasks
+                && existing.answering as usize <= existing.stewards.len() / 2
+            {
                 // The job may not have been accepted yet, which requires a majority of its coordinators to
                 // store it.
                 require_coordinator_quorum(&existing, &self.nodes)?;
@@ -363,7 +373,9 @@ impl JobSubmitter<'_> {
             print_job_exists_note(name);
             return Ok(true);
         }
-        let unreachable = unreachable_coordinator_candidates(name, &self.nodes);
+        let forgotten = get_json_if_supported(client, "/v1/nodes/forgotten").await?.unwrap_or_default();
+        let unreachable =
+            unreachable_coordinator_candidates(name, &self.nodes_with_jobs().await?, &forgotten);
         if !unreachable.is_empty() && !self.force_submission {
             return Err(Failure::new(format!(
                 "cannot determine whether {name} has already run: the nodes that would store the job ({}) \
@@ -378,9 +390,31 @@ impl JobSubmitter<'_> {
         Ok(false)
     }
 
+    /// Returns the nodes, without those that have stopped after a drain in which they handed their jobs over.
+    async fn nodes_with_jobs(&self) -> Result<Vec<NodeView>, Failure> {
+        let mut nodes = Vec::new();
+        for node in &self.nodes {
+            let is_gone =
+                node.service == Service::Drained && matches!(node.state, NodeState::Down | NodeState::Left);
+            let cordon: Option<CordonView> = match is_gone {
+                true => get_json_if_supported(self.client, &format!("/v1/nodes/{}/cordon", node.id)).await?,
+                false => None,
+            };
+            nodes.extend(cordon.is_none_or(|cordon| cordon.keeps_data).then(|| node.clone()));
+        }
+        Ok(nodes)
+    }
+
     /// Looks up the job whose output another job will read.
     async fn resolve_source_job(&self, name: &WorkloadName) -> Result<(Source, Arc<JobSpec>), Failure> {
-        fetch_job(self.client, name).await?;
+        let job = fetch_job(self.client, name).await?;
+        if job.tasks_over == job.tasks && job.answering as usize <= job.stewards.len() / 2 {
+            // Its results come from spare copies, which the coordinators of another job do not read.
+            return Err(Failure::new(format!(
+                "a job cannot read from {name}: most of the nodes that ran it are gone"
+            ))
+            .fix(format!("save the output with `orbweave job logs {name}`, and pass it with --input")));
+        }
         let (ticket, spec) = fetch_job_ticket(self.client, &self.node_status, name).await?;
         let identity = spec.identity(&ticket.id().author);
         Ok((Source { job: name.clone(), identity, stewards: spec.stewards.clone() }, spec))

@@ -2,7 +2,7 @@
 
 use crate::args::{EventsArgs, GuestStream, LogsArgs};
 use crate::output::name_or_fallback;
-use orbweave_api::types::{Describe, InstanceView, Phase};
+use orbweave_api::types::{InstanceView, Phase, WorkloadDetails};
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ const LISTED_NAMES_MAX: usize = 5;
 
 /// Explains why a log is empty, and how to see more. `details` is the selected workload, or `None` for all
 /// workloads of the queried node.
-pub fn explain_empty_log(details: Option<&Describe>, args: &LogsArgs) -> String {
+pub fn explain_empty_log(details: Option<&WorkloadDetails>, args: &LogsArgs) -> String {
     let what = match args.stream {
         None => "nothing",
         Some(GuestStream::Stdout) => "nothing to standard output",
@@ -23,7 +23,7 @@ pub fn explain_empty_log(details: Option<&Describe>, args: &LogsArgs) -> String 
             "The workloads on this node wrote {what} {when}; `orbweave logs WORKLOAD` queries all nodes \
              that run a workload"
         ),
-        Some(Describe { workload, .. }) if workload.deleted => {
+        Some(WorkloadDetails { workload, .. }) if workload.deleted => {
             format!("{} is deleted, and no node has logs of it", workload.name)
         }
         Some(details) => {

@@ -11,9 +11,9 @@ use crate::output::{
 };
 use orbweave_api::Client;
 use orbweave_api::client::Item;
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::log::LogEntry;
-use orbweave_api::types::{Describe, LogLine, LogStream, NodeView};
+use orbweave_api::types::{LogLine, LogStream, NodeView, WorkloadDetails};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::uses::SharedStoreName;
@@ -125,10 +125,10 @@ pub async fn run_events_command(client: &Client, args: EventsArgs) -> Result<(),
     let path = build_stream_url_path("events", args.workload.as_ref(), args.follow, args.here)
         + end_of_history_query_param(args.follow, args.tail);
     let lines =
-        EntryStream::open(client, path, args.follow, |event: &Event| (event.node, event.at_ms)).await?;
+        EntryStream::open(client, path, args.follow, |event: &NodeEvent| (event.node, event.at_ms)).await?;
     let (names, colour, since) =
         (fetch_node_names(client).await?, output::colour_on_stdout(), unix_ms_before_now(args.since));
-    let show = |event: Event| match args.output.format {
+    let show = |event: NodeEvent| match args.output.format {
         Format::Json => output::print_json_line(&event),
         Format::Text => output::print(&format!("{}\n", format_event(&event, &names, colour))),
     };
@@ -163,7 +163,7 @@ pub async fn fetch_node_names(client: &Client) -> Result<NodeNames, Failure> {
 async fn fetch_workload_if_named(
     client: &Client,
     workload: Option<&WorkloadName>,
-) -> Result<Option<Describe>, Failure> {
+) -> Result<Option<WorkloadDetails>, Failure> {
     let Some(name) = workload else { return Ok(None) };
     match crate::client::naming::find_workload(client, name).await? {
         Some(known) => Ok(Some(known)),
@@ -172,10 +172,13 @@ async fn fetch_workload_if_named(
 }
 
 /// Fetches a workload's failure events from all nodes, oldest first.
-pub async fn fetch_failure_events(client: &Client, workload: &WorkloadName) -> Result<Vec<Event>, Failure> {
+pub async fn fetch_failure_events(
+    client: &Client,
+    workload: &WorkloadName,
+) -> Result<Vec<NodeEvent>, Failure> {
     let mut lines = client.lines(&build_stream_url_path("events", Some(workload), false, false)).await?;
     let mut failures = Vec::new();
-    while let Some(item) = lines.next::<Event>().await? {
+    while let Some(item) = lines.next::<NodeEvent>().await? {
         if let Item::Value(event) = item
             && is_failure_event(&event)
         {
@@ -186,14 +189,14 @@ pub async fn fetch_failure_events(client: &Client, workload: &WorkloadName) -> R
     Ok(failures)
 }
 
-fn is_failure_event(event: &Event) -> bool {
+fn is_failure_event(event: &NodeEvent) -> bool {
     matches!(
         event.kind,
-        EventKind::ReleaseRefused
-            | EventKind::RecordRefused
-            | EventKind::Failed
-            | EventKind::FetchFailed
-            | EventKind::RolledBack
+        NodeEventKind::ReleaseRefused
+            | NodeEventKind::RecordRefused
+            | NodeEventKind::Failed
+            | NodeEventKind::FetchFailed
+            | NodeEventKind::RolledBack
     )
 }
 
@@ -210,10 +213,10 @@ fn build_stream_url_path(
 
 /// Prints a stream of events. Returns `true` if there was nothing to print.
 async fn print_events(
-    mut lines: EntryStream<'_, Event>,
+    mut lines: EntryStream<'_, NodeEvent>,
     since: u64,
     tail: Option<usize>,
-    show: impl Fn(Event) -> Result<(), Failure>,
+    show: impl Fn(NodeEvent) -> Result<(), Failure>,
 ) -> Result<bool, Failure> {
     let (mut tail, mut is_empty) = (Tail::new(tail), true);
     while let Some(item) = lines.next().await? {
@@ -262,7 +265,7 @@ fn without_colours(text: &str) -> String {
 }
 
 /// Formats an event for display.
-pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
+pub fn format_event(event: &NodeEvent, names: &NodeNames, colour: bool) -> String {
     let time = colourise(colour, TextColour::Dim, &output::time_of_day(event.at_ms));
     let kind = colourise(colour, event_kind_colour(event.kind), &format!("{:<22}", event.kind));
     // Omit the workload's name if the text already contains it.
@@ -290,13 +293,16 @@ pub fn format_event(event: &Event, names: &NodeNames, colour: bool) -> String {
     )
 }
 
-fn event_kind_colour(kind: EventKind) -> TextColour {
-    use EventKind::{
-        AnsweredFirstRequest, Failed, FetchFailed, LinkDown, MemberDown, MemberSuspect, MemberUp, NodeReady,
-        OfferRefused, PeerRefused, RecordRefused, ReleaseRefused, SelfDoubt, Started,
+fn event_kind_colour(kind: NodeEventKind) -> TextColour {
+    use NodeEventKind::{
+        AnsweredFirstRequest, CopiesRestored, Failed, FetchFailed, LinkDown, MemberDown, MemberSuspect,
+        MemberUp, NodeReady, OfferRefused, PeerRefused, ProviderRecovered, RecordRefused, ReleaseRefused,
+        SelfDoubt, Started,
     };
     match kind {
-        Started | AnsweredFirstRequest | MemberUp | NodeReady => TextColour::Green,
+        Started | AnsweredFirstRequest | MemberUp | NodeReady | CopiesRestored | ProviderRecovered => {
+            TextColour::Green
+        }
         Failed | FetchFailed | MemberDown | ReleaseRefused | RecordRefused | SelfDoubt => TextColour::Red,
         MemberSuspect | LinkDown | OfferRefused | PeerRefused => TextColour::Yellow,
         _ => TextColour::Cyan,
@@ -327,7 +333,8 @@ mod tests {
 
     #[test]
     fn an_event_line_includes_its_subject_and_cause() {
-        let mut event = Event::new(61_002, NodeId([1; 32]), EventKind::OfferRefused, "edge-1 refuses");
+        let mut event =
+            NodeEvent::new(61_002, NodeId([1; 32]), NodeEventKind::OfferRefused, "edge-1 refuses");
         event.workload = Some("hello".parse().unwrap());
         event.slot = Some(2);
         event.took_ms = Some(3);

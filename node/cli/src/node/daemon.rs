@@ -6,7 +6,7 @@
 use super::log;
 use super::up::{put_in_order, told, warn_of_files};
 use crate::args::ticket::TICKET_VARIABLE;
-use crate::args::{NodeArgs, NodeFlags, UpArgs};
+use crate::args::{NodeArgs, UpArgs};
 use crate::output;
 use orbweave_api::types::Status;
 use orbweave_failure::Failure;
@@ -22,7 +22,7 @@ use tokio::process::{Child, Command};
 const LOG_TAIL_BYTES: u64 = 4 * 1024;
 
 /// Starts the node in the background and returns once it is ready.
-pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
+pub async fn run(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     membership::require_mesh(dir)?;
     membership::note_lost_store(dir);
     dir.create()?;
@@ -37,7 +37,7 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
     let path = dir.log();
     let mut log = log::open(&path).map_err(io_error("write", &path))?;
     let log_offset = log.seek(SeekFrom::End(0)).map_err(io_error("write", &path))?;
-    let mut child = spawn_node(dir, args, flags, log)?;
+    let mut child = spawn_node(dir, args, log)?;
     let status = read_child_status(&mut child).await;
     let findings = status.iter().flat_map(|status| &status.findings);
     findings
@@ -60,7 +60,7 @@ pub async fn run(dir: &StateDir, args: &UpArgs, flags: &NodeFlags) -> Result<(),
     }
 }
 
-fn spawn_node(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> Result<Child, Failure> {
+fn spawn_node(dir: &StateDir, args: &NodeArgs, log: File) -> Result<Child, Failure> {
     let program = std::env::current_exe()
         .map_err(|e| Failure::new(format!("cannot find the orbweave executable: {e}")))?;
     // The node has another working directory.
@@ -76,7 +76,6 @@ fn spawn_node(dir: &StateDir, args: &NodeArgs, flags: &NodeFlags, log: File) -> 
         .arg(dir.path())
         .args(["up", "--detached"])
         .args(args.to_args())
-        .args(flags.to_args())
         // The node's working directory must not keep a file system from being unmounted.
         .current_dir("/")
         .stdin(Stdio::null())

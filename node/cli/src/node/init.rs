@@ -76,7 +76,7 @@ fn create_mesh(
     Ok((created, keys))
 }
 
-fn ensure_not_member(dir: &StateDir) -> Result<(), Failure> {
+pub(crate) fn ensure_not_member(dir: &StateDir) -> Result<(), Failure> {
     // A lost genesis document can be fetched again, so also check for the database of a node that has run.
     if !dir.has(&dir.genesis())? && !dir.has(&dir.database())? {
         return Ok(());

@@ -4,10 +4,10 @@
 pub(crate) use crate::args::ticket::TicketWithHosts;
 
 use super::join_request::{self, AdmissionError, Applicant, Credentials};
-use super::settings::Settings;
 use super::{daemon, join_failure, rekey, repair, up};
-use crate::args::ticket::{JoinCommand, TICKET_VARIABLE, TicketSource};
-use crate::args::{NodeArgs, NodeFlags, UpArgs};
+use crate::args::settings::Settings;
+use crate::args::ticket::{JoinArgs, TICKET_VARIABLE, TicketSource};
+use crate::args::{NodeArgs, UpArgs};
 use crate::output;
 use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_failure::Failure;
@@ -33,12 +33,8 @@ pub(crate) enum EnrolError {
 }
 
 /// Joins the ticket's mesh, unless the state directory already belongs to it, and starts the node.
-pub(crate) async fn run(
-    dir: StateDir,
-    args: impl Into<JoinCommand>,
-    flags: &NodeFlags,
-) -> Result<(), Failure> {
-    let JoinCommand { ticket, node_name: name, use_new_key: new_key, up_args: mut up } = args.into();
+pub(crate) async fn run(dir: StateDir, args: JoinArgs) -> Result<(), Failure> {
+    let JoinArgs { ticket_source: ticket, name, new_key, mut up, .. } = args;
     let ticket = match ticket {
         TicketSource::Argument(ticket) => ticket,
         TicketSource::File(file) => TicketWithHosts::read(&file)?,
@@ -47,12 +43,8 @@ pub(crate) async fn run(
         }
     };
     let name = name.as_ref().map(|name| name.as_str());
-    become_member(&dir, &ticket, name, new_key, &mut up, flags).await?;
-    if up.detach {
-        daemon::run(&dir, &up, flags).await
-    } else {
-        up::run_foreground_with_flags(dir, up, flags).await
-    }
+    become_member(&dir, &ticket, name, new_key, &mut up).await?;
+    if up.detach { daemon::run(&dir, &up).await } else { up::foreground(dir, up).await }
 }
 
 /// Makes the state directory a member of the ticket's mesh, without starting the node.
@@ -61,10 +53,9 @@ pub(crate) async fn enrol(
     ticket: &TicketWithHosts,
     name: Option<&str>,
     node: &NodeArgs,
-    flags: &NodeFlags,
 ) -> Result<(), EnrolError> {
     let mut up = UpArgs { detach: false, detached: false, fresh_store: false, node: node.clone() };
-    become_member(dir, ticket, name, false, &mut up, flags).await
+    become_member(dir, ticket, name, false, &mut up).await
 }
 
 /// Obtains and saves the credentials that the state directory lacks. Clears `up.fresh_store` once it is applied.
@@ -74,7 +65,6 @@ async fn become_member(
     name: Option<&str>,
     new_key: bool,
     up: &mut UpArgs,
-    flags: &NodeFlags,
 ) -> Result<(), EnrolError> {
     dir.create()?;
     // The process that runs the node acquires the lock again.
@@ -91,13 +81,13 @@ async fn become_member(
         return Ok(());
     }
     ensure_ticket_not_expired(ticket)?;
-    ensure_not_on_scheduled_links(dir, up, flags)?;
+    ensure_not_on_scheduled_links(dir, up)?;
     if std::mem::take(&mut up.fresh_store) {
         repair::move_database_aside(dir)?;
     }
     // Check that the node can start before using the ticket, which would be spent and would fix the node's name.
     let needs_new_key = new_key || is_key_lost(dir, missing.as_ref())?;
-    up::check_can_start_with_flags(dir, up, flags, needs_new_key)?;
+    up::can_start(dir, up, needs_new_key)?;
     // Persist the key before sending it, so that a retry with the same key uses the ticket only once.
     let key = dir.key_or_new(if needs_new_key { KeyFile::NextNode } else { KeyFile::Node })?;
     let name = name.map_or_else(|| membership::node_name(key.node_id()).to_string(), str::to_owned);
@@ -105,7 +95,7 @@ async fn become_member(
         Some(Lack::Mesh | Lack::Genesis(_)) => membership::left_over(dir, ticket.mesh, &key),
         _ => None,
     };
-    let peers = Settings::load(dir)?.with_overrides(&up.node, flags).peers.unwrap_or_default();
+    let peers = Settings::load(dir)?.with_overrides(&up.node).peers.unwrap_or_default();
     let ticket = &join_request::with_resolved_hosts(ticket, hosts).await;
     let admitted = Applicant::new(&key, ticket, &peers).await.request_admission(old_certificate, &name).await;
     let joined = admitted.map_err(|error| {
@@ -205,8 +195,8 @@ fn is_key_lost(dir: &StateDir, missing: Option<&Lack>) -> Result<bool, Failure> 
 
 /// Fails if the joining node is configured with scheduled links. Such a node waits to be dialled by members
 /// that already have its record, so it must first join without a contact plan.
-fn ensure_not_on_scheduled_links(dir: &StateDir, up: &UpArgs, flags: &NodeFlags) -> Result<(), Failure> {
-    let settings = Settings::load(dir)?.with_overrides(&up.node, flags);
+fn ensure_not_on_scheduled_links(dir: &StateDir, up: &UpArgs) -> Result<(), Failure> {
+    let settings = Settings::load(dir)?.with_overrides(&up.node);
     let plan = settings.contacts.as_deref().map(contacts::read).transpose().map_err(Failure::new)?;
     if plan.is_some_and(|plan| plan.is_scheduled()) {
         return Err(Failure::new(

@@ -1,7 +1,7 @@
 //! Requests a certificate with a ticket: from the ticket's issuer, or from any other member if the issuer is
 //! unavailable. Only the issuer receives the token. Other members receive a proof that admits no other node.
 
-use crate::args::PeerArg;
+use crate::args::node::PeerArg;
 use crate::output;
 use futures::StreamExt;
 use futures::future::join_all;
@@ -162,7 +162,10 @@ impl<'a> Applicant<'a> {
         if certified.node != self.key.node_id() {
             return Err(invalid(&"the certificate is for another node"));
         }
-        if !authority_at_start.was_entrusted(&certified.issuer, Roles::ADMIT) {
+        if ![Roles::ADMIT, Roles::ADMIT_TO_ZONE]
+            .iter()
+            .any(|role| authority_at_start.was_entrusted(&certified.issuer, *role))
+        {
             return Err(
                 "the admitting node has a granted key, but did not send the grant; upgrade that node"
                     .to_owned(),

@@ -1,6 +1,6 @@
 //! The network settings of `up` and `join`, validated for the driver.
 
-use super::settings::Settings;
+use crate::args::settings::Settings;
 use orbweave_api::types::Ports;
 use orbweave_failure::Failure;
 use orbweave_host::driver::network::{NetworkOptions, listen_tcp};

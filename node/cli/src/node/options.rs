@@ -1,7 +1,7 @@
 //! Turns a node's settings into the options of the driver.
 
 use super::network;
-use super::settings::Settings;
+use crate::args::settings::Settings;
 use orbweave_api::types::ZONE_DEFAULT;
 use orbweave_core::node_info::DENIES_MAX;
 use orbweave_failure::Failure;
@@ -12,7 +12,6 @@ use orbweave_host::driver::{self, ContactsFile, LinksFile, ListenerOptions, Setu
 use orbweave_host::state_dir::StateDir;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_ingress::proxies::{TRUSTED_PROXIES_MAX, TrustedProxies};
-use orbweave_input::manifest::{ManifestError, contacts};
 use orbweave_model::uses::PluginInterface;
 use orbweave_model::{Resources, limit};
 use orbweave_net::PeerAddress;
@@ -96,15 +95,18 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
             power_milliwatt: settings.power.map(|power| power.0),
         },
         denies: settings.denies.iter().flatten().map(ToString::to_string).collect(),
-        plan: settings.contacts.as_deref().map(contacts::read).transpose().map_err(contacts_failure)?,
+        plan: read_contacts(dir, settings)?.map(|file| file.plan().clone()),
         admin: settings.admin_address.map(|address| address.0).or(admin_tcp),
         certificate: certificate_files(settings)?,
         proxies: TrustedProxies(proxies),
     })
 }
 
-fn contacts_failure(error: ManifestError) -> Failure {
-    Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
+fn read_contacts(dir: &StateDir, settings: &Settings) -> Result<Option<ContactsFile>, Failure> {
+    let file = settings.contacts.as_deref().map(|path| ContactsFile::read_or_last(path, dir)).transpose();
+    file.map_err(|error| {
+        Failure::new(error).fix("correct the contact file, or: orbweave up -d --forget contacts")
+    })
 }
 
 /// Returns the default TLS certificate and key files: those of `--tls-cert`, or else of the first `--sni-cert`.
@@ -124,7 +126,7 @@ fn certificate_files(settings: &Settings) -> Result<Option<CertificateFiles>, Fa
 }
 
 /// Returns the peers saved from the join ticket, which let a restarted node find the mesh again.
-fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
+fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::node::PeerArg> {
     let text = dir.read(&dir.peers()).unwrap_or_default();
     String::from_utf8_lossy(&text)
         .lines()
@@ -134,11 +136,14 @@ fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::PeerArg> {
 }
 
 /// Builds the options that the released [`UpOptions`] has no field for.
-pub(super) fn build_setup(settings: &Settings, options: &UpOptions) -> Result<Setup, Failure> {
+pub(super) fn build_setup(
+    dir: &StateDir,
+    settings: &Settings,
+    options: &UpOptions,
+) -> Result<Setup, Failure> {
     let mut setup = Setup::default();
     (setup.links, setup.compile) = (load_emulated_links(settings)?, settings.compile_options());
-    setup.contacts =
-        settings.contacts.as_deref().map(ContactsFile::read).transpose().map_err(contacts_failure)?;
+    setup.contacts = read_contacts(dir, settings)?;
     setup.policy.allowed = settings.allowed_networks.clone().unwrap_or_default();
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
@@ -256,7 +261,7 @@ pub(super) async fn bind_admin_server(
 /// Checks that the settings are valid, that their files can be read, and that their ports are free.
 pub(super) fn check_settings(dir: &StateDir, settings: &Settings) -> Result<(), Failure> {
     let options = build_driver_options(dir, settings)?;
-    let front = build_setup(settings, &options)?.listeners;
+    let front = build_setup(dir, settings, &options)?.listeners;
     open_metrics_token(settings, &options)?;
     let listen_error = |address| move |e| Failure::new(driver::DriverError::Listen(address, e));
     let ports = front.listen_addresses(&options);

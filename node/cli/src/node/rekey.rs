@@ -16,6 +16,7 @@ pub fn archive_identity(dir: &StateDir) -> Result<Option<PathBuf>, StateDirError
         dir.genesis(),
         dir.certificate(),
         dir.peers(),
+        dir.journal(),
         dir.sealed(),
         dir.tickets(),
         dir.token(),

@@ -7,9 +7,9 @@
 use super::join::{self, EnrolError, TicketWithHosts};
 use super::signals::Signals;
 use super::{init, join_request, systemd, up};
+use crate::args::UpArgs;
 use crate::args::start::StartArgs;
 use crate::args::ticket::TICKET_VARIABLE;
-use crate::args::{NodeFlags, UpArgs};
 use crate::output;
 use orbweave_dir::membership::{self, Lack};
 use orbweave_dir::{KeyFile, StateDir};
@@ -28,7 +28,7 @@ const JOIN_BACKOFF: Backoff =
 const TICKET_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Creates or joins a mesh if necessary, and runs the node until it is stopped.
-pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
+pub(crate) async fn run(dir: StateDir, args: StartArgs) -> Result<(), Failure> {
     let signals = Signals::install()?;
     tokio::select! {
         biased;
@@ -36,15 +36,15 @@ pub(crate) async fn run(dir: StateDir, args: StartArgs, flags: &NodeFlags) -> Re
             systemd::notify_stopping(Duration::ZERO);
             return Ok(());
         }
-        result = become_member(&dir, &args, flags) => result?,
+        result = become_member(&dir, &args) => result?,
     }
     let args = UpArgs { detach: false, detached: false, fresh_store: false, node: args.node };
-    up::run_with_signals(dir, args, flags, signals).await
+    up::run_with_signals(dir, args, signals).await
 }
 
 /// Returns once the directory belongs to a mesh. Damaged membership files are left to `up`, which repairs or
 /// explains them.
-async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> Result<(), Failure> {
+async fn become_member(dir: &StateDir, args: &StartArgs) -> Result<(), Failure> {
     let (mut failed_attempts, mut last_reported) = (0_u32, None);
     let mut has_seen_ticket = false;
     // The directory is not locked while waiting, so an operator can also run `orbweave init` in it.
@@ -52,7 +52,7 @@ async fn become_member(dir: &StateDir, args: &StartArgs, flags: &NodeFlags) -> R
         let ticket = find_ticket(args).await?;
         has_seen_ticket |= !matches!(ticket, Ok(None));
         let attempt = match ticket {
-            Ok(Some(ticket)) => try_to_join(dir, &ticket, args, flags).await?,
+            Ok(Some(ticket)) => try_to_join(dir, &ticket, args).await?,
             Ok(None) if !has_seen_ticket => found_or_wait(dir, args).await?,
             // A ticket shows that a mesh exists. This node must not create another while the file is being
             // replaced, and is missing, empty or half-written.
@@ -93,10 +93,9 @@ async fn try_to_join(
     dir: &StateDir,
     ticket: &TicketWithHosts,
     args: &StartArgs,
-    flags: &NodeFlags,
 ) -> Result<JoinAttemptOutcome, Failure> {
     let name = args.name.as_ref().map(WorkloadName::as_str);
-    match join::enrol(dir, ticket, name, &args.node, flags).await {
+    match join::enrol(dir, ticket, name, &args.node).await {
         Ok(()) => Ok(JoinAttemptOutcome::Succeeded),
         Err(EnrolError::Unreachable(failure)) => Ok(JoinAttemptOutcome::Unreachable(failure)),
         Err(EnrolError::Refused(failure)) => Err(failure),

@@ -2,16 +2,16 @@
 //! directory, announces the node, serves its admin API and stops it.
 
 use super::log::{self, LogFile};
-use super::settings::Settings;
 use super::signals::Signals;
 use super::{options, repair, systemd};
-use crate::args::{NodeArgs, NodeFlags, UpArgs};
+use crate::args::settings::Settings;
+use crate::args::{NodeArgs, UpArgs};
 use crate::output::{self, hints};
 use orbweave_api::Backend;
 use orbweave_api::types::Status;
 use orbweave_failure::Failure;
 use orbweave_host::api::AdminServer;
-use orbweave_host::driver::{self, NodeHandle, Storage};
+use orbweave_host::driver::{self, ContactsFile, NodeHandle, Storage};
 use orbweave_host::state_dir::{StateDir, last_words, membership};
 use orbweave_input::manifest::contacts;
 use orbweave_input::manifest::quantity::Span;
@@ -34,7 +34,7 @@ const OPEN_FILE_LIMIT_TARGET: u64 = 16_384;
 /// Warns about `--allow-folder` directories that do not exist, and about obsolete entries in the contact
 /// plan.
 pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
-    let settings = Settings::load(dir).map(|settings| settings.with_overrides(args, &NodeFlags::default()));
+    let settings = Settings::load(dir).map(|settings| settings.with_overrides(args));
     let Ok(Settings { contacts, allowed_folders, .. }) = settings else { return };
     // Only a warning: the directory may be mounted later.
     for folder in allowed_folders.iter().flatten().filter(|folder| !folder.path.is_dir()) {
@@ -43,8 +43,14 @@ pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
         ));
     }
     let Some(path) = contacts else { return };
-    // An unreadable plan fails the startup later, with its own error.
-    let Ok(plan) = contacts::read(&path) else { return };
+    let plan = match contacts::read(&path) {
+        Ok(plan) => plan,
+        Err(error) if ContactsFile::read_or_last(&path, dir).is_ok() => {
+            return output::warn(&format!("the previous contact plan stays in effect: {error}"));
+        }
+        // The startup fails later, with its own error.
+        Err(_) => return,
+    };
     for remark in contacts::remarks(&plan, Wall(output::now_ms())) {
         output::warn(&format!("{}: {remark}", path.display()));
     }
@@ -52,28 +58,15 @@ pub fn warn_of_files(dir: &StateDir, args: &NodeArgs) {
 
 /// Runs the node until it is stopped.
 pub async fn foreground(dir: StateDir, args: UpArgs) -> Result<(), Failure> {
-    run_foreground_with_flags(dir, args, &NodeFlags::default()).await
-}
-
-pub(crate) async fn run_foreground_with_flags(
-    dir: StateDir,
-    args: UpArgs,
-    flags: &NodeFlags,
-) -> Result<(), Failure> {
     if args.detached {
         orbweave_platform::detach_from_terminal()
             .map_err(|e| Failure::new(format!("cannot detach from the terminal: {e}")))?;
     }
-    run_with_signals(dir, args, flags, Signals::install()?).await
+    run_with_signals(dir, args, Signals::install()?).await
 }
 
 /// Runs the node in this process until it is stopped.
-pub(super) async fn run_with_signals(
-    dir: StateDir,
-    args: UpArgs,
-    flags: &NodeFlags,
-    signals: Signals,
-) -> Result<(), Failure> {
+pub(super) async fn run_with_signals(dir: StateDir, args: UpArgs, signals: Signals) -> Result<(), Failure> {
     membership::require_mesh(&dir)?;
     dir.create()?;
     driver::room_to_start(dir.path()).map_err(Failure::new)?;
@@ -82,10 +75,10 @@ pub(super) async fn run_with_signals(
     let log_file = args.detached.then(|| LogFile::start_size_limiting(dir.log()));
     log::start_tracing(log_file.clone());
     orbweave_platform::raise_open_file_limit(OPEN_FILE_LIMIT_TARGET);
-    let shutdown_delay = flags.shutdown_delay.unwrap_or(Span(Duration::ZERO));
+    let shutdown_delay = args.node.shutdown_delay.unwrap_or(Span(Duration::ZERO));
     let supervisor =
         Arc::new(ProcessSupervisor { signals, log_file, shutdown_delay, is_detached: args.detached });
-    run_node(&dir, &args, flags, &supervisor).await.inspect_err(|failure| last_words::keep(&dir, failure))
+    run_node(&dir, &args, &supervisor).await.inspect_err(|failure| last_words::keep(&dir, failure))
 }
 
 /// Repairs the state directory before startup: restores a lost certificate, cleans up after an interrupted
@@ -104,17 +97,13 @@ pub fn put_in_order(dir: &StateDir, args: &UpArgs) -> Result<(), Failure> {
     if args.fresh_store { repair::move_database_aside(dir) } else { Ok(()) }
 }
 
-async fn run_node(
-    dir: &StateDir,
-    args: &UpArgs,
-    flags: &NodeFlags,
-    supervisor: &Arc<ProcessSupervisor>,
-) -> Result<(), Failure> {
+async fn run_node(dir: &StateDir, args: &UpArgs, supervisor: &Arc<ProcessSupervisor>) -> Result<(), Failure> {
     put_in_order(dir, args)?;
     warn_of_files(dir, &args.node);
-    let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
+    let settings = Settings::load(dir)?.with_overrides(&args.node);
     let options = options::build_driver_options(dir, &settings)?;
-    let setup = options::build_setup(&settings, &options)?;
+    membership::check_zone(dir, &options.zone)?;
+    let setup = options::build_setup(dir, &settings, &options)?;
     let admin = options::bind_admin_server(dir, &settings, &options).await?;
     let stop = CancellationToken::new();
     let (ready, started) = oneshot::channel();
@@ -135,17 +124,8 @@ async fn run_node(
 /// Checks that the node could start with these arguments. Also checks the existing node database, unless
 /// `fresh_store` is set.
 pub fn can_start(dir: &StateDir, args: &UpArgs, fresh_store: bool) -> Result<(), Failure> {
-    check_can_start_with_flags(dir, args, &NodeFlags::default(), fresh_store)
-}
-
-pub(crate) fn check_can_start_with_flags(
-    dir: &StateDir,
-    args: &UpArgs,
-    flags: &NodeFlags,
-    fresh_store: bool,
-) -> Result<(), Failure> {
     dir.socket_checked()?;
-    let settings = Settings::load(dir)?.with_overrides(&args.node, flags);
+    let settings = Settings::load(dir)?.with_overrides(&args.node);
     options::check_settings(dir, &settings)?;
     if !fresh_store && dir.has(&dir.database())? {
         Storage::open_without_key_value_entries(&dir.database())

@@ -9,7 +9,7 @@ static CONTEXT_FLAG_VALUE: OnceLock<String> = OnceLock::new();
 
 /// Subcommands that start, stop or query a node. When a hint suggests one of these commands, the user's
 /// `--dir` flag is added to it.
-const COMMANDS_NEEDING_DIR_FLAG: [&str; 30] = [
+const COMMANDS_NEEDING_DIR_FLAG: [&str; 31] = [
     "access",
     "namespace",
     "policy",
@@ -30,6 +30,7 @@ const COMMANDS_NEEDING_DIR_FLAG: [&str; 30] = [
     "support-bundle",
     "ui",
     "zones",
+    "sites",
     "quota",
     "job",
     "rollout",

@@ -1,8 +1,8 @@
 //! `store keys`, `get`, `export` and `import`: the contents of stores and containers.
 
-mod export;
-mod import;
-mod remote;
+pub mod export;
+pub mod import;
+pub mod remote;
 
 use crate::args::store::{DataCommand, GetArgs, StoreKeysArgs, StoreSelectionArgs};
 use crate::output::{self, Format};
@@ -15,12 +15,26 @@ use serde::Serialize;
 use std::path::Path;
 
 /// Runs `store keys`, `get`, `export` or `import`.
-pub async fn run(client: &Client, _dir: &StateDir, command: DataCommand) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, command: DataCommand) -> Result<(), Failure> {
     match command {
         DataCommand::Keys(args) => list_keys(client, args).await,
         DataCommand::Get(args) => print_value(client, args).await,
-        DataCommand::Export(args) => export::run(client, args).await,
+        DataCommand::Export(args) => {
+            refuse_during_restore(dir)?;
+            export::run(client, args).await
+        }
         DataCommand::Import(args) => import::run(client, args).await,
+    }
+}
+
+/// Fails while the node's stores are incomplete, so that no good backup is replaced by an empty one.
+pub fn refuse_during_restore(dir: &StateDir) -> Result<(), Failure> {
+    match orbweave_host::backup::restore_marker(dir.path()).exists() {
+        true => {
+            Err(Failure::new("the restore of this mesh has not finished, so its stores may be incomplete")
+                .fix("wait for `orbweave restore`, or run it again"))
+        }
+        false => Ok(()),
     }
 }
 
@@ -90,13 +104,13 @@ async fn print_value(client: &Client, args: GetArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn is_stdio_path(file: &Path) -> bool {
+pub fn is_stdio_path(file: &Path) -> bool {
     file == Path::new("-")
 }
 
 /// Creates a progress bar for a transfer of `bytes` bytes. The bar is drawn on standard error, and is hidden
 /// unless standard error is a terminal.
-fn new_progress_bar(step: &'static str, bytes: u64) -> ProgressBar {
+pub fn new_progress_bar(step: &'static str, bytes: u64) -> ProgressBar {
     let bar = ProgressBar::new(bytes).with_prefix(step).with_finish(ProgressFinish::AndClear);
     let template = "{prefix} {bar:30} {bytes}/{total_bytes} {msg} ({elapsed}, {eta} left)";
     if let Ok(style) = ProgressStyle::with_template(template) {
@@ -108,18 +122,18 @@ fn new_progress_bar(step: &'static str, bytes: u64) -> ProgressBar {
 
 /// The amount of data exported from or imported into one store.
 #[derive(Serialize)]
-struct TransferTotals {
+pub struct TransferTotals {
     store: String,
     container: bool,
     keys: u64,
     bytes: u64,
     /// The number of objects that `--skip-unreadable` skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    skipped: Option<u64>,
+    pub skipped: Option<u64>,
 }
 
 impl TransferTotals {
-    fn new(store: &StoreClient, keys: u64, bytes: u64) -> Self {
+    pub fn new(store: &StoreClient, keys: u64, bytes: u64) -> Self {
         Self { store: store.to_string(), container: store.info.container, keys, bytes, skipped: None }
     }
 
@@ -136,7 +150,11 @@ impl TransferTotals {
     }
 }
 
-fn format_transfer_summary(verb: &str, stores: &[TransferTotals], format: Format) -> Result<String, Failure> {
+pub fn format_transfer_summary(
+    verb: &str,
+    stores: &[TransferTotals],
+    format: Format,
+) -> Result<String, Failure> {
     match format {
         Format::Text => Ok(stores.iter().map(|store| store.format_line(verb)).collect()),
         Format::Json => Ok(serde_json::to_string_pretty(stores).map_err(Failure::new)? + "\n"),

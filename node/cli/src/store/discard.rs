@@ -41,5 +41,5 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: DiscardArgs) -> R
         ..Change::default()
     };
     submit_change(client, &operator, status.mesh, name, (&spec, &options), change).await?;
-    output::print(&format!("Deleted {}\n", args.name))
+    output::print(&format!("Discarded {}: each node deletes its copy when it learns of this\n", args.name))
 }

@@ -32,6 +32,11 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     let previous = live_previous_voters(client, &group).await?;
     let survivor = select_recovery_source_voter(&group, &previous, args.from.as_deref())?;
     output::warn(&format_recovery_warning(&group, survivor));
+    if !super::restore::fetch_mirrors(client, name).await?.is_empty() {
+        output::warn(
+            "its mirrors follow the recovered copy, and lose those writes too: export one first to keep them",
+        );
+    }
     if !args.yes {
         prompt_for_confirmation(&group.name)?;
         // The voters may have returned while the prompt was waiting for input.
@@ -138,8 +143,9 @@ fn select_recovery_source_voter<'a>(
         ([survivor], _) => Ok(survivor),
         _ if ready.is_empty() => {
             Err(Failure::new(format!("no voter of {shown} with a complete copy is reachable")).fix(format!(
-                "start a voter (see `orbweave voters {shown}`). If all are lost: orbweave delete {shown} \
-                 --data, deploy again, and restore a backup with `orbweave store import`"
+                "start a voter (see `orbweave voters {shown}`). If all are lost, `orbweave store restore {shown}` \
+                 continues from a mirror. Without one: orbweave delete {shown} --data, deploy again, and restore a \
+                 backup with `orbweave store import`"
             )))
         }
         ([], Some(from)) => {
@@ -176,7 +182,7 @@ fn format_recovery_warning(group: &GroupView, survivor: &VoterView) -> String {
     )
 }
 
-fn prompt_for_confirmation(name: &str) -> Result<(), Failure> {
+pub(super) fn prompt_for_confirmation(name: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::new("recovery needs a confirmation").fix("run the command again with --yes"));
     }

@@ -3,7 +3,7 @@
 
 mod change;
 
-use crate::args::{VotersArgs, VotersFlags};
+use crate::args::VotersArgs;
 use crate::client::get_json_if_supported;
 use crate::client::naming::workload_not_found_error;
 use crate::client::workloads::fetch_workload_details;
@@ -18,8 +18,9 @@ use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::uses::{SharedStoreName, Uses};
-use orbweave_model::{NodeId, Wall, WorkloadName};
+use orbweave_model::{NodeId, Selector, TRUSTED_LABEL_PREFIX, Wall, WorkloadName};
 use orbweave_scheduler::rank;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
@@ -28,7 +29,7 @@ use serde::de::IgnoredAny;
 pub async fn choose_exclusive_voters(
     client: &Client,
     name: &WorkloadName,
-    lease_ms: u64,
+    (lease_ms, requires): (u64, &Selector),
     (existing, options): (Option<&WorkloadSpec>, &WorkloadOptions),
 ) -> Result<Exclusive, Failure> {
     let previous = existing.and_then(|existing| existing.exclusive.as_ref());
@@ -43,7 +44,11 @@ pub async fn choose_exclusive_voters(
         return Err(Failure::new(why).fix("choose another name"));
     }
     let nodes: Vec<NodeView> = client.get("/v1/nodes").await?;
-    let all: Vec<NodeId> = nodes.iter().filter(|node| is_eligible_voter(node)).map(|node| node.id).collect();
+    let is_eligible = |node: &&NodeView| is_eligible_voter(node) && requires.matches_trusted(&node.labels);
+    let all: Vec<NodeId> = nodes.iter().filter(is_eligible).map(|node| node.id).collect();
+    if all.is_empty() {
+        return Err(no_voter_error(name.as_str(), requires));
+    }
     let count = if all.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
     if count < TARGET_COPY_COUNT {
         output::note(&format!(
@@ -66,12 +71,19 @@ pub async fn choose_store_voters(
     spec: &WorkloadSpec,
     (existing, wanted): (&WorkloadOptions, &WorkloadOptions),
 ) -> Result<Option<StoreVoters>, Failure> {
-    let needs_voters = wanted.uses.as_ref().is_some_and(Uses::needs_voters);
-    if needs_voters && spec.exclusive.is_some() {
+    let (needs_voters, template) = (
+        wanted.uses.as_ref().is_some_and(Uses::needs_voters),
+        wanted.uses.as_ref().and_then(|uses| uses.per_site.as_ref()),
+    );
+    if needs_voters && (spec.exclusive.is_some() || template.is_some_and(|of| of.lease_ms.is_some())) {
         let why = format!("{name} is exclusive, so it already has its own store in the mesh");
         return Err(Failure::new(why).fix(
             "leave `mesh` out of `uses.keyvalue` and `uses.blobstore`, and open the store without a name",
         ));
+    }
+    // Each site chooses its own.
+    if template.is_some() {
+        return Ok(None);
     }
     let since = Wall(output::now_ms());
     let dropped = existing.stores.as_ref().filter(|_| existing.drops_stores == Some(true));
@@ -84,17 +96,16 @@ pub async fn choose_store_voters(
         _ => {}
     }
     let across_zones = wanted.spread_voters_across_zones == Some(true);
-    let chosen: Vec<NodeId> =
-        client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}")).await?;
+    let chosen = fetch_initial_voters(client, name, across_zones, &spec.requires).await?;
     let shown = SharedStoreName::format_workload_or_store_name(name);
     if chosen.is_empty() {
-        return Err(Failure::new(format!("no node in service can hold the stores of {shown}"))
-            .fix("see `orbweave nodes`, and uncordon a node or join a new one"));
+        return Err(no_voter_error(&shown, &spec.requires));
     }
     if needs_voters && chosen.len() < TARGET_COPY_COUNT {
+        let place = if spec.requires.is_empty() { "the mesh" } else { "their zone" };
         output::note(&format!(
             "the stores of {shown} are on a single node: if that node is lost, so is their data. They get \
-             {TARGET_COPY_COUNT} copies once the mesh has {TARGET_COPY_COUNT} nodes"
+             {TARGET_COPY_COUNT} copies once {place} has {TARGET_COPY_COUNT} nodes"
         ));
     }
     Ok(Some(match dropped {
@@ -107,6 +118,27 @@ pub async fn choose_store_voters(
             StoreVoters { voters: Exclusive { voters: chosen, lease_ms, next: None }, since }
         }
     }))
+}
+
+/// Returns the voters that the node would choose for new stores.
+pub(super) async fn fetch_initial_voters(
+    client: &Client,
+    name: &WorkloadName,
+    across_zones: bool,
+    requires: &Selector,
+) -> Result<Vec<NodeId>, Failure> {
+    let requires = utf8_percent_encode(&requires.to_string(), NON_ALPHANUMERIC).to_string();
+    let path = format!("/v1/workloads/{name}/store-voters?acrossZones={across_zones}&requires={requires}");
+    Ok(client.get(&path).await?)
+}
+
+fn no_voter_error(shown: &str, requires: &Selector) -> Failure {
+    if requires.conditions().any(|condition| condition.contains(TRUSTED_LABEL_PREFIX)) {
+        return Failure::new(format!("no node here can hold the data of {shown}, which requires {requires}"))
+            .fix("join a node with these trusted labels, or run the command on a node of its zone");
+    }
+    Failure::new(format!("no node in service can hold the stores of {shown}"))
+        .fix("see `orbweave nodes`, and uncordon a node or join a new one")
 }
 
 fn is_eligible_voter(node: &NodeView) -> bool {
@@ -233,16 +265,11 @@ pub fn voter_view_from_node_list(id: NodeId, nodes: &[NodeView]) -> VoterView {
 }
 
 /// Runs `orbweave voters`: shows a workload's voters, after changing them if requested.
-pub async fn run(
-    client: &Client,
-    dir: &StateDir,
-    args: VotersArgs,
-    flags: VotersFlags,
-) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, args: VotersArgs) -> Result<(), Failure> {
     let mut voters = VotersReport::fetch(client, &args.name).await?;
     let nodes = crate::client::nodes::fetch_nodes_of_all_zones(client).await?;
-    if args.replace || !args.to.is_empty() || flags.wait {
-        voters = change::run(client, dir, (&args, &flags), voters, &nodes).await?;
+    if args.replace || args.home || !args.to.is_empty() || args.wait {
+        voters = change::run(client, dir, &args, voters, &nodes).await?;
     }
     voters.print(&nodes, args.output.format)
 }

@@ -3,7 +3,7 @@
 use orbweave_core::messages::TopicFilter;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_input::manifest::EACH_NODE;
-use orbweave_input::manifest::extensions::program::ARGUMENTS_VARIABLE;
+use orbweave_input::manifest::program::ARGUMENTS_VARIABLE;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
 use orbweave_trust::{Release, Strict};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Concurrent changes to a workload: their listing in `rollout history`, and `rollout resolve`.
 
 use super::{changes, rollout, uses};
-use crate::args::access::ResolveArgs;
+use crate::args::ResolveArgs;
 use crate::client::naming::workload_not_found_error;
 use crate::client::workloads::{
     Change, fetch_conflicts, fetch_spec, fetch_workload_details, fetch_workload_options, submit_change,
@@ -115,8 +115,13 @@ async fn with_data_of(
         (spec.exclusive, options.drops_stores) = (current.0.exclusive.clone(), None);
     } else if let Some(exclusive) = &mut spec.exclusive {
         let lease_ms = current.0.exclusive.as_ref().unwrap_or(exclusive).lease_ms;
-        *exclusive =
-            voters::choose_exclusive_voters(client, name, lease_ms, (Some(&current.0), &current.1)).await?;
+        *exclusive = voters::choose_exclusive_voters(
+            client,
+            name,
+            (lease_ms, &spec.requires),
+            (Some(&current.0), &current.1),
+        )
+        .await?;
     }
     options.stores = voters::choose_store_voters(client, name, &spec, (&current.1, &options)).await?;
     let (run_key, view) =

@@ -9,8 +9,7 @@ pub mod shared;
 
 pub use delete::delete;
 
-use super::{manifests, plan, provider, rollout, secret, uses, wait};
-use crate::args::access::DeployFlags;
+use super::{manifests, plan, provider, rollout, secret, sites, uses, wait};
 use crate::args::{DeployArgs, SourceArgs};
 use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
@@ -30,7 +29,7 @@ use orbweave_core::workload::{PartOf, Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::component::{Component, fit, unmet};
-use orbweave_input::manifest::ManifestFile;
+use orbweave_input::manifest::model::ManifestFile;
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, PublicKey, WorkloadName};
 use orbweave_trust::SecretKey;
@@ -204,9 +203,9 @@ async fn prepare_workload(
             main_publisher = Some(statement.map_err(Failure::new)?.publisher);
         }
     }
-    let (interfaces, extensions) = (&component.interfaces, file.extensions_mut());
-    extensions.is_program = interfaces.is_command() && interfaces.exports.len() == 1;
-    extensions.has_newer_imports = unmet::has_newer_imports(interfaces);
+    let interfaces = &component.interfaces;
+    file.is_program = interfaces.is_command() && interfaces.exports.len() == 1;
+    file.has_newer_imports = unmet::has_newer_imports(interfaces);
     let name = &file.manifest.metadata.name;
     let (current, current_options) =
         (fetch_spec(client, name).await?, fetch_workload_options(client, name).await?);
@@ -216,6 +215,13 @@ async fn prepare_workload(
         return Err(Failure::new(format!("the name {name} is reserved for the store {store}"))
             .fix("choose another name"));
     }
+    if let Some(site) = current_options.uses.as_ref().and_then(|uses| uses.site.as_ref()) {
+        return Err(Failure::new(format!(
+            "the name {name} belongs to {} in the zone {}",
+            site.template, site.zone
+        ))
+        .fix("choose another name"));
+    }
     if let Some(current) = &current {
         delete::ensure_name_available_in_namespace(
             name,
@@ -224,7 +230,7 @@ async fn prepare_workload(
             &current_options,
         )?;
     }
-    fit::check(
+    fit::check_service(
         &component,
         &file,
         &args.file,
@@ -282,7 +288,7 @@ async fn prepare_workload(
         *exclusive = voters::choose_exclusive_voters(
             client,
             name,
-            exclusive.lease_ms,
+            (exclusive.lease_ms, &spec.requires),
             (current.as_ref(), &current_options),
         )
         .await?;
@@ -292,6 +298,8 @@ async fn prepare_workload(
         rollout::inherit_rollout_state(rollout, run_key, current, before.as_ref());
     }
     let mut options = file.workload_options();
+    sites::check_change(client, name, (current.as_ref(), &current_options), &options).await?;
+    sites::warn_of_unmatched(client, name, Some(&spec.requires), &options).await?;
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
     secret::check(client, name, &file.manifest.spec.uses).await?;
     provider::preserve_provider_overrides(name, &current_options, &mut options)?;
@@ -320,14 +328,9 @@ struct DeployedApplication<'a> {
 }
 
 /// Signs the releases, uploads the components, and submits the workloads.
-pub(crate) async fn run(
-    client: &Client,
-    dir: &StateDir,
-    args: DeployArgs,
-    flags: DeployFlags,
-) -> Result<(), Failure> {
-    run_adjusted(client, dir, args, |prepared| prepared.intent.skips_quorum_check = flags.without_quorum)
-        .await
+pub(crate) async fn run(client: &Client, dir: &StateDir, args: DeployArgs) -> Result<(), Failure> {
+    let without_quorum = args.without_quorum;
+    run_adjusted(client, dir, args, |prepared| prepared.intent.skips_quorum_check = without_quorum).await
 }
 
 /// Like [`run`], but lets `adjust` change each workload before it is submitted.
@@ -383,6 +386,10 @@ pub async fn run_adjusted(
     }
     if args.wait {
         for (prepared, result) in source.workloads.iter().zip(&deployed) {
+            if sites::template_of(&prepared.desired_options).is_some() {
+                sites::wait_until_sites_run(client, prepared.name(), true, args.timeout.0).await?;
+                continue;
+            }
             let generation = result.generation;
             wait::wait_until_replicas_running(
                 client,
@@ -439,7 +446,10 @@ async fn deploy_workload<'a>(
                     format_topics(&prepared.desired_options),
                     uses::format_uses_summary(&prepared.desired_options),
                 );
-                format!("Deployed {name}, generation {generation}, {}{topics}{uses}\n", format_replicas(spec))
+                format!(
+                    "Deployed {name}, generation {generation}, {}{topics}{uses}\n",
+                    format_replicas(spec, &prepared.desired_options)
+                )
             }
         })?;
     }
@@ -453,16 +463,26 @@ async fn deploy_workload<'a>(
         publisher: prepared.new_release_publisher,
         operator: operator.public(),
         unchanged: unchanged.is_some(),
-        shared_stores: prepared.manifest.shared_stores().iter().map(|used| used.name.to_string()).collect(),
+        shared_stores: prepared
+            .manifest
+            .manifest
+            .spec
+            .uses
+            .shared_stores()
+            .map(|used| used.name.to_string())
+            .collect(),
     })
 }
 
-fn format_replicas(spec: &WorkloadSpec) -> String {
-    if spec.is_on_each_node() {
+fn format_replicas(spec: &WorkloadSpec, options: &WorkloadOptions) -> String {
+    let (count, place) =
+        sites::template_of(options).map_or((spec.replicas, ""), |of| (of.replicas, " in each site"));
+    let replicas = if spec.is_on_each_node() {
         "one replica on each node".to_owned()
     } else {
-        format_replica_count(spec.replicas)
-    }
+        format_replica_count(count)
+    };
+    replicas + place
 }
 
 fn format_topics(options: &WorkloadOptions) -> String {

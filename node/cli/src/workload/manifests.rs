@@ -5,8 +5,8 @@ use crate::client::is_isolated;
 use crate::output;
 use orbweave_api::Client;
 use orbweave_failure::Failure;
-use orbweave_input::manifest::jobs::{Jobs, OutputDirs};
-use orbweave_input::manifest::{self, Environment, ManifestError, ManifestFile};
+use orbweave_input::manifest::model::{Jobs, ManifestFile};
+use orbweave_input::manifest::{Environment, ManifestError};
 use std::path::{Path, PathBuf};
 
 /// Reads the workloads of a manifest.
@@ -16,7 +16,7 @@ pub async fn read_workloads(
     expand_env: bool,
 ) -> Result<Vec<ManifestFile>, Failure> {
     let (mut files, warnings) =
-        ManifestFile::read_in_namespace(path, env_var_lookup(expand_env), client.namespace())?;
+        ManifestFile::read_with(path, env_var_lookup(expand_env), client.namespace())?;
     print_warnings(&warnings);
     let stated = files.first().map(|file| file.manifest.metadata.namespace.clone()).unwrap_or_default();
     let is_isolated = is_isolated(client, stated.as_str()).await?;
@@ -35,16 +35,11 @@ pub async fn read_workloads(
     Ok(files)
 }
 
-/// Reads the jobs of a manifest. Returns them with their `outputDir` fields, and with the directory that their
-/// paths are relative to.
-pub fn read_jobs_and_output_dirs(
-    path: &Path,
-    expand_env: bool,
-) -> Result<(Jobs, OutputDirs, PathBuf), Failure> {
-    let (jobs, output_dirs, base_dir, warnings) =
-        manifest::read_jobs_and_output_dirs(path, env_var_lookup(expand_env))?;
+/// Reads the jobs of a manifest. Also returns the directory that their paths are relative to.
+pub fn read_jobs(path: &Path, expand_env: bool) -> Result<(Jobs, PathBuf), Failure> {
+    let (jobs, base_dir, warnings) = Jobs::read(path, env_var_lookup(expand_env))?;
     print_warnings(&warnings);
-    Ok((jobs, output_dirs, base_dir))
+    Ok((jobs, base_dir))
 }
 
 fn env_var_lookup(expand_env: bool) -> Option<&'static Environment<'static>> {

@@ -3,6 +3,7 @@
 
 use super::changes::{self, Change};
 use super::deploy::{Source, prepare_manifest, references, shared};
+use super::sites::{self, Dependency};
 use super::{rollout, uses};
 use crate::args::PlanArgs;
 use crate::output::{self, Format, TextColour, cell, format_table};
@@ -29,6 +30,10 @@ struct WorkloadPlan {
     #[serde(flatten)]
     plan: Plan,
     fields: Vec<Change>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    outside_dependencies: Vec<Dependency>,
+    #[serde(skip)]
+    is_per_site: bool,
 }
 
 /// The plans for all workloads of a manifest.
@@ -107,24 +112,42 @@ async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Resu
         // Granted resources are listed for a new workload too.
         fields.extend(uses::changed_fields(&prepared.current_options, &prepared.desired_options));
         // A shared store is shown once, with its first user.
-        let is_used =
-            |name: &SharedStoreName| prepared.manifest.shared_stores().iter().any(|used| used.name == *name);
+        let is_used = |name: &SharedStoreName| {
+            prepared.manifest.manifest.spec.uses.shared_stores().any(|used| used.name == *name)
+        };
         for owner in owners.extract_if(.., |owner| is_used(&owner.name)) {
             plan.changes |= !owner.is_unchanged;
             fields.extend(owner.changes());
         }
-        plans.push(WorkloadPlan { plan, fields });
+        let outside_dependencies = sites::outside_dependencies(client, prepared, &workloads).await?;
+        let is_per_site = sites::template_of(&prepared.desired_options).is_some();
+        plans.push(WorkloadPlan { plan, fields, outside_dependencies, is_per_site });
     }
     Ok(ManifestPlan { application, workloads: plans, deleted: dropped })
 }
 
-fn format_plan(WorkloadPlan { plan, fields }: &WorkloadPlan) -> String {
+fn format_plan(workload: &WorkloadPlan) -> String {
+    let mut text = format_changes(workload);
+    if !workload.outside_dependencies.is_empty() {
+        let rows = workload
+            .outside_dependencies
+            .iter()
+            .map(|of| vec![cell(&*of.on, None), cell(of.when_cut_off, None)]);
+        text.push('\n');
+        text.push_str(&format_table(&["A SITE DEPENDS ON", "WHEN IT IS CUT OFF"], rows.collect()));
+    }
+    text
+}
+
+fn format_changes(WorkloadPlan { plan, fields, is_per_site, .. }: &WorkloadPlan) -> String {
     let name = &plan.workload;
     if !plan.changes && plan.fits {
         return format!("{name}: nothing would change\n");
     }
     let moving: Vec<&PlannedView> = plan.slots.iter().filter(|slot| slot.fate != Fate::Stays).collect();
-    let mut text = format!("{name}: {}\n", format_plan_summary(plan));
+    let summary =
+        if *is_per_site { "would change in each site".to_owned() } else { format_plan_summary(plan) };
+    let mut text = format!("{name}: {summary}\n");
     if let Some(why) = &plan.refused {
         text.push_str(&format!("The deployment would be rejected: {why}\n"));
     }
@@ -209,6 +232,14 @@ mod tests {
             "0     starts  -     cloud",
             "1     starts  -     edge",
         ];
-        assert_eq!(format_plan(&WorkloadPlan { plan, fields: Vec::new() }), lines.join("\n") + "\n");
+        assert_eq!(
+            format_plan(&WorkloadPlan {
+                plan,
+                fields: Vec::new(),
+                is_per_site: false,
+                outside_dependencies: Vec::new()
+            }),
+            lines.join("\n") + "\n"
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! `rollout`: shows the progress of an update, and pauses, resumes or undoes it.
 
+use super::history;
 use crate::args::{RolloutArgs, RolloutChangeArgs, RolloutCommand};
 use crate::client::naming::{fetch_deployed_spec, workload_not_found_error};
 use crate::client::workloads::{fetch_workload_details, submit_workload};
 use crate::output::{self, Format};
 use crate::signing;
 use orbweave_api::Client;
-use orbweave_api::types::{Describe, RolloutState, RolloutView, Status, WorkloadView};
+use orbweave_api::types::{RolloutState, RolloutView, Status, WorkloadDetails, WorkloadView};
 use orbweave_core::workload::{PartOf, Revision, Rollout, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
@@ -26,6 +27,8 @@ pub async fn run(client: &Client, dir: &StateDir, command: RolloutCommand) -> Re
         RolloutCommand::Pause(args) => set_rollout_paused(client, dir, args, true).await,
         RolloutCommand::Resume(args) => set_rollout_paused(client, dir, args, false).await,
         RolloutCommand::Undo(args) => undo_rollout(client, dir, args).await,
+        RolloutCommand::History { name, output } => history::run(client, &name, output.format).await,
+        RolloutCommand::Resolve(args) => super::conflicts::resolve(client, dir, args).await,
     }
 }
 
@@ -122,6 +125,7 @@ async fn show_status(client: &Client, args: RolloutArgs) -> Result<(), Failure> 
                 Format::Json => output::print_json(&details.rollout)?,
                 Format::Text => output::print(&format!("{}\n", format_status(&details)))?,
             }
+            super::sites::note_absent_sites(client, &args.name).await?;
             let failed = args.wait && state == Some(RolloutState::RolledBack);
             return if failed { Err(Failure::only_code(1)) } else { Ok(()) };
         }
@@ -149,7 +153,7 @@ async fn show_status(client: &Client, args: RolloutArgs) -> Result<(), Failure> 
 }
 
 /// Formats the status of a workload's rollout.
-fn format_status(details: &Describe) -> String {
+fn format_status(details: &WorkloadDetails) -> String {
     let (name, replicas) = (&details.workload.name, details.workload.replicas);
     let Some(rollout) = &details.rollout else {
         let WorkloadView { generation, running, .. } = details.workload;
@@ -243,7 +247,10 @@ async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) 
     let previous_release = read(&target.release)?;
     let wanted =
         Revision { generation: target.generation, release: target.release.clone(), ..current.revision() };
-    if wanted == target && read(&current.release)?.blake3 == previous_release.blake3 {
+    let release = read(&current.release)?;
+    if wanted == target
+        && (release.blake3, &release.version) == (previous_release.blake3, &previous_release.version)
+    {
         return Err(Failure::new(format!(
             "{name} was already rolled back to version {}",
             previous_release.version

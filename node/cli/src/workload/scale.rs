@@ -1,10 +1,12 @@
 //! `scale`: changes only the number of replicas of a workload.
 
 use super::deploy::format_replica_count;
-use super::{plan, rollout, wait};
+use super::{plan, rollout, sites, wait};
 use crate::args::ScaleArgs;
 use crate::client::naming::fetch_deployed_spec;
-use crate::client::workloads::{fetch_workload_details, submit_workload};
+use crate::client::workloads::{
+    fetch_workload_details, fetch_workload_options, submit_workload_with_options,
+};
 use crate::output::{self, Format};
 use crate::signing;
 use orbweave_api::Client;
@@ -31,25 +33,37 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let status: Status = client.get("/v1/status").await?;
     let name = &args.name;
-    let current = fetch_deployed_spec(client, name).await?;
+    let (mut current, mut options) =
+        (fetch_deployed_spec(client, name).await?, fetch_workload_options(client, name).await?);
+    let template = options.uses.as_mut().and_then(|uses| uses.per_site.as_mut());
+    let (is_per_site, place) = (template.is_some(), if template.is_some() { " in each site" } else { "" });
+    if let Some(template) = template {
+        current.replicas = std::mem::replace(&mut template.replicas, args.replicas);
+    }
     if current.is_on_each_node() {
         return Err(Failure::new(format!("{name} runs one replica on each node, so it cannot be scaled"))
             .fix("set `replicas` to a number in its manifest, and deploy that"));
     }
     let (before, unchanged) = (current.replicas, current.replicas == args.replicas);
-    let spec = if unchanged { current } else { scaled_spec(client, name, current, args.replicas).await? };
+    let mut spec =
+        if unchanged { current } else { scaled_spec(client, name, current, args.replicas).await? };
+    if is_per_site {
+        spec.replicas = 0;
+    }
     // With `--wait`, placement problems are reported during the wait.
     let placement_warning = if args.wait { None } else { plan::placement_warning(client, name, &spec).await };
     let generation = match unchanged {
         true => spec.generation,
-        false => submit_workload(client, &operator, status.mesh, name, &spec).await?,
+        false => {
+            submit_workload_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?
+        }
     };
     if args.output.format == Format::Text {
         output::print(&match unchanged {
-            true => format!("{name} already has {}\n", format_replica_count(before)),
+            true => format!("{name} already has {}{place}\n", format_replica_count(before)),
             false => {
                 format!(
-                    "Scaled {name} from {} to {}, generation {generation}\n",
+                    "Scaled {name} from {} to {}{place}, generation {generation}\n",
                     format_replica_count(before),
                     args.replicas
                 )
@@ -57,7 +71,9 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
         })?;
     }
     placement_warning.iter().for_each(|text| output::note(text));
-    if args.wait {
+    if args.wait && is_per_site {
+        sites::wait_until_sites_run(client, name, false, args.timeout.0).await?;
+    } else if args.wait {
         wait::wait_until_replicas_running(client, name, generation, 0, args.timeout.0).await?;
     }
     match args.output.format {

@@ -1,21 +1,19 @@
 //! `secret`: manages confidential values. A node receives a secret only if the node is eligible to run a
 //! workload whose manifest names that secret.
 
-use crate::args::access::SecretSetFlags;
-use crate::args::line::ExtensionFlags;
 use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
 use crate::client::isolated_namespace_of;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use http::StatusCode;
 use orbweave_api::secret::{SecretCopies, SecretView, SetSecret};
-use orbweave_api::types::NodeView;
-use orbweave_api::types::Status;
+use orbweave_api::types::{NodeView, Status};
 use orbweave_api::{Client, ClientError};
 use orbweave_core::secrets::{SALT_BYTES, Secret, VALUE_BYTES_MAX};
 use orbweave_dir::{StateDir, random_bytes};
 use orbweave_failure::Failure;
-use orbweave_input::manifest::{self, NO_SECRET_NAME, Uses};
+use orbweave_input::manifest::model::Uses;
+use orbweave_input::manifest::{self, NO_SECRET_NAME};
 use orbweave_input::words;
 use orbweave_model::isolation::{DEFAULT, full_name};
 use orbweave_model::uses::is_plain_name;
@@ -49,15 +47,10 @@ struct SecretRow {
 }
 
 /// Runs a `secret` subcommand.
-pub async fn run(
-    client: &Client,
-    dir: &StateDir,
-    command: SecretCommand,
-    flags: &ExtensionFlags,
-) -> Result<(), Failure> {
+pub async fn run(client: &Client, dir: &StateDir, command: SecretCommand) -> Result<(), Failure> {
     match command {
         // A full name may belong to another namespace than the selected one.
-        SecretCommand::Set(args) => set_secret(&client.in_namespace(None), dir, args, flags.parse()?).await,
+        SecretCommand::Set(args) => set_secret(&client.in_namespace(None), dir, args).await,
         SecretCommand::Ls(output) => list_secrets(client, output.format).await,
         SecretCommand::Rm(args) => remove_secret(client, dir, args).await,
     }
@@ -65,7 +58,11 @@ pub async fn run(
 
 /// Fails if a manifest names a secret that is not set.
 pub async fn check(client: &Client, user: &WorkloadName, uses: &Uses) -> Result<(), Failure> {
-    for name in uses.secrets.keys() {
+    for (name, used) in &uses.secrets {
+        if used.is_per_site == Some(true) {
+            output::note(&format!("each site needs its own secret: `orbweave secret set {name}-at-ZONE`"));
+            continue;
+        }
         let own = isolated_namespace_of(client, user.as_str()).await?;
         let name = &full_name(own.unwrap_or(DEFAULT), name);
         // The secrets of other namespaces are not listed.
@@ -84,12 +81,7 @@ pub async fn is_secret_set(client: &Client, name: &str) -> Result<bool, Failure>
     Ok(find_secret(client, name).await?.is_some_and(|secret| !secret.deleted))
 }
 
-async fn set_secret(
-    client: &Client,
-    dir: &StateDir,
-    args: SecretSetArgs,
-    flags: SecretSetFlags,
-) -> Result<(), Failure> {
+async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Result<(), Failure> {
     let name = &args.name;
     if !is_plain_name(name) {
         return Err(Failure::new(NO_SECRET_NAME));
@@ -106,7 +98,7 @@ async fn set_secret(
     }
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let before = find_secret(client, name).await?;
-    let requires = match (flags.requires, &before) {
+    let requires = match (args.requires.clone(), &before) {
         (None, Some(_)) => fetch_secret_copy_counts(client)
             .await?
             .into_iter()

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Manifest path prefix of `wasi:config` values.
 const CONFIG_PREFIX: &str = "spec.uses.config.";
+const SITES_PREFIX: &str = "spec.sites.";
 
 /// Formats the resources in a manifest's `uses` section as a suffix for the output of `deploy`. The text
 /// starts with a semicolon, or is empty if there are no resources.
@@ -44,7 +45,7 @@ pub fn changed_fields(current: &WorkloadOptions, wanted: &WorkloadOptions) -> Ve
     let differs = names.into_iter().filter(|name| current.get(*name) != wanted.get(*name));
     let change = |field: &String| {
         let (from, to) = (current.get(field).cloned(), wanted.get(field).cloned());
-        if !field.starts_with(CONFIG_PREFIX) {
+        if !field.starts_with(CONFIG_PREFIX) && !field.starts_with(SITES_PREFIX) {
             return Change { field: field.clone(), from, to };
         }
         // Hide the values, as for environment variables: plans end up in logs.
@@ -92,13 +93,34 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
             fields.insert(format!("spec.uses.{name}"), format_destinations(destinations).join(", "));
         }
     }
+    let reuse = uses.reuse.map(|limits| {
+        format!(
+            "{} instances, {} requests, idle {}ms",
+            limits.instances_max, limits.requests_max, limits.idle_ms
+        )
+    });
+    let switch = |is_on: Option<bool>| is_on.map(|is_on| is_on.to_string());
+    let others = [
+        ("spec.reuse", reuse),
+        ("spec.uses.plugins", Some(uses.plugins.join(", ")).filter(|names| !names.is_empty())),
+        ("spec.stubUnknownImports", switch(uses.stubs_unknown_imports)),
+        ("spec.route.stripPrefix", uses.stripped_prefix.clone()),
+        ("spec.route.internal", switch(uses.is_route_internal)),
+        ("spec.perSite", uses.per_site.as_ref().map(|of| format!("replicas: {}", of.replicas))),
+        ("spec.uses.*.mirrorTo", uses.mirror_to.clone()),
+    ];
+    for (zone, config) in uses.per_site.iter().flat_map(|of| &of.config_by_zone) {
+        fields.extend(
+            config.iter().map(|(name, value)| (format!("{SITES_PREFIX}{zone}.config.{name}"), value.clone())),
+        );
+    }
+    fields.extend(others.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?))));
     for permission in &uses.permissions {
         let field = format!("spec.allow.{}.{}", permission.field, permission.resource);
         let callers =
             fields.entry(field.trim_end_matches('.').to_owned()).and_modify(|callers| *callers += ", ");
         *callers.or_default() += &permission.caller;
     }
-    fields.extend(uses.is_route_internal.map(|value| ("spec.route.internal".to_owned(), value.to_string())));
     let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
     fields.extend(
         stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), format_store_provider(used))),
@@ -205,5 +227,21 @@ mod tests {
             ("spec.uses.keyvalue.default", "memory"),
         ];
         assert_eq!(changes, expected);
+    }
+
+    #[test]
+    fn settings_outside_the_uses_section_are_named() {
+        let (mut options, mut uses) = (WorkloadOptions::default(), Uses::default());
+        uses.reuse =
+            Some(orbweave_model::uses::InstanceReuse { instances_max: 1, requests_max: 2, idle_ms: 3 });
+        (uses.plugins, uses.stripped_prefix) = (vec!["a:b/c".into()], Some("/api".into()));
+        uses.stubs_unknown_imports = Some(true);
+        options.uses = Some(uses);
+        let fields: Vec<_> =
+            changed_fields(&WorkloadOptions::default(), &options).into_iter().map(|c| c.field).collect();
+        assert_eq!(
+            fields,
+            ["spec.reuse", "spec.route.stripPrefix", "spec.stubUnknownImports", "spec.uses.plugins"]
+        );
     }
 }

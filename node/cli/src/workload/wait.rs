@@ -8,8 +8,8 @@ use crate::output::{
 };
 use indicatif::ProgressBar;
 use orbweave_api::Client;
-use orbweave_api::event::Event;
-use orbweave_api::types::{Describe, InstanceView, Phase, RolloutState};
+use orbweave_api::event::NodeEvent;
+use orbweave_api::types::{InstanceView, Phase, RolloutState, WorkloadDetails};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::{NodeId, WorkloadName};
@@ -106,7 +106,7 @@ async fn poll_until_running(
 }
 
 /// Counts the required slots whose running replica is of `generation` or newer, or of an unknown generation.
-fn count_running_replicas(description: &Describe, generation: u64) -> u32 {
+fn count_running_replicas(description: &WorkloadDetails, generation: u64) -> u32 {
     let slots: BTreeSet<u32> = description
         .instances
         .iter()
@@ -117,7 +117,7 @@ fn count_running_replicas(description: &Describe, generation: u64) -> u32 {
     u32::try_from(slots.len()).unwrap_or(u32::MAX)
 }
 
-fn is_slot_required(description: &Describe, slot: u32) -> bool {
+fn is_slot_required(description: &WorkloadDetails, slot: u32) -> bool {
     description.workload.on_each_node || slot < description.workload.replicas
 }
 
@@ -157,7 +157,7 @@ impl DeployProgress {
         self.bar.suspend(|| output::note(line));
     }
 
-    fn show_slot_phases(&mut self, description: &Describe, generation: u64) {
+    fn show_slot_phases(&mut self, description: &WorkloadDetails, generation: u64) {
         let colour = colour_on_stderr();
         // Skip slots above the replica count whose holders have not received the change yet.
         let wanted = |i: &&InstanceView| is_slot_required(description, i.slot) || i.phase == Phase::Draining;
@@ -182,7 +182,7 @@ impl DeployProgress {
     }
 
     /// Prints the failure events that occurred since the wait started, skipping those already printed.
-    fn report_failures(&mut self, failures: &[Event]) {
+    fn report_failures(&mut self, failures: &[NodeEvent]) {
         for event in failures.iter().filter(|event| event.at_ms >= self.started_at_unix_ms) {
             if self.reported_failures.insert((event.at_ms, event.text.clone())) {
                 let cause = event
@@ -204,7 +204,7 @@ impl DeployProgress {
 /// ineligible.
 fn timeout_error(
     name: &WorkloadName,
-    description: Option<&Describe>,
+    description: Option<&WorkloadDetails>,
     generation: u64,
     timeout: Duration,
 ) -> Failure {

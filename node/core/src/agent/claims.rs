@@ -5,7 +5,7 @@ use super::{Agent, AssignedSlot};
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
 use crate::context::{AfterCommitAction, Context};
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::message::Offer;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_scheduler::rivals::Phase;

@@ -7,8 +7,8 @@ use super::{Agent, AssignedSlot, ComponentFetch, SlotAction, SlotKey};
 use crate::catalogue::Catalogue;
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::{ExecutorEvent, Output, PROGRAM_ENDED_PREFIX, Start};
+use crate::interface::{Event, EventKind, Output};
+use crate::io::{ExecutorEvent, PROGRAM_ENDED_PREFIX, Start};
 use crate::workload::resources_per_replica;
 use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 use orbweave_scheduler::contract::Replace;
@@ -121,6 +121,7 @@ impl Agent {
             stage: StartupStage::Fetching,
             started_at: ctx.now.mono,
         }));
+        self.watch_fetch(ctx.now.mono, key, statement.blake3);
         self.fetch_component(ctx, key, (statement.blake3, statement.size));
     }
 
@@ -152,6 +153,9 @@ impl Agent {
         has_contact: bool,
     ) {
         self.component_fetches.retain(|(fetched, _)| *fetched != hash);
+        if outcome.is_ok() {
+            self.on_delayed_component_fetched(hash);
+        }
         let waits = |slot: &AssignedSlot| {
             slot.next_instance
                 .as_ref()
@@ -231,6 +235,7 @@ impl Agent {
                 let Some(mut next) = slot.next_instance.take_if(|next| next.id == instance) else { return };
                 next.stage = StartupStage::Running;
                 let took = now.since(std::mem::replace(&mut next.started_at, now));
+                let component = next.component;
                 let replaced = slot.current_instance.replace(next);
                 (slot.consecutive_failures, slot.has_run_on_this_node) = (0, true);
                 if slot.phase == Phase::Preparing {
@@ -242,6 +247,7 @@ impl Agent {
                 let text = format!("{}/{} is running", key.0, key.1);
                 ctx.emit_event(instance_event(EventKind::Started, text).epoch(slot.epoch).took(took));
                 self.backoff_by_workload.remove(&key.0);
+                self.on_component_running(ctx, &key.0, component);
                 self.publish_claim_batched(ctx, &key.0);
                 ctx.emit(Output::RoutesChanged);
             }
@@ -309,6 +315,7 @@ impl Agent {
         let now = ctx.now.mono;
         let contract = catalogue.partition_contracts().get(&key.0);
         let is_pinned = contract.is_some_and(|contract| contract.replace == Replace::Never);
+        self.on_start_delayed(key, true);
         let Some(slot) = self.slots.get_mut(key) else { return };
         slot.next_instance = None;
         if !has_contact {
@@ -457,10 +464,14 @@ impl Agent {
         if slot.settles_at.take_if(|at| *at <= now).is_some() {
             self.pending_changes.workloads_to_evaluate.insert(key.0.clone());
         }
+        let is_slow = slot.fetch_overdue_at.take_if(|at| *at <= now).is_some()
+            && slot.next_instance.as_ref().is_some_and(|next| next.stage == StartupStage::Fetching);
         if slot.drain_deadline.is_some_and(|at| at <= now) {
             self.release_slot(ctx, key, EventKind::Stopped, "the replica finished draining".to_owned());
         } else if slot.retry_at.take_if(|at| *at <= now).is_some() {
             self.start_desired_revision(ctx, catalogue, key);
+        } else if is_slow {
+            self.on_start_delayed(key, false);
         }
     }
 

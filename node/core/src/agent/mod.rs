@@ -12,6 +12,7 @@
 mod admission;
 mod application;
 mod claims;
+mod fallback;
 mod instances;
 mod prefetch;
 mod programs;
@@ -53,6 +54,7 @@ pub(crate) struct Agent {
     /// Components being fetched for slots, each with the workload that needs it.
     component_fetches: BTreeSet<(Hash, WorkloadName)>,
     prefetches: BTreeMap<Hash, PrefetchState>,
+    last_components: BTreeMap<WorkloadName, fallback::LastComponent>,
     rollouts: BTreeMap<WorkloadName, RolloutState>,
     outcomes: serving::OutcomesByRevision,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
@@ -90,6 +92,7 @@ impl Agent {
             refused_slots: BTreeMap::new(),
             component_fetches: BTreeSet::new(),
             prefetches: BTreeMap::new(),
+            last_components: BTreeMap::new(),
             rollouts: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             pending_claims: BTreeMap::new(),

@@ -9,7 +9,7 @@ use super::progress::RolloutState;
 use super::{Agent, SlotKey, workload_key_range};
 use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::workload::{Revision, Rollout, WorkloadSpec};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
@@ -150,7 +150,13 @@ impl Agent {
                     || state.has_revision_ever_settled(slot)
                     || (!rollout.paused && state.may_start_new_revision(slot))
             });
+        let falls_back = || {
+            let (Ok(previous), Ok(latest)) = (previous.release, &desired.release) else { return false };
+            self.can_fall_back(name, previous.statement().blake3, latest.statement().blake3)
+                && state.is_some_and(|state| !state.has_revision_ever_settled(slot))
+        };
         match runs {
+            None if falls_back() => Some(previous),
             _ if starts => Some(desired.latest_revision()),
             // An instance of neither revision keeps running until the rollout reaches its slot.
             Some(runs) if runs != previous.revision_hash => None,

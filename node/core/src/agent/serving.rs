@@ -7,7 +7,8 @@ use super::Agent;
 use super::progress::RolloutState;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
-use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
+use crate::protocol::reports::ServingReport;
+use orbweave_model::{Hash, Mono, WorkloadName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,19 +25,6 @@ const SAMPLE_SIZE_MAX: u64 = 200;
 /// The new failure rate must be this multiple of the previous one, and exceed it by this many points.
 const FAILURE_RATE_FACTOR_MIN: u64 = 2;
 const FAILURE_PERCENT_INCREASE_MIN: u64 = 25;
-
-/// The requests that an instance has handled since its previous report.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServingReport {
-    /// The instance.
-    pub instance: InstanceId,
-    /// Number of requests that succeeded.
-    pub successes: u32,
-    /// Number of requests that failed because of the guest.
-    pub failures: u32,
-    /// The error of one of the failures.
-    pub error: String,
-}
 
 /// The recent outcomes of each revision of each workload on this node.
 pub(super) type OutcomesByRevision = BTreeMap<(WorkloadName, Hash), Outcomes>;

@@ -46,6 +46,8 @@ pub(crate) struct AssignedSlot {
     /// The starting instance, which replaces `current_instance` once it is running.
     pub(super) next_instance: Option<Box<Instance>>,
     pub(super) retry_at: Option<Mono>,
+    /// When the fetch of the starting instance counts as slow.
+    pub(super) fetch_overdue_at: Option<Mono>,
     /// Whether the slot has ever run on this node, including before a restart.
     pub(super) has_run_on_this_node: bool,
     pub(super) drain_deadline: Option<Mono>,
@@ -79,6 +81,7 @@ impl AssignedSlot {
             current_instance: None,
             next_instance: None,
             retry_at: None,
+            fetch_overdue_at: None,
             has_run_on_this_node: false,
             drain_deadline: None,
             consecutive_failures: 0,
@@ -125,9 +128,14 @@ impl AssignedSlot {
         self.retry_at.map(|at| (self.consecutive_failures, at))
     }
 
-    /// Returns the earliest of the slot's retry, drain and settle deadlines.
+    /// Returns the earliest of the slot's retry, drain, settle and fetch deadlines.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        self.retry_at.into_iter().chain(self.drain_deadline).chain(self.settles_at).min()
+        self.retry_at
+            .into_iter()
+            .chain(self.drain_deadline)
+            .chain(self.settles_at)
+            .chain(self.fetch_overdue_at)
+            .min()
     }
 
     /// Returns the name of the slot's current stage, for display.

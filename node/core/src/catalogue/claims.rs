@@ -3,7 +3,7 @@
 use super::Catalogue;
 use crate::claim::Claim;
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;

@@ -4,7 +4,7 @@ use super::Catalogue;
 use super::view::CatalogueView;
 use crate::context::Context;
 use crate::cordon::{Cordon, Service};
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use orbweave_model::{NodeId, Wall};
 use orbweave_state::record::RecordKind;
 use orbweave_trust::Roles;

@@ -84,8 +84,13 @@ impl Catalogue {
         let earlier = before.iter().map(|head| &head.record).filter(is_displaced);
         let versions = stored.map(|record| (record, false)).chain(earlier.map(|record| (record, true)));
         let versions = versions.filter(|(record, _)| is_author_trusted(view.authority, record));
-        let heads =
-            select_heads(versions.filter_map(|(record, flag)| SpecVersion::new(record, flag)).collect());
+        let mut versions: Vec<_> =
+            versions.filter_map(|(record, flag)| SpecVersion::new(record, flag)).collect();
+        let orphan =
+            self.records_of_revoked_authors.get(name).and_then(|record| SpecVersion::new(record, false));
+        let signed: Vec<_> = versions.iter().cloned().chain(orphan).collect();
+        versions.extend(self.versions_of_sites(view.record_store, name, &signed));
+        let heads = select_heads(versions);
         let has = |heads: &[SpecVersion], record: &Record| {
             displaced(heads).any(|kept| kept.digest() == record.digest())
         };
@@ -140,6 +145,10 @@ impl Catalogue {
         let current = parents.first().map(|parent| &*parent.body);
         let inherited = current.and_then(|current| current.lineage.as_ref());
         let mut lineage = Lineage::default();
+        let has_same_stores =
+            current.is_some_and(|current| current.stated_data_id() == next.stated_data_id());
+        lineage.restore =
+            intent.restore.or(inherited.and_then(|parent| parent.restore).filter(|_| has_same_stores));
         (lineage.incarnation, lineage.reachable_nodes) = (incarnation, reachable_nodes);
         lineage.skips_quorum_check = intent.skips_quorum_check;
         lineage.branch = match inherited.filter(|parent| parent.incarnation == incarnation) {

@@ -8,6 +8,7 @@ mod heads;
 mod permissions;
 mod quotas;
 mod revoked;
+mod sites;
 mod topics;
 mod versions;
 pub(crate) mod view;
@@ -15,6 +16,7 @@ mod workloads;
 
 pub(crate) use heads::Submitter;
 pub(crate) use quotas::format_quota_shortfall;
+pub(crate) use sites::{requirements_in_zone, site_records, site_status, unsigned_record};
 pub(crate) use versions::SpecVersion;
 pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
@@ -64,6 +66,7 @@ pub(crate) struct Catalogue {
     /// The quota of each namespace, with the time of its record.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
     isolation: Arc<Isolation>,
+    site_index: sites::SiteIndex,
     changes: CatalogueChanges,
 }
 
@@ -119,6 +122,7 @@ impl Catalogue {
             initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
             isolation: Arc::default(),
+            site_index: sites::SiteIndex::default(),
             changes: CatalogueChanges::default(),
         }
     }

@@ -3,8 +3,7 @@
 use super::Catalogue;
 use super::view::CatalogueView;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
+use crate::interface::{Event, EventKind, Output};
 use crate::quota::Quota;
 use crate::workload::{Growth, WorkloadSpec, resources_per_replica};
 use orbweave_model::{Namespace, Wall, WorkloadName};

@@ -113,7 +113,7 @@ impl Catalogue {
         authority: &Authority,
         revoked_at: impl Fn() -> Wall,
     ) {
-        let is_lost = |record: &Record| !is_author_trusted(authority, record);
+        let is_lost = |record: &Record| !record.is_derived() && !is_author_trusted(authority, record);
         let mut lost =
             self.desired_workloads.iter().filter(|(_, desired)| is_lost(&desired.record)).peekable();
         if lost.peek().is_none() {

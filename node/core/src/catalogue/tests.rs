@@ -267,7 +267,7 @@ fn an_expired_delegation_covers_older_records_from_peers_but_no_submission() {
     delegate(&mut bench, &key, Roles::OPERATE, 100);
     bench.ctx.now.wall = START_TIME.wall + Duration::from_secs(200);
     let (nodes, zones) = (BTreeMap::new(), Zones::new(Timing::default()));
-    let rights = Rights { authority: &bench.papers.authority, nodes: &nodes, zones: &zones };
+    let rights = Rights { authority: &bench.papers.authority, nodes: &nodes, zones: &zones, own_zone: "" };
     let accepts = |second| {
         let hlc = Hlc { wall: START_TIME.wall + Duration::from_secs(second), count: 0 };
         let bytes = Record::sign(

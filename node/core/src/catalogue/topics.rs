@@ -5,11 +5,11 @@ use crate::messaging::{Topic, Topics};
 use orbweave_model::WorkloadName;
 
 impl Catalogue {
-    /// Returns the topics of a workload, or `None` if it is deleted or unknown.
+    /// Returns the topics of a workload, or `None` if it is deleted, unknown or a template.
     pub fn topics_of(&self, name: &WorkloadName) -> Option<&Topics> {
         self.desired_workloads
             .get(name)
-            .filter(|desired| !desired.spec.deleted)
+            .filter(|desired| !desired.spec.deleted && desired.uses.per_site.is_none())
             .map(|desired| &*desired.topics)
     }
 

@@ -4,10 +4,10 @@ use super::Catalogue;
 use super::revoked::{RevocationMarker, stop_reason, stopped_spec_for_revoked_author};
 use super::view::CatalogueView;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
+use crate::interface::{Event, EventKind, Output};
 use crate::messaging::Topics;
 use crate::protocol::body::WorkloadRecordBody;
+use crate::protocol::lineage::Restore;
 use crate::protocol::register::StoreVoters;
 use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
 use orbweave_model::uses::{SharedStoreName, Uses};
@@ -50,8 +50,9 @@ pub(crate) struct DesiredWorkload {
     pub deletes_stores_with_workload: bool,
     /// Whether the voters of the stores should be in different zones.
     pub spreads_voters_across_zones: bool,
-    /// The signed record that contains the specification.
+    /// The record of the version in effect. That of a site's workload decides only about its data, and may be unsigned.
     pub record: Record,
+    pub body: Arc<WorkloadRecordBody>,
     /// When this node first accepted `record`.
     pub received_at: Wall,
     /// The key whose revocation stopped the workload, if any. In that case `release` holds an error that
@@ -111,6 +112,14 @@ impl DesiredWorkload {
     /// Returns whether this is exclusive work that was deleted with its data, so that any work may take its name.
     pub fn is_exclusive_name_free(&self) -> bool {
         self.spec.exclusive.is_some() && self.deletes_stores_with_workload
+    }
+
+    pub fn restore(&self) -> Option<Restore> {
+        self.body.lineage.as_ref()?.restore
+    }
+
+    pub fn is_being_restored(&self) -> bool {
+        self.restore().is_some_and(|restore| !restore.is_complete)
     }
 
     pub fn is_on_each_node(&self) -> bool {
@@ -198,8 +207,18 @@ impl Catalogue {
         }
     }
 
-    /// Puts the first of a workload's [heads](super::versions) into effect.
+    /// Puts the first of a workload's [heads](super::versions) into effect, also in the sites that derive from it.
     pub fn resolve_effective_spec(
+        &mut self,
+        ctx: &mut Context,
+        view: &CatalogueView<'_>,
+        name: &WorkloadName,
+    ) {
+        self.resolve_one_spec(ctx, view, name);
+        self.index_sites(ctx, view, name);
+    }
+
+    pub(super) fn resolve_one_spec(
         &mut self,
         ctx: &mut Context,
         view: &CatalogueView<'_>,
@@ -213,6 +232,9 @@ impl Catalogue {
             Some(orphan) => WorkloadRecordBody::from_record(&orphan).ok().map(|body| (body, orphan)),
             None => valid,
         };
+        let best = best.map(|(own, record)| {
+            (self.derive_from_template(view.record_store, name, &own).map_or(own, Arc::new), record)
+        });
         self.changes.workloads_to_evaluate.insert(name.clone());
         // Re-evaluate the workloads in the old `apartFrom` list: the restriction may be lifted.
         let apart = self.desired_workloads.get(name).map(|before| before.spec.policy().apart_from.clone());
@@ -234,14 +256,16 @@ impl Catalogue {
             return;
         };
         let (hlc, is_orphan) = (record.hlc(), self.has_record_of_revoked_author(name));
-        let spec = if is_orphan {
+        let spec = if is_orphan && body.external_resources.site.is_none() {
             stopped_spec_for_revoked_author(&body.spec, record.id().author).into()
         } else {
             body.spec.clone()
         };
         let known = self.desired_workloads.get(name);
         let before = known.map(|d| (d.spec.generation, d.record_hlc, d.revoked_key));
-        let unchanged = known.filter(|d| d.record.digest() == record.digest());
+        let unchanged = known.filter(|d| {
+            d.record.digest() == record.digest() && d.body.spec.generation == body.spec.generation
+        });
         let (received, is_rolled_back) =
             unchanged.map_or((wall, false), |d| (d.received_at, d.is_rolled_back));
         // Expiry was checked by the node that accepted the submission. After that, only a revocation stops a
@@ -326,6 +350,7 @@ impl Catalogue {
             deletes_stores_with_workload: drops_stores,
             spreads_voters_across_zones: body.stores_span_zones,
             record,
+            body,
             received_at: received,
             revoked_key: revoked,
             retained_component: marker.and_then(|marker| marker.component),

@@ -1,6 +1,7 @@
 //! Utilities shared by several subsystems.
 
 mod quorum;
+pub(crate) mod statement;
 
 pub(crate) use orbweave_model::Backoff;
 pub(crate) use orbweave_model::wire::concat_cbor_maps;

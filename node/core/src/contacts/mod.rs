@@ -16,41 +16,17 @@ pub use crate::job::assignment::{Assignment, BatchRef, Demand, Itinerary, Leg, P
 pub use crate::protocol::contact_profile::{
     BYTES_PER_S_DEFAULT, ContactProfile, ContactSettings, LinkCapacity,
 };
+pub use crate::protocol::reports::{Transfer, TransferOutcome};
 pub(crate) use forecast::{Direction, Unfinished};
 pub use forecast::{HORIZON, Pass};
 pub use outlook::{Outlook, RouteHop};
 pub(crate) use planner::{Candidate, Choice, SLIP_TOLERANCE};
 
 use forecast::Forecast;
-use orbweave_model::{Hash, NodeId, Wall};
+use orbweave_model::{NodeId, Wall};
 use schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-
-/// A request to the driver: fetch the first missing bytes of a blob from one peer. The driver must report the
-/// end of every transfer with [`Node::on_transfer_ended`](crate::Node::on_transfer_ended).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Transfer {
-    /// Hash of the blob.
-    pub hash: Hash,
-    /// Size of the whole blob.
-    pub size: u64,
-    /// The peer, which may itself have only the beginning of the blob.
-    pub from: NodeId,
-    /// Maximum number of bytes to fetch. With 0, the driver only reports how much of the blob is stored.
-    pub bytes_max: u64,
-}
-
-/// The result of a [`Transfer`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TransferOutcome {
-    /// Number of verified bytes that the transfer added.
-    pub received_bytes: u64,
-    /// Number of bytes of the blob that are still missing. 0 means that the blob is complete and durable.
-    pub missing_bytes: u64,
-    /// The reason why the transfer ended early.
-    pub error: Option<String>,
-}
 
 /// A node's knowledge of the contacts in its zone, and of the work that is planned for them.
 #[derive(Debug, Default)]

@@ -2,7 +2,7 @@ use super::*;
 use crate::job::ticket::Pack;
 use crate::link_plan::{LinkPlan, Orbit, PlannedPass, Site, WalkerSlot};
 use orbweave_contact::Moment;
-use orbweave_model::{Resources, Selector};
+use orbweave_model::{Hash, Resources, Selector};
 use proptest::prelude::*;
 use std::time::Duration;
 

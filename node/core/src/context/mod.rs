@@ -9,12 +9,13 @@ mod outbox;
 
 pub(crate) use outbox::{AfterCommitAction, RecordDraft};
 
+use crate::common::statement;
 use crate::protocol::progress::ProgressMark;
 use clock::{Clock, PERSISTED_TIME_AHEAD_MAX};
 use disk::DiskState;
 use orbweave_model::{HlcClock, MeshId, Mono, NodeId, Now, Signature, Wall, limit};
 use orbweave_state::record::{Opener, Record, RecordKind};
-use orbweave_trust::{Domain, SecretKey};
+use orbweave_trust::SecretKey;
 use outbox::Outbox;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -108,19 +109,13 @@ impl Context {
         Duration::from_millis(self.rng.random_range(from..=to.max(from)))
     }
 
-    /// Signs a statement that is embedded in records. A statement is a CBOR array and a record's payload is a
-    /// map, so neither can be mistaken for the other.
+    /// Signs a [statement](statement).
     pub fn sign_statement(&self, statement: &[u8]) -> Signature {
-        self.key.sign(Domain::Record, &[self.mesh.as_bytes(), statement].concat())
+        statement::sign(&self.key, self.mesh, statement)
     }
 
     pub fn is_signed_by(&self, node: NodeId, statement: &[u8], signature: &Signature) -> bool {
-        self.signature_verifier.check(
-            &node.into(),
-            Domain::Record,
-            &[self.mesh.as_bytes(), statement].concat(),
-            signature,
-        )
+        statement::is_signed((self.mesh, &*self.signature_verifier), statement, (node, signature))
     }
 
     /// Signs a record with this node's key and the current time, and returns its envelope.

@@ -2,13 +2,12 @@
 //! writes that it reports are durable.
 
 use super::Context;
-use crate::event::Event;
-use crate::io::{BatchId, CommandId, Output, Write};
-use crate::job::assignment::AssignmentMessage;
-use crate::letter::Letter;
-use crate::message::LeaseRequest;
+use crate::interface::{Event, Output};
+use crate::io::{BatchId, CommandId, Write};
+use crate::message::{Datagram, LeaseRequest};
+use crate::peer_message::PeerMessage;
 use crate::voting::Vote;
-use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, wire};
+use orbweave_model::{Hash, NodeId, SlotRange, WorkloadName, limit, wire};
 use orbweave_state::record::{RecordId, RecordKind};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -68,13 +67,12 @@ pub(super) struct Outbox {
     record_drafts: VecDeque<RecordDraft>,
     outputs: VecDeque<Output>,
     /// Messages from this node to itself.
-    loopback_messages: VecDeque<Letter>,
-    loopback_assignment_messages: VecDeque<AssignmentMessage>,
+    loopback_messages: VecDeque<PeerMessage>,
     /// The disk writes of the next batch.
     pending_writes: Vec<Write>,
-    messages_awaiting_next_write_batch: Vec<(NodeId, Letter)>,
+    messages_awaiting_next_write_batch: Vec<(NodeId, PeerMessage)>,
     /// Messages waiting for batches that were passed to the driver but are not yet durable.
-    messages_by_uncommitted_batch: BTreeMap<BatchId, Vec<(NodeId, Letter)>>,
+    messages_by_uncommitted_batch: BTreeMap<BatchId, Vec<(NodeId, PeerMessage)>>,
     write_batch_count: u64,
 }
 
@@ -84,9 +82,14 @@ impl Context {
         self.outbox.outputs.push_back(output);
     }
 
-    /// Returns the next output, in the order of emission.
+    /// Removes and returns the oldest output that `matches`.
+    pub fn take_output(&mut self, matches: impl Fn(&Output) -> bool) -> Option<Output> {
+        self.outbox.outputs.remove(self.outbox.outputs.iter().position(matches)?)
+    }
+
+    #[cfg(test)]
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outbox.outputs.pop_front()
+        self.take_output(|_| true)
     }
 
     /// Replies to a command.
@@ -105,31 +108,34 @@ impl Context {
     }
 
     /// Sends a message to a node, which may be this node itself.
-    pub fn send(&mut self, to: NodeId, message: impl Into<Letter>) {
+    pub fn send(&mut self, to: NodeId, message: impl Into<PeerMessage>) {
         let message = message.into();
         if to == self.me {
             self.outbox.loopback_messages.push_back(message);
         } else {
-            self.emit(Output::Letter { to, bytes: message.encode_with_mark(self.durable_progress) });
+            let bytes = self.encode_with_mark(message);
+            self.emit(Output::Message { to, bytes });
         }
     }
 
-    /// Sends a message about a batch on scheduled links to a node, which may be this node itself.
-    pub fn send_assignment_message(&mut self, to: NodeId, message: AssignmentMessage) {
-        if to == self.me {
-            self.outbox.loopback_assignment_messages.push_back(message);
-        } else {
-            self.emit(Output::Letter { to, bytes: wire::encode(&message) });
-        }
+    /// Sends a message to another node: as a datagram if it fits, because a stream costs ten times as much.
+    pub fn send_unreliably(&mut self, to: NodeId, message: PeerMessage) {
+        let payload = self.encode_with_mark(message);
+        let datagram =
+            (payload.len() < limit::DATAGRAM_BYTES_MAX).then(|| Datagram::PeerMessage(&payload).encode());
+        self.emit(match datagram.filter(|datagram| datagram.len() <= limit::DATAGRAM_BYTES_MAX) {
+            Some(bytes) => Output::Datagram { to, bytes },
+            None => Output::Message { to, bytes: payload },
+        });
     }
 
-    /// Returns the next message about a batch on scheduled links that this node sent to itself.
-    pub fn next_loopback_assignment_message(&mut self) -> Option<AssignmentMessage> {
-        self.outbox.loopback_assignment_messages.pop_front()
+    fn encode_with_mark(&self, mut message: PeerMessage) -> Vec<u8> {
+        message.mark_mut().into_iter().for_each(|mark| *mark = self.durable_progress);
+        message.encode()
     }
 
     /// Sends a message once the writes of the next batch are durable.
-    pub fn send_after_commit(&mut self, to: NodeId, message: impl Into<Letter>) {
+    pub fn send_after_commit(&mut self, to: NodeId, message: impl Into<PeerMessage>) {
         let waiting = (to, message.into());
         // While the disk is not writable, queue only one response to a peer that keeps retrying.
         if self.disk.is_writable()
@@ -140,7 +146,7 @@ impl Context {
     }
 
     /// Returns the next message that this node sent to itself.
-    pub fn next_loopback_message(&mut self) -> Option<Letter> {
+    pub fn next_loopback_message(&mut self) -> Option<PeerMessage> {
         self.outbox.loopback_messages.pop_front()
     }
 
@@ -219,7 +225,7 @@ impl Context {
     }
 
     /// Removes and returns the messages that were waiting for `batch` to become durable.
-    pub fn take_messages_awaiting_batch(&mut self, batch: BatchId) -> Option<Vec<(NodeId, Letter)>> {
+    pub fn take_messages_awaiting_batch(&mut self, batch: BatchId) -> Option<Vec<(NodeId, PeerMessage)>> {
         self.outbox.messages_by_uncommitted_batch.remove(&batch)
     }
 }

@@ -15,11 +15,10 @@ mod steps;
 
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::StoreEvent;
-use crate::durability::extension::CopySourceVoterState;
 use crate::durability::roster::CopyProgress;
 use crate::exclusive::Change;
 use crate::io::BatchId;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::register::{Ballot, RegisterEntry, STORE_BYTES_MAX};
 use crate::replica::disk::register_disk_write;
 use crate::replica::objects::{self, ObjectCopy};
@@ -61,7 +60,6 @@ pub(crate) struct Copier<'a> {
     pub process_started_at: Wall,
     pub replicas: &'a mut BTreeMap<WorkloadName, Replica>,
     pub outbox: &'a mut RegisterOutbox,
-    pub pending_events: &'a mut VecDeque<StoreEvent>,
     pub repairs: &'a mut dyn RepairQueue,
 }
 
@@ -150,6 +148,15 @@ impl IncomingStoreCopy {
         replica
             .accepted_ballot(key)
             .max(self.unmerged_registers.get(key).map_or(Ballot::default(), |(ballot, ..)| *ballot))
+    }
+
+    /// Returns whether the sources disagree on a value that this node would take from them. It may have taken the
+    /// damaged copy, which would then win wherever the sound one is out of reach. A voter set that is already decided
+    /// cannot wait.
+    fn must_await_repair(&self, replica: &Replica) -> bool {
+        matches!(self.plan.goal, CopyGoal::PrepareForVoterChange | CopyGoal::RestoreLostState)
+            && !self.plan.keeps_local_replica
+            && self.disputed_registers.iter().any(|(key, ballot)| replica.accepted_ballot(key) == *ballot)
     }
 
     fn store_copied_entry(

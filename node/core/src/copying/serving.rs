@@ -3,9 +3,9 @@
 
 use super::{Copier, SourceStatus};
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::exclusive::Change;
 use crate::io::BatchId;
+use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::replica::disk::build_register_entry;
 use crate::replica::{RegisterKey, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};

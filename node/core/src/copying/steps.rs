@@ -2,14 +2,15 @@
 //! the copy.
 
 use super::{
-    BALLOT_UNIQUENESS_OFFSET_MAX, COPY_SOURCES_MAX, IncomingStoreCopy, UNPERSISTED_COPIED_BYTES_MAX,
+    BALLOT_UNIQUENESS_OFFSET_MAX, COPY_SOURCES_MAX, Copier, IncomingStoreCopy, SourceStatus,
+    UNPERSISTED_COPIED_BYTES_MAX,
 };
-use super::{Copier, SourceStatus};
 use crate::common::Quorum;
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, KeyListingPage};
-use crate::durability::{FetchOutcome, StoreEvent};
+use crate::durability::FetchOutcome;
+use crate::interface::Output;
 use crate::io::{BatchId, Write};
+use crate::protocol::store_copy::{CopyMessage, KeyListingPage};
 use crate::register::{Ballot, RegisterEntry};
 use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
 use crate::replica::objects::ObjectCopy;
@@ -292,6 +293,9 @@ impl Copier<'_> {
             return false;
         };
         if copying.completed_source_mask.is_none() {
+            if copying.must_await_repair(replica) {
+                return false;
+            }
             copying.completed_source_mask = copying.source_mask_if_copy_complete();
             if copying.completed_source_mask.is_some() {
                 copying.object_copy.schedule_final_pass();
@@ -302,7 +306,7 @@ impl Copier<'_> {
         }
         let IncomingStoreCopy { object_copy: objects, plan, unmerged_registers: stash, .. } = copying;
         for fetch in objects.advance(ctx, (workload, plan), (replica, stash)) {
-            self.pending_events.push_back(StoreEvent::FetchObject(Box::new(fetch)));
+            ctx.emit(Output::FetchObject(Box::new(fetch)));
         }
         let skips = DataDefect::SkipsObjectCopy.is_on();
         if !copying.is_nearly_complete && (objects.is_nearly_complete() || skips) {

@@ -42,6 +42,28 @@ pub struct VoterGroupReport {
     pub lost_object_count: u64,
     /// Whether all voters would delete the data with the workload. Earlier releases keep that of exclusive work.
     pub can_delete_data: bool,
+    /// Where the data belongs.
+    pub home: VoterHome,
+}
+
+/// Where the data of a voter group belongs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct VoterHome {
+    /// The zones from which a missing voter of a store is replaced. Empty if that excludes no zone.
+    pub zones: Vec<String>,
+    /// The conditions on trusted labels that a voter must meet.
+    pub trusted_labels: Vec<String>,
+    /// The voters that are in the wrong zone, or lack a required trusted label.
+    pub stray_voters: Vec<NodeId>,
+    /// The voters that would bring the data home. Empty if there is no stray voter, or no node to take over.
+    pub voters_at_home: Vec<NodeId>,
+}
+
+/// Describes the nodes that can become voters, in words that follow "add a node". Empty if any node can.
+pub fn describe_suitable_nodes(zones: &[String], trusted_labels: &[String]) -> String {
+    let zones = (!zones.is_empty()).then(|| format!(" to zone {}", zones.join(" or ")));
+    let labels = (!trusted_labels.is_empty()).then(|| format!(" with {}", trusted_labels.join(", ")));
+    labels.into_iter().chain(zones).collect()
 }
 
 /// One of several versions of a workload whose authors had not seen each other's.

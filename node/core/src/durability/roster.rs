@@ -215,7 +215,6 @@ mod tests {
     use super::*;
     use crate::cordon::{Cordon, Service};
     use crate::node_info::NodeInfo;
-    use crate::protocol::support::{has_roster_support, with_roster_support};
     use orbweave_golden::pinned;
 
     #[test]
@@ -273,8 +272,10 @@ mod tests {
     #[test]
     fn added_keys_leave_the_released_fields_readable() {
         let info = crate::testing::node_info("east");
-        let body = pinned!("node-info-with-rosters", &with_roster_support(&info.encode()));
-        assert!(has_roster_support(&body) && !has_roster_support(&info.encode()));
+        let fields =
+            crate::node_info::NodeRecordFields { supports_rosters: Some(true), ..Default::default() };
+        let body = pinned!("node-info-with-rosters", &fields.encode_with(&info));
+        assert_eq!(crate::node_info::NodeRecordFields::of_record_body(&body), fields);
         assert_eq!(NodeInfo::decode(&body), Ok(info));
         let cordon = Cordon { generation: 1, service: Service::Drained };
         let body = pinned!("cordon-keeping-data", &cordon.encode_keeping_data());

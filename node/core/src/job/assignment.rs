@@ -5,15 +5,11 @@
 //! the batch's state to every station that it meets, which forwards the report to the job's coordinators.
 //! Stations persist nothing: the leader stages again after a restart, and the node keeps a result until it
 //! learns that the batch has ended.
-//!
-//! The messages use the transport of [`Letter`](crate::letter::Letter), with variant numbers that older nodes
-//! ignore.
 
 use crate::job::ticket::Pack;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
-use orbweave_model::wire::{self, WireError};
-use orbweave_model::{Hash, NodeId, Resources, Selector, Wall, WorkloadName, limit};
+use orbweave_model::{Hash, NodeId, Resources, Selector, Wall, WorkloadName};
 
 /// Maximum number of passes that an itinerary lists per direction.
 pub(crate) const LEGS_MAX: usize = 16;
@@ -220,7 +216,7 @@ impl Assignment {
 /// Everything that a worker needs to run a batch, except the blobs.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct BatchOrder {
+pub struct BatchOrder {
     #[n(0)]
     pub ticket: ByteVec,
     #[n(1)]
@@ -236,7 +232,7 @@ pub(crate) struct BatchOrder {
 /// A station's offer of a batch to its worker. A repeated offer requests a report.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct BatchOffer {
+pub struct BatchOffer {
     #[n(0)]
     pub batch: BatchRef,
     #[n(1)]
@@ -248,7 +244,7 @@ pub(crate) struct BatchOffer {
 
 /// The state of a batch on its worker.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum BatchState {
+pub enum BatchState {
     /// The batch has not started. Contains the missing bytes of the component and of the input.
     #[n(0)]
     Waiting(#[n(0)] u64, #[n(1)] u64),
@@ -266,7 +262,7 @@ pub(crate) enum BatchState {
 /// A worker's report on a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct BatchReport {
+pub struct BatchReport {
     #[n(0)]
     pub batch: BatchRef,
     #[n(1)]
@@ -293,51 +289,13 @@ pub(crate) struct BatchReport {
 /// The measured cost of one task of a component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(crate) struct TaskCost {
+pub struct TaskCost {
     #[n(0)]
     pub component: Hash,
     #[n(1)]
     pub task_ms: u64,
     #[n(2)]
     pub output_bytes: u64,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum AssignmentMessage {
-    /// From a leader to the ground nodes of its zone: new or changed assignments.
-    #[n(32)]
-    Assigned(#[n(0)] Vec<Assignment>),
-    /// From a leader to a station: fetch the batch's blobs, and offer it to its worker.
-    #[n(33)]
-    Stage(#[n(0)] Box<Assignment>, #[n(1)] BatchOrder),
-    /// From a station to a worker.
-    #[n(34)]
-    Offer(#[n(0)] BatchOffer),
-    /// From a worker to a station, and from there to the coordinators.
-    #[n(35)]
-    Reports(#[n(0)] Vec<BatchReport>),
-    /// From a coordinator to ground nodes, and from there to the given worker: the worker can drop the batch.
-    #[n(36)]
-    Ended(#[n(0)] BatchRef, #[n(1)] NodeId, #[n(2)] Option<TaskCost>),
-    /// From a station to the ground nodes of its zone: whether its current pass with the given node is
-    /// failing.
-    #[n(37)]
-    PassFailing(#[n(0)] NodeId, #[n(1)] bool),
-}
-
-impl AssignmentMessage {
-    pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        wire::decode_open("a message", bytes, limit::LETTER_BYTES_MAX)
-    }
-}
-
-/// A database entry of a node on scheduled links. Its variant number follows those of
-/// [`Entry`](crate::entry::Entry), so older releases skip it.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum OnboardEntry {
-    /// An accepted batch, with its receipt once it has run.
-    #[n(16)]
-    Batch(#[n(0)] BatchOrder, #[n(1)] Option<ByteVec>),
 }
 
 #[cfg(test)]

@@ -117,6 +117,10 @@ pub struct JobOptions {
     #[doc(hidden)]
     #[n(18)]
     pub input_folder: Option<String>,
+    /// The key that set the job's schedule, if a restore has signed it again with another.
+    #[doc(hidden)]
+    #[n(19)]
+    pub author_before_restore: Option<PublicKey>,
 }
 
 impl JobOptions {

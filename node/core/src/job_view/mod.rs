@@ -10,8 +10,8 @@ pub(crate) use tickets::TicketError;
 
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::job::assignment::AssignmentMessage;
 use crate::node_info::NodeInfo;
+use crate::peer_message::PeerMessage;
 use crate::standing::Standing;
 use orbweave_model::isolation::Isolation;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall};
@@ -50,10 +50,10 @@ impl JobsView<'_> {
     }
 
     /// Sends a message to the linked ground nodes of this zone, and to this node.
-    pub fn announce(&self, ctx: &mut Context, message: &AssignmentMessage) {
+    pub fn announce(&self, ctx: &mut Context, message: &PeerMessage) {
         for (node, _) in self.nodes.iter().filter(|(_, info)| !info.is_scheduled()) {
             if *node == ctx.me || self.mesh_queries.is_linked(*node) {
-                ctx.send_assignment_message(*node, message.clone());
+                ctx.send(*node, message.clone());
             }
         }
     }
@@ -71,7 +71,8 @@ pub(crate) trait MeshQueries {
     fn reported_free_capacity(&self, node: NodeId) -> Option<Resources>;
     /// Returns this node's free resources, given the amount that jobs use.
     fn local_free_capacity(&self, jobs: &Resources) -> Resources;
-    /// Returns the outputs of batches that this node ran, and whose receipts are not yet recorded.
+    /// Returns the outputs of batches that this node ran, and whose receipts are not yet recorded, and those of
+    /// spare copies of jobs.
     fn local_output_hashes(&self) -> BTreeSet<Hash>;
     /// Returns a node's display name.
     fn display_name(&self, node: NodeId) -> String;

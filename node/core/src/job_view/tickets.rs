@@ -7,9 +7,9 @@ use crate::job::ticket::JobOptions;
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack};
 use crate::job_view::JOB_RETENTION;
 use crate::job_view::JobsView;
-use crate::protocol::calendar::Calendar;
-use crate::protocol::job_schedule::{Tick, open_ticket};
 use crate::protocol::scope::{self, ScopeCheck, ScopeError};
+use crate::schedule::calendar::Calendar;
+use crate::schedule::record::{Tick, open_ticket};
 use orbweave_model::isolation::Denial;
 use orbweave_model::wire::WireError;
 use orbweave_model::{IdError, WorkloadName};
@@ -132,13 +132,7 @@ impl JobsView<'_> {
     pub fn verify_order(&self, ctx: &Context, order: &BatchOrder) -> Result<ParsedOrder, TicketError> {
         let (name, ticket, spec) = self.verify_ticket(ctx, &order.ticket)?;
         self.check_resources(&name, &JobOptions::of(&ticket)?)?;
-        Release::verify_for_resume(
-            &spec.release,
-            self.authority,
-            self.rollback_guard,
-            ctx.wall_time(),
-            &*ctx.signature_verifier,
-        )?;
+        self.verify_deployed_release(ctx, &spec)?;
         self.parse_order(ctx, order)
     }
 
@@ -182,6 +176,13 @@ impl JobsView<'_> {
         if spec.deadline + JOB_RETENTION <= ctx.wall_time() {
             return Err(TicketError::JobExpired);
         }
-        self.verify_release(ctx, spec)
+        let is_tick = Record::peek_kind(ticket.bytes()).is_none();
+        if is_tick { self.verify_deployed_release(ctx, spec) } else { self.verify_release(ctx, spec) }
+    }
+
+    /// Verifies a release that was accepted earlier, as that of a schedule was. It does not expire.
+    pub fn verify_deployed_release(&self, ctx: &Context, spec: &JobSpec) -> Result<Release, TicketError> {
+        let (now, verifier) = (ctx.wall_time(), &*ctx.signature_verifier);
+        Ok(Release::verify_for_resume(&spec.release, self.authority, self.rollback_guard, now, verifier)?)
     }
 }

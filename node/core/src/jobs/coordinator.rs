@@ -8,8 +8,9 @@ mod replication;
 mod restoring;
 
 use crate::context::Context;
-use crate::entry::Entry;
-use crate::io::{Output, Write};
+use crate::entry::DatabaseEntry;
+use crate::interface::Output;
+use crate::io::Write;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::{Conclusion, JobReport, LotReport, REASON_BYTES_MAX, Receipt};
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack, STEWARDS_MAX};
@@ -17,6 +18,7 @@ use crate::job::{Kept, LISTED_MAX};
 use crate::job_view::{JOB_RETENTION, JobsView};
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
+use crate::protocol::spares::FinishedJob;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::Record;
@@ -89,6 +91,9 @@ pub(crate) struct JobCoordinator {
     /// Whether the job is known to be accepted, because this node has seen a leader with a majority of
     /// followers. No other job can then take this job's name.
     pub is_accepted_by_majority: bool,
+    /// Whether this process submitted the job to itself, and no other coordinator has responded to it. No leader
+    /// can have counted on this node then, so it may forget the job.
+    pub is_unshared: bool,
     /// Whether all batches of the job have a final result.
     pub is_finished: bool,
     pub expires_at: Wall,
@@ -124,6 +129,7 @@ impl JobCoordinator {
             has_name_conflict: false,
             conflicting_jobs_by_coordinator: BTreeMap::new(),
             is_accepted_by_majority: false,
+            is_unshared: false,
             is_finished: false,
             expires_at,
             recovery: None,
@@ -166,6 +172,13 @@ impl JobCoordinator {
             _ => None,
         });
         self.spec.inputs.iter().map(|pack| pack.hash).chain(component).chain(outputs).collect()
+    }
+
+    /// Returns whether the final result of every batch is on this node's disk.
+    pub fn has_final_results(&self) -> bool {
+        self.is_finished
+            && self.registers_by_batch.values().filter(|register| register.is_durable).count()
+                >= self.spec.lots() as usize
     }
 
     fn durable_batch_reports(&self) -> Vec<LotReport> {
@@ -275,7 +288,7 @@ impl Jobs {
     }
 
     fn persist_entry(&mut self, ctx: &mut Context, key: Vec<u8>, entry: Kept) {
-        ctx.queue_write(Write::PutEntry { key, value: wire::encode(&Entry::Job(entry)) });
+        ctx.queue_write(Write::PutEntry { key, value: wire::encode(&DatabaseEntry::Job(entry)) });
     }
 
     /// Handles the leader's request to record a batch's final result. A receipt is recorded only after the
@@ -428,20 +441,7 @@ impl Jobs {
         self.persist_entry(ctx, Kept::key(name, "over"), Kept::Over(name.clone()));
     }
 
-    /// Removes expired tombstones, so that their job names can be reused.
-    fn expire_tombstones(&mut self, ctx: &mut Context) {
-        let wall = ctx.wall_time();
-        if self.evicted_job_tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_GRACE_PERIOD {
-            return;
-        }
-        let free = self.evicted_job_tombstones.iter().filter(|(_, until)| **until <= wall);
-        for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.evicted_job_tombstones.remove(&name);
-            ctx.queue_write(Write::DropEntry { key: Kept::key(&name, "gone") });
-        }
-    }
-
-    fn remove_job(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
+    pub fn remove_job(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
         let Some(coordinator) = self.coordinated_jobs.remove(name) else { return };
         let mut others: BTreeSet<Hash> =
             self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes).collect();
@@ -453,6 +453,18 @@ impl Jobs {
         for suffix in batches.chain(["ticket", "promised", "over"].map(str::to_owned)) {
             ctx.queue_write(Write::DropEntry { key: Kept::key(name, &suffix) });
         }
+    }
+
+    pub fn with_final_results(&self, name: &WorkloadName, identity: Hash) -> Option<&JobCoordinator> {
+        self.coordinated_jobs.get(name).filter(|job| job.identity_hash == identity && job.has_final_results())
+    }
+
+    /// Returns a finished job, signed by this node.
+    pub fn finished_job(&self, ctx: &Context, name: &WorkloadName, identity: Hash) -> Option<FinishedJob> {
+        let job = self.with_final_results(name, identity)?;
+        Some(FinishedJob::new(&job.ticket, job.durable_batch_reports(), ctx.me, |statement| {
+            ctx.sign_statement(statement)
+        }))
     }
 
     /// Returns whether this node coordinates a job with this name.

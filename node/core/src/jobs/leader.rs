@@ -229,6 +229,7 @@ impl Jobs {
         let known = self.coordinated_jobs.get_mut(name).filter(|known| known.ticket.digest() == digest);
         let Some(known) = known else { return };
         known.replication.coordinators_with_job.insert(from);
+        known.is_unshared &= from == ctx.me;
         let me = ctx.me;
         let Some((leadership, spec)) = self.leadership_mut(name) else { return };
         if !spec.stewards.contains(&from) {

@@ -98,8 +98,9 @@ impl Jobs {
             }
             JobMessage::Held(ticket) => self.on_job_accepted(ctx, view, from, &ticket),
             JobMessage::Among(job, identity, message) => {
-                let known = self.coordinated_jobs.get(&job);
-                if known.is_some_and(|known| known.identity_hash == identity) {
+                let known = self.coordinated_jobs.get_mut(&job);
+                if let Some(known) = known.filter(|known| known.identity_hash == identity) {
+                    known.is_unshared &= from == ctx.me;
                     self.handle_coordinator_message(ctx, view, from, job, message);
                 }
             }

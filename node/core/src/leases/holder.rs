@@ -19,8 +19,8 @@ use super::voter::highest_plausible_ballot;
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter, voter_lease_duration};
-use crate::io::Output;
-use crate::message::{LeaseAnswer, LeaseRequest, Message};
+use crate::interface::Output;
+use crate::message::{Datagram, LeaseAnswer, LeaseRequest};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -259,7 +259,7 @@ impl Leases {
             if voter == ctx.me {
                 self.on_lease_request(ctx, view, voter, request.clone());
             } else {
-                let bytes = Message::LeaseRequest(request.clone()).encode();
+                let bytes = Datagram::LeaseRequest(request.clone()).encode();
                 ctx.emit(Output::Datagram { to: voter, bytes });
             }
         }

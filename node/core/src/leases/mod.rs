@@ -23,6 +23,7 @@ pub(crate) mod view;
 mod voter;
 
 pub(crate) use holder::{REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE};
+pub(crate) use replica::{newest_agreed_copy, slot_data_writes};
 pub(crate) use state_loss::VoterStateLoss;
 pub(crate) use stores::VoterStatus;
 pub(crate) use succession::{VoterChangeError, effective_voters, successors_sealed_by_majority};
@@ -77,6 +78,8 @@ pub(crate) struct Leases {
     state_loss_tracker: StateLossTracker,
     /// The other voters' copies of the slots that this node is restoring.
     restored_copies_by_slot: BTreeMap<SlotKey, BTreeMap<Voter, Copy>>,
+    /// The slots, among those, whose replica has since come whole from a previous voter.
+    slots_inherited_after_loss: BTreeSet<SlotKey>,
     /// The open stores of the slots that this node holds.
     slot_stores: BTreeMap<SlotKey, store::SlotStore>,
     /// Number of times that this process has opened a slot store.
@@ -99,6 +102,7 @@ impl Leases {
             voter_sets_joined_by_others: BTreeSet::new(),
             state_loss_tracker: StateLossTracker::new(now, loss),
             restored_copies_by_slot: BTreeMap::new(),
+            slots_inherited_after_loss: BTreeSet::new(),
             data_ids: BTreeMap::new(),
             slot_stores: BTreeMap::new(),
             slot_store_session_count: 0,

@@ -1,11 +1,11 @@
 //! The replica of a slot store that each voter of exclusive work keeps. A voter retains its replica when
 //! other voters succeed it.
 
-use super::Leases;
-use super::{SlotKey, SlotStoreSessionId, slot_store_message};
+use super::{Leases, SlotKey, SlotStoreSessionId, slot_store_message};
 use crate::common::agreed_value;
 use crate::context::Context;
-use crate::entry::Entry;
+use crate::entry::DatabaseEntry;
+use crate::exclusive::EXCLUSIVE_REPLICAS_MAX;
 use crate::io::Write;
 use crate::vault::message::{Changes, Copy, VaultMessage, Version, Words};
 use crate::vault::{KEY_BYTES_MAX, KEYS_MAX, VAULT_BYTES_MAX, VaultEntry};
@@ -35,7 +35,7 @@ pub(super) fn fits_store_limits<'a>(entries: impl Iterator<Item = (&'a String, u
 }
 
 /// Returns the copy with the highest version. If such copies differ, one is damaged, and two must agree.
-pub(super) fn newest_agreed_copy<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> Option<&'a Copy> {
+pub(crate) fn newest_agreed_copy<'a>(copies: impl Iterator<Item = &'a Copy> + Clone) -> Option<&'a Copy> {
     let version = copies.clone().map(|copy| copy.version).max()?;
     agreed_value(copies.filter(move |copy| copy.version == version))
 }
@@ -155,6 +155,9 @@ impl Leases {
         let new = Replica { version: copy.version, entries: copy.entries.into_iter().collect() };
         let fits = new.is_within_limits();
         if fits && self.replica_version(key) < new.version {
+            if self.has_lost_slot(key) {
+                self.slots_inherited_after_loss.insert(key.clone());
+            }
             self.replace_all_entries(ctx, key, new);
             self.persist_replica_version(ctx, key);
         }
@@ -198,6 +201,15 @@ impl Leases {
             slots.push((key.1, replica.snapshot()));
         }
         slots
+    }
+
+    /// Returns this voter's copy of every slot of a workload, or `None` if it cannot vouch for them.
+    pub fn export_slot_data(&self, ctx: &Context, name: &WorkloadName) -> Option<BTreeMap<u32, Copy>> {
+        let is_complete =
+            (0..EXCLUSIVE_REPLICAS_MAX).all(|slot| self.is_replica_complete(ctx, &(name.clone(), slot)));
+        let slots = self.slots_with_data(name).into_iter().map(|key| (key.1, self.replica_snapshot(&key)));
+        (is_complete && self.is_active_voter(ctx.me, name, self.exclusive_voters(name)?))
+            .then(|| slots.collect())
     }
 
     /// Queues writes for the data of all slots.
@@ -263,9 +275,7 @@ impl Leases {
 
     fn persist_replica_version(&self, ctx: &mut Context, key: &SlotKey) {
         let Some(replica) = self.slot_store_replicas.get(key) else { return };
-        let head = VaultEntry::Head(key.0.clone(), key.1, replica.version);
-        let value = wire::encode(&Entry::Vault(head));
-        ctx.queue_write(Write::PutEntry { key: version_storage_key(key), value });
+        ctx.queue_write(version_disk_write(key, replica.version));
     }
 
     /// Restores one persisted entry of a replica.
@@ -281,6 +291,17 @@ impl Leases {
     }
 }
 
+/// Returns the writes that put a slot's data on the disk of a voter that is not running.
+pub(crate) fn slot_data_writes(slot: &SlotKey, copy: &Copy) -> Vec<Write> {
+    let values = copy.entries.iter().map(|(name, value)| build_value_disk_write(slot, name, value));
+    values.chain([version_disk_write(slot, copy.version)]).collect()
+}
+
+fn version_disk_write(slot: &SlotKey, version: Version) -> Write {
+    let head = DatabaseEntry::SlotStore(VaultEntry::Head(slot.0.clone(), slot.1, version));
+    Write::PutEntry { key: version_storage_key(slot), value: wire::encode(&head) }
+}
+
 fn version_storage_key(slot: &SlotKey) -> Vec<u8> {
     format!("vault {}/{}", slot.0, slot.1).into_bytes()
 }
@@ -291,5 +312,8 @@ fn value_storage_key(slot: &SlotKey, name: &str) -> Vec<u8> {
 
 fn build_value_disk_write(slot: &SlotKey, name: &str, value: &ByteVec) -> Write {
     let entry = VaultEntry::Value(slot.0.clone(), slot.1, name.to_owned(), value.clone());
-    Write::PutEntry { key: value_storage_key(slot, name), value: wire::encode(&Entry::Vault(entry)) }
+    Write::PutEntry {
+        key: value_storage_key(slot, name),
+        value: wire::encode(&DatabaseEntry::SlotStore(entry)),
+    }
 }

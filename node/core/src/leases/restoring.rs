@@ -103,7 +103,9 @@ impl Leases {
             return;
         };
         self.restored_copies_by_slot.remove(key);
-        if self.overwrite_replica(ctx, key, newest) {
+        let has_newer =
+            self.slots_inherited_after_loss.remove(key) && self.replica_version(key) > newest.version;
+        if has_newer || self.overwrite_replica(ctx, key, newest) {
             self.raise_grant_to_replica(ctx, key);
             self.on_replica_copied_after_loss(ctx, key);
         }

@@ -143,6 +143,7 @@ impl Leases {
         Branch::VoterStateLost.mark();
         self.state_loss_tracker.record_loss(ctx.now.mono, ctx.wall_time());
         self.restored_copies_by_slot.clear();
+        self.slots_inherited_after_loss.clear();
         ctx.is_node_state_entry_dirty = true;
         let now = ctx.now.mono;
         for key in self.granted_leases.keys().cloned().collect::<Vec<_>>() {

@@ -1,12 +1,12 @@
 //! The holder's side of a slot store. Only the node that holds a slot reads and writes the slot's data.
 
-use super::Leases;
 use super::replica::{fits_store_limits, newest_agreed_copy};
 use super::view::LeasesView;
-use super::{SlotKey, SlotStoreSessionId, slot_store_message};
+use super::{Leases, SlotKey, SlotStoreSessionId, slot_store_message};
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter};
-use crate::io::{CommandId, Output};
+use crate::interface::Output;
+use crate::io::CommandId;
 use crate::vault::message::{Changes, Copy, Version, Words};
 use crate::vault::{KEY_BYTES_MAX, KEYS_MAX, Operation, Outcome, VAULT_BYTES_MAX};
 use orbweave_model::Mono;
@@ -244,7 +244,7 @@ fn parse_counter(value: Option<&Vec<u8>>) -> Option<u64> {
 }
 
 impl Leases {
-    /// Queues an instance's operation on the store of its slot. The result is emitted as an `Output::Vault`.
+    /// Queues an instance's operation on the store of its slot. The result is emitted as an `Output::SlotStoreResult`.
     pub fn submit_operation(
         &mut self,
         ctx: &mut Context,
@@ -296,7 +296,7 @@ impl Leases {
         id: CommandId,
         result: Result<Outcome, SlotStoreOperationError>,
     ) {
-        ctx.emit(Output::Vault { id, result: result.map_err(|e| e.to_string()) });
+        ctx.emit(Output::SlotStoreResult { id, result: result.map_err(|e| e.to_string()) });
     }
 
     /// Closes a store and fails all its operations. The pending write may still take effect.

@@ -6,15 +6,13 @@
 //! refuses slots with no record on disk, because the record may have been lost. Copies of its earlier votes
 //! from peers are ignored, because they may be older than the lost votes.
 
-use super::Leases;
-use super::VoterRole;
 use super::succession::VoterSetMembership;
 use super::view::LeasesView;
-use crate::context::AfterCommitAction;
-use crate::context::Context;
+use super::{Leases, VoterRole};
+use crate::context::{AfterCommitAction, Context};
 use crate::exclusive::{Change, Exclusive, LEASE, voter_lease_duration};
-use crate::io::Output;
-use crate::message::{LeaseAnswer, LeaseRequest, Message, Refusal};
+use crate::interface::Output;
+use crate::message::{Datagram, LeaseAnswer, LeaseRequest, Refusal};
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Branch, Mono, NodeId, WorkloadName};
@@ -196,7 +194,7 @@ impl Leases {
         if to == ctx.me {
             self.on_lease_response(ctx, to, response);
         } else {
-            ctx.emit(Output::Datagram { to, bytes: Message::LeaseAnswer(response).encode() });
+            ctx.emit(Output::Datagram { to, bytes: Datagram::LeaseAnswer(response).encode() });
         }
     }
 

@@ -6,7 +6,7 @@ use super::Links;
 use super::view::LinksView;
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use orbweave_model::{Mono, NodeId, limit};
 use orbweave_state::membership::MemberState;
 use std::collections::BTreeSet;
@@ -198,6 +198,24 @@ impl Links {
         self.add_addresses(ctx, view, peer, addresses);
     }
 
+    /// Adds a gateway of another zone whose summary has expired, unless its addresses are known.
+    pub fn add_remembered_gateway(
+        &mut self,
+        now: Mono,
+        node: NodeId,
+        zone: &str,
+        addresses: Vec<SocketAddr>,
+    ) {
+        let peer = self.peers.entry(node).or_default();
+        if !peer.is_linked && peer.published_addresses.is_empty() && !addresses.is_empty() {
+            peer.published_addresses = addresses.into();
+            peer.schedule_dial_no_later_than(now);
+            self.next_dial_at = now;
+            self.unlinked_peers.insert(node);
+            self.set_zone(node, Some(zone));
+        }
+    }
+
     /// Adds addresses found by discovery for a peer, which may belong to another mesh.
     pub fn on_peer_discovered(
         &mut self,
@@ -384,11 +402,12 @@ impl Links {
             peer.next_dial_at = (!is_last).then(|| now + pause);
             peer.last_dialled_at = Some(now);
             let addresses = peer.addresses();
-            ctx.emit(if view.may_only_renew_certificate {
-                Output::AskRenewal { peer: node, addresses }
-            } else {
-                Output::Dial { peer: node, addresses }
-            });
+            if view.is_certificate_expired {
+                ctx.emit(Output::AskRenewal { peer: node, addresses: addresses.clone() });
+            }
+            if !view.is_certificate_expired || !peer.is_in_other_zone() {
+                ctx.emit(Output::Dial { peer: node, addresses });
+            }
         }
     }
 

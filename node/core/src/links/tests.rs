@@ -4,7 +4,7 @@ use super::Links;
 use super::fleet::HOSTS;
 use super::view::{LinkQueries, LinksView};
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::link_plan::{LinkPlan, PlannedPass};
 use crate::node_info::NodeInfo;
 use crate::testing::{START_TIME, TestMesh, node_info};
@@ -77,7 +77,7 @@ impl Bench {
             nodes: &self.nodes,
             is_on_scheduled_links: self.is_scheduled,
             is_membership_reliable: true,
-            may_only_renew_certificate: false,
+            is_certificate_expired: false,
             queries: &self.members,
         };
         act(&mut self.links, &mut self.ctx, &view)

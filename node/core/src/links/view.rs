@@ -14,8 +14,8 @@ pub(crate) struct LinksView<'a> {
     pub is_on_scheduled_links: bool,
     /// Whether this node has learned its zone's members and does not suspect that it is isolated.
     pub is_membership_reliable: bool,
-    /// Whether this node's certificate has expired, so that it may only request a renewal.
-    pub may_only_renew_certificate: bool,
+    /// Whether this node's certificate has expired, so that only the nodes of its zone accept it.
+    pub is_certificate_expired: bool,
     pub queries: &'a dyn LinkQueries,
 }
 

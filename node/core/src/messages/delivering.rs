@@ -2,10 +2,10 @@
 
 use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::{DeliveryStage, QueuedMessage};
-use super::{DeliveryTarget, MessageOutput, MessageTimer, Messages, seen};
+use super::{DeliveryTarget, MessageTimer, Messages, seen};
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind, Output};
 use crate::messaging::{Delivery, DeliveryId, Message, MessageAddress};
 use orbweave_model::{InstanceId, Mono};
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Messages {
         let Some(QueuedMessage { message, .. }) = self.queue.get(number) else { return };
         self.started_delivery_count += 1;
         let id = DeliveryId(self.started_delivery_count);
-        self.pending_outputs.push_back(MessageOutput::Deliver(Box::new(Delivery {
+        ctx.emit(Output::Deliver(Box::new(Delivery {
             id,
             instance,
             workload: workload.clone(),

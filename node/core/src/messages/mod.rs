@@ -5,9 +5,9 @@
 //!
 //! | input | output |
 //! |---|---|
-//! | [`Input::Publish`] | [`MessageOutput::Published`], once the message is durable on this node, or immediately with a typed error |
+//! | [`Input::Publish`] | [`Output::Published`], once the message is durable on this node, or immediately with a typed error |
 //! | [`Input::Delivered`] | none; the message is removed, or redelivered after a delay |
-//! | [`Input::Letter`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`MessageOutput::Deliver`], and custody messages to the next hops |
+//! | [`Input::Message`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`Output::Deliver`], and custody messages to the next hops |
 //!
 //! - **Deliver** passes one message to one local instance. The driver responds with one [`Input::Delivered`]
 //!   under the same [`DeliveryId`]: `Ok` if the guest accepted the message, or an error if it rejected it,
@@ -25,14 +25,14 @@
 //!
 //! A [queued](waiting) message has one or more [targets](target), each handled independently: either a local
 //! instance receives it ([delivering]), or the next node on its [route](routing) takes custody ([sending],
-//! [receiving]). `docs/MESSAGES.md` explains the guarantees and why they hold.
+//! [receiving]). `docs/develop/MESSAGES.md` explains the guarantees and why they hold.
 //!
-//! [`Input::Publish`]: crate::Input::Publish
-//! [`Input::Delivered`]: crate::Input::Delivered
-//! [`Input::Letter`]: crate::Input::Letter
-//! [`Input::LinkUp`]: crate::Input::LinkUp
-//! [`Input::LinkDown`]: crate::Input::LinkDown
-//! [`Input::Persisted`]: crate::Input::Persisted
+//! [`Input::Publish`]: crate::interface::Input::Publish
+//! [`Input::Delivered`]: crate::interface::Input::Delivered
+//! [`Input::Message`]: crate::interface::Input::Message
+//! [`Input::LinkUp`]: crate::interface::Input::LinkUp
+//! [`Input::LinkDown`]: crate::interface::Input::LinkDown
+//! [`Input::Persisted`]: crate::interface::Input::Persisted
 
 mod delivering;
 mod publishing;
@@ -46,6 +46,8 @@ mod target;
 pub(crate) mod view;
 mod waiting;
 
+#[allow(deprecated)]
+pub use crate::compat::io::MessageOutput;
 pub use crate::messaging::{
     BODY_BYTES_MAX, Delivery, DeliveryId, FILTERS_MAX, LIFETIME, LIFETIME_MAX, Message, MessageId,
     Publication, PublishError, Quota, TOPIC_BYTES_MAX, Topic, TopicError, TopicFilter, Topics, Urgency,
@@ -54,13 +56,14 @@ pub use crate::messaging::{
 pub use reporting::{Queue, Way};
 
 use crate::context::Context;
+use crate::interface::Output;
 use crate::io::{BatchId, CommandId};
 use delivering::ActiveDelivery;
 use orbweave_model::{Mono, NodeId};
 use routing::RoutingTable;
 use seen::DuplicateFilter;
 use sending::{PeerFlowControl, PendingTransfer};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use target::DeliveryTarget;
 use view::MessagingView;
@@ -88,26 +91,9 @@ impl Default for MessageOptions {
     }
 }
 
-/// A messaging action for the driver or simulator to perform.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum MessageOutput {
-    /// The result of a publish request.
-    Published {
-        /// ID of the publish request.
-        id: CommandId,
-        /// The ID of the persisted message, or the reason it was rejected.
-        result: Result<MessageId, PublishError>,
-    },
-    /// A request that the driver deliver a message to an instance, and report the result with
-    /// [`Input::Delivered`](crate::Input::Delivered).
-    Deliver(Box<Delivery>),
-}
-
 /// The messaging state of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
-    pending_outputs: VecDeque<MessageOutput>,
     options: MessageOptions,
     queue: MessageQueue,
     /// Messages that the next write batch will persist. They move to `messages_being_persisted` while the
@@ -155,11 +141,6 @@ enum MessageTimer {
 impl Messages {
     pub fn set_options(&mut self, options: MessageOptions) {
         self.options = options;
-    }
-
-    /// Returns the next action for the driver, or `None` if there is none.
-    pub fn poll_output(&mut self) -> Option<MessageOutput> {
-        self.pending_outputs.pop_front()
     }
 
     /// Returns how many messages expired or were dropped since startup before all targets received them.
@@ -226,7 +207,7 @@ impl Messages {
             }
             targets.iter().for_each(|target| self.on_target_persisted(ctx, number, target));
             if let Some((id, message)) = command {
-                self.pending_outputs.push_back(MessageOutput::Published { id, result: Ok(message) });
+                ctx.emit(Output::Published { id, result: Ok(message) });
             }
         }
         true

@@ -3,19 +3,18 @@
 
 use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::{MessageSource, QueuedMessage};
-use super::{DeliveryTarget, MessageOutput, Messages};
+use super::{DeliveryTarget, Messages};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind, Output};
 use crate::io::CommandId;
 use crate::messaging::{
     BODY_BYTES_MAX, LIFETIME_MAX, Message, MessageAddress, Publication, PublishError, Quota,
 };
-use orbweave_model::Branch;
-use orbweave_model::WorkloadName;
+use orbweave_model::{Branch, WorkloadName};
 use rand::RngExt;
 
 impl Messages {
-    /// Publishes a message from a local instance. The result is reported as a `MessageOutput::Published`.
+    /// Publishes a message from a local instance. The result is reported as a `Output::Published`.
     pub fn publish(
         &mut self,
         ctx: &mut Context,
@@ -24,7 +23,7 @@ impl Messages {
         publication: &Publication,
     ) {
         if let Err(why) = self.try_publish(ctx, view, id, publication) {
-            self.pending_outputs.push_back(MessageOutput::Published { id, result: Err(why) });
+            ctx.emit(Output::Published { id, result: Err(why) });
         }
     }
 

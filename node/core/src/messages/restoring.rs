@@ -3,7 +3,7 @@
 use super::waiting::{DeliveryStage, MessageSource, QueuedMessage};
 use super::{DeliveryTarget, Messages};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::messaging::custody::{Custody, CustodyEntry};
 use crate::messaging::{LIFETIME_MAX, Message, MessageId};
 use orbweave_model::WorkloadName;

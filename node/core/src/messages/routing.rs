@@ -7,7 +7,7 @@ use super::view::{MessagingView, WorkloadStatus};
 use super::waiting::DeliveryStage;
 use super::{DeliveryTarget, Messages, OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL, ROUTE_REFRESH_INTERVAL};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::messaging::{MessageAddress, Topic};
 use orbweave_contact::{Contact, ContactPlan, DelayRange, Micros, Shipment};
 use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName};

@@ -3,7 +3,7 @@
 
 use super::DeliveryTarget;
 use crate::context::Context;
-use crate::entry::Entry;
+use crate::entry::DatabaseEntry;
 use crate::io::Write;
 use crate::messaging::custody::{Custody, CustodyEntry};
 use crate::messaging::{DeliveryId, Message, MessageId, Quota, Urgency};
@@ -285,7 +285,7 @@ impl MessageQueue {
     pub fn persist(&mut self, ctx: &mut Context, number: u64) {
         let Some(queued) = self.messages_by_queue_number.get(&number) else { return };
         let entry = CustodyEntry::Bundle(queued.message.bytes().to_vec().into());
-        let value = wire::encode(&Entry::Message(entry));
+        let value = wire::encode(&DatabaseEntry::Message(entry));
         ctx.queue_write(Write::PutEntry { key: bundle_database_key(queued.message.id), value });
         self.persist_custody(ctx, number);
     }
@@ -305,7 +305,7 @@ impl MessageQueue {
                 MessageSource::Workload(_) => None,
             },
         };
-        let value = wire::encode(&Entry::Message(CustodyEntry::Custody(custody)));
+        let value = wire::encode(&DatabaseEntry::Message(CustodyEntry::Custody(custody)));
         ctx.queue_write(Write::PutEntry { key: custody_database_key(queued.message.id), value });
     }
 }

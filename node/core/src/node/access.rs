@@ -2,11 +2,11 @@
 
 use super::Node;
 use super::tenant_limits::TenantLimitError;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::job::ticket::JobOptions;
-use crate::protocol::job_schedule::Schedule;
 use crate::protocol::scope::{self, ScopeCheck};
 use crate::records::AuthorisationView;
+use crate::schedule::record::Schedule;
 use crate::secrets::Secret;
 use crate::workload::{Route, WorkloadOptions, WorkloadSpec};
 use orbweave_model::isolation::{DEFAULT, Denial, Isolation, NamespaceSettings};
@@ -45,15 +45,14 @@ impl Node {
         self.catalogue.isolation()
     }
 
-    /// Returns the records of users that took effect since the last call. The first call returns all.
-    pub fn take_changes_to_audit(&mut self) -> Vec<Record> {
-        let all = || self.records.store().iter().filter(|record| is_audited(record)).cloned().collect();
-        self.changes_to_audit.replace(Vec::new()).unwrap_or_else(all)
-    }
-
     /// Returns why the author of a record may not submit it, before the driver does costly work for it.
     pub fn authorisation_refusal(&self, record: &Record) -> Option<String> {
-        let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+        let view = AuthorisationView {
+            authority: &self.authority,
+            nodes: &self.nodes,
+            zones: &self.zones,
+            own_zone: self.zone(),
+        };
         if record.id().kind == RecordKind::JOB {
             let error = scope::missing_grant_error(&self.authority, record).map(|error| error.to_string());
             return error.filter(|_| !scope::may_submit(&self.authority, record, self.ctx.wall_time()));
@@ -98,8 +97,11 @@ impl Node {
 
 impl Node {
     pub(super) fn queue_for_audit(&mut self, record: &Record) {
-        if let Some(changes) = self.changes_to_audit.as_mut().filter(|_| is_audited(record)) {
-            changes.push(record.clone());
+        if is_audited(record) {
+            self.ctx.emit(Output::Audit(record.clone()));
+            if self.is_retiring(self.ctx.me) {
+                self.spares.on_ledger_changed(crate::copies::Ledger::Audit);
+            }
         }
     }
 
@@ -156,8 +158,13 @@ impl Node {
         if isolation.namespaces.0.is_empty() {
             return Ok(());
         }
-        let spec = WorkloadSpec::decode(body).ok().filter(|spec| !spec.deleted && spec.replicas > 0);
-        let (Some(spec), options) = (spec, WorkloadOptions::decode_lenient(body)) else { return Ok(()) };
+        let options = WorkloadOptions::decode_lenient(body);
+        let in_sites =
+            options.uses.as_ref().and_then(|uses| uses.per_site.as_ref()).map_or(0, |of| of.replicas);
+        let runs = |spec: &WorkloadSpec| {
+            !spec.deleted && spec.replicas.max(in_sites) > 0 && spec.revoked_key_causing_stop().is_none()
+        };
+        let Some(spec) = WorkloadSpec::decode(body).ok().filter(runs) else { return Ok(()) };
         spec.links
             .iter()
             .flatten()
@@ -223,7 +230,7 @@ impl Node {
 }
 
 /// Returns whether users sign records of this kind, and later ones replace them.
-fn is_audited(record: &Record) -> bool {
+pub(super) fn is_audited(record: &Record) -> bool {
     use RecordKind as Kind;
     let kinds = [
         Kind::WORKLOAD,

@@ -1,15 +1,16 @@
 //! Connects the agent to the rest of the node, and applies its decisions.
 
-use crate::agent::serving::ServingReport;
 use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQueries};
 use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::context::Context;
-use crate::io::{ExecutorEvent, Output};
+use crate::interface::Output;
+use crate::io::ExecutorEvent;
 use crate::leases::REASON_NO_LEASE;
-use crate::message::{Answer, Load, Message, Offer};
+use crate::message::{Answer, Datagram, Load, Offer};
 use crate::node::Node;
+use crate::protocol::reports::ServingReport;
 use crate::rollout::Progress;
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
@@ -74,7 +75,7 @@ impl Node {
         if to == self.ctx.me {
             self.on_offer_response(to, &response);
         } else {
-            self.ctx.emit(Output::Datagram { to, bytes: Message::Answer(response).encode() });
+            self.ctx.emit(Output::Datagram { to, bytes: Datagram::Answer(response).encode() });
         }
     }
 
@@ -143,16 +144,13 @@ impl Node {
         });
     }
 
-    /// Records the outcomes of the requests that local instances have handled. Drain [`Node::poll_output`]
-    /// afterwards.
-    #[doc(hidden)]
-    pub fn on_serving_reports(&mut self, now: orbweave_model::Now, reports: &[ServingReport]) {
-        self.advance_clock(now);
+    /// Records the outcomes of the requests that local instances have handled. Returns whether a revision failed.
+    pub(super) fn on_serving_reports(&mut self, reports: &[ServingReport]) -> bool {
         let mut has_failed = false;
         self.with_agent(|agent, ctx, catalogue| {
             has_failed = agent.on_serving_reports(ctx, catalogue, reports)
         });
-        self.run_pending_work(has_failed);
+        has_failed
     }
 
     /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
@@ -189,7 +187,7 @@ impl Node {
     }
 
     /// Returns the nodes from which to fetch a workload's component, most likely source first.
-    fn component_sources(&self, name: &WorkloadName) -> Vec<NodeId> {
+    pub(super) fn component_sources(&self, name: &WorkloadName) -> Vec<NodeId> {
         let origin = self.catalogue.workloads().get(name).and_then(|d| d.spec.origin);
         let holders = self.catalogue.claims().get(name).into_iter().flatten();
         let running = holders.filter(|(_, c)| c.ranges.iter().any(|r| r.phase == Phase::Running));

@@ -91,6 +91,16 @@ impl Node {
         }
     }
 
+    /// Returns the workloads that a node must know to run a site's workload, or one that reads mirrors.
+    fn workloads_that_define(&self, name: &WorkloadName) -> Vec<WorkloadName> {
+        let uses_of = |name: &WorkloadName| self.catalogue.workloads().get(name).map(|desired| &desired.uses);
+        let stores = uses_of(name).into_iter().flat_map(|uses| uses.mirrored_store_names());
+        let named: Vec<_> =
+            stores.map(|store| store.owner_workload().clone()).chain([name.clone()]).collect();
+        let templates = named.iter().filter_map(|name| Some(uses_of(name)?.site.as_ref()?.template.clone()));
+        templates.chain(named.iter().cloned()).collect()
+    }
+
     /// Returns the keys of the records that concern a node on scheduled links: trust documents, its own
     /// records, the workloads that it holds or is offered, conflicting claims, and all schedules.
     /// Any member can derive a tick's ticket, so the node must know of every change or removal of a schedule.
@@ -112,6 +122,12 @@ impl Node {
         records.extend(store.rivals(RecordKind::CONTACT_PLAN, &key));
         records.extend(store.get(&record_id(RecordKind::NODE, &key, peer)));
         records.extend(store.of_kind(RecordKind::SUMMARY));
+        let defining: BTreeSet<_> = names.iter().flat_map(|name| self.workloads_that_define(name)).collect();
+        for name in &defining {
+            records.extend(store.rivals(RecordKind::SITE, name.as_str()));
+            records
+                .extend(store.rivals(RecordKind::WORKLOAD, name.as_str()).filter(|_| !names.contains(name)));
+        }
         for name in names {
             records.extend(store.rivals(RecordKind::WORKLOAD, name.as_str()));
             records.extend(store.rivals(RecordKind::ALLOTMENT, name.as_str()));

@@ -48,6 +48,9 @@ impl Node {
                 self.links.linked_local_peers().chain(self.links.linked_remote_peers()).collect();
             self.push_displaced_versions_to(linked);
         }
+        if !specified.is_empty() || !services.is_empty() {
+            self.spares.invalidate_plan();
+        }
         self.reconcile_queue.enqueue_many(touched);
         self.zones.mark_assignments_stale(unassigned);
         for name in forgotten {
@@ -55,7 +58,10 @@ impl Node {
             self.reconcile_queue.remove_workload(&name);
         }
         if components {
-            self.with_agent(|agent, _, catalogue| agent.prune_prefetches(catalogue));
+            self.with_agent(|agent, ctx, catalogue| {
+                agent.prune_prefetches(catalogue);
+                agent.prune_last_components(ctx, catalogue);
+            });
         }
         for name in specified {
             self.record_exclusive_workload_creation_time(&name);

@@ -2,11 +2,10 @@
 //! the data of a version that did not take effect.
 
 use super::Node;
-use super::voters::send_durability_message;
 use crate::catalogue::Submitter;
-use crate::durability::extension::DurabilityMessage;
 use crate::durability::roster::Roster;
 use crate::durability::{ConcurrentVersion, SetAsideReport, StoreUsage};
+use crate::peer_message::PeerMessage;
 use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::lineage::ChangeIntent;
 use crate::workload::SpecError;
@@ -70,8 +69,8 @@ impl Node {
             let Some(&peer) = push.recipients.iter().choose(&mut self.ctx.rng) else { break };
             push.recipients.remove(&peer);
             for record in records.iter().filter(|_| self.links.is_linked(peer)) {
-                let message = DurabilityMessage::SignedRecord(record.bytes().to_vec().into());
-                send_durability_message(&mut self.ctx, peer, &message);
+                let message = PeerMessage::SignedRecord(record.bytes().to_vec().into());
+                self.ctx.send_unreliably(peer, message);
             }
         }
     }
@@ -80,7 +79,7 @@ impl Node {
     /// operator has deleted it, and set aside otherwise.
     pub(super) fn align_data_with_spec(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
-        let Ok(body) = WorkloadRecordBody::from_record(&desired.record) else { return };
+        let body = desired.body.clone();
         let is_deleted =
             |id: Wall| self.catalogue.is_data_deleted(name, id) || DataDefect::LaterSpecificationWins.is_on();
         let (current, held) = (desired.data_id, self.voter_manager.data_id(name));

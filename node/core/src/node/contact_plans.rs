@@ -4,9 +4,8 @@ use crate::contacts::{ContactProfile, ContactSettings};
 use crate::node::Node;
 use crate::node_info::NodeInfo;
 use crate::protocol::body::NodeRecordBody;
-use orbweave_model::{NodeId, Now, Wall};
+use orbweave_model::{NodeId, Wall};
 use orbweave_state::record::{Record, RecordId, RecordKind};
-use orbweave_state::sync::WireVersion;
 use orbweave_trust::Roles;
 use std::sync::Arc;
 
@@ -58,12 +57,9 @@ impl OwnContactPlan {
 }
 
 impl Node {
-    /// Replaces the contact profile from this node's configuration, which was written at `written_at`. Drain
-    /// the outputs afterwards.
-    #[doc(hidden)]
-    pub fn set_contact_profile(
+    /// Replaces the contact profile from this node's configuration, which was written at `written_at`.
+    pub(super) fn set_contact_profile(
         &mut self,
-        now: Now,
         profile: ContactProfile,
         written_at: Wall,
     ) -> Result<(), ContactProfileError> {
@@ -71,10 +67,8 @@ impl Node {
         if profile.plan.is_scheduled() != self.is_on_scheduled_links() {
             return Err(ContactProfileError::NeedsRestart);
         }
-        self.advance_clock(now);
         self.own_contact_plan.configured = Some((Arc::new(profile), written_at.min(self.ctx.wall_time())));
         self.resolve_contact_plan(self.ctx.me);
-        self.run_pending_work(true);
         Ok(())
     }
 
@@ -166,14 +160,10 @@ impl Node {
         }
     }
 
-    /// Adds this node's contact settings to the body of its node record.
-    pub(super) fn append_contact_settings(&mut self, body: Vec<u8>) -> Vec<u8> {
+    /// Returns this node's contact settings, which the caller publishes in its node record.
+    pub(super) fn contact_settings_to_publish(&mut self) -> ContactSettings {
         self.own_contact_plan.is_unpublished = false;
-        if self.wire_version == WireVersion::Current {
-            self.own_contact_plan.settings.append_to(&body)
-        } else {
-            body
-        }
+        self.own_contact_plan.settings
     }
 
     /// Checks that the node for which an operator submits a plan can use it.

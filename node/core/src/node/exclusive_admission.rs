@@ -5,16 +5,14 @@
 
 use super::Node;
 use super::submissions::SubmitError;
-use super::voters::send_durability_message;
 use crate::context::AfterCommitAction;
-use crate::durability::extension::DurabilityMessage;
-use crate::io::{CommandId, Write};
+use crate::io::CommandId;
 use crate::node_info::NodeInfo;
+use crate::peer_message::PeerMessage;
 use crate::protocol::body::{NodeRecordBody, WorkloadRecordBody};
-use crate::protocol::progress::NodeEntry;
-use crate::summary::{Office, Summary};
+use crate::summary::Office;
 use orbweave_model::plant::DataDefect;
-use orbweave_model::{Mono, NodeId, WorkloadName, limit, wire};
+use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_state::membership::MemberState;
 use orbweave_state::record::{Record, RecordKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,20 +20,12 @@ use std::time::Duration;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 const PENDING_SUBMISSIONS_MAX: usize = 64;
-const KNOWN_ZONES_MAX: usize = 4 * limit::MEMBERS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct ExclusiveAdmission {
     pending_submissions: Vec<PendingSubmission>,
-    /// Unlike summaries, these do not expire.
-    known_zones: BTreeMap<String, KnownZone>,
-}
-
-/// The size of another zone, according to its last leader.
-#[derive(Debug, Clone, Copy)]
-struct KnownZone {
-    leader: NodeId,
-    nodes: NodeCount,
+    /// The nodes that were probed for these submissions. They must respond even if their links have closed since.
+    probed_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -53,46 +43,20 @@ pub(super) struct NodeCount {
     pub known: u32,
 }
 
-fn zone_write(zone: &str, KnownZone { leader, nodes }: KnownZone) -> Write {
-    let value = wire::encode(&NodeEntry::Zone(zone.to_owned(), leader, nodes.known));
-    Write::PutEntry { key: format!("zone {zone}").into_bytes(), value }
-}
-
-impl ExclusiveAdmission {
-    pub fn restore(&mut self, entries: &[NodeEntry]) {
-        for entry in entries {
-            if let NodeEntry::Zone(zone, leader, known) = entry {
-                let nodes = NodeCount { reachable: 1, known: *known };
-                self.known_zones.entry(zone.clone()).or_insert(KnownZone { leader: *leader, nodes });
-            }
-        }
-    }
-
-    pub fn writes(&self) -> impl Iterator<Item = Write> {
-        self.known_zones.iter().map(|(zone, known)| zone_write(zone, *known))
-    }
-}
-
 impl Node {
-    pub(super) fn remember_zone(&mut self, leader: NodeId, summary: &Summary, silent_nodes: u32) {
-        let zones = &mut self.exclusive_admission.known_zones;
-        let has_room = zones.len() < KNOWN_ZONES_MAX || zones.contains_key(&summary.zone);
-        if summary.office != Office::Leader || summary.zone == self.own_node_info.zone || !has_room {
-            return;
-        }
-        let [reachable, silent] = [summary.members, silent_nodes].map(|n| n.min(limit::MEMBERS_MAX as u32));
-        let known = KnownZone { leader, nodes: NodeCount { reachable, known: reachable + silent } };
-        let before = zones.insert(summary.zone.clone(), known);
-        if before.is_none_or(|before| (before.leader, before.nodes.known) != (leader, known.nodes.known)) {
-            self.ctx.queue_uncounted_write(zone_write(&summary.zone, known));
-        }
-    }
-
     /// Returns whether a node that membership considers alive has also responded, if it could be probed.
     fn is_confirmed(&self, node: NodeId, has_responded: &impl Fn(NodeId) -> bool) -> bool {
-        !self.links.is_linked(node)
-            || self.nodes_without_roster_support.contains(&node)
-            || has_responded(node)
+        !self.can_probe(node) || self.nodes_without_roster_support.contains(&node) || has_responded(node)
+    }
+
+    fn can_probe(&self, node: NodeId) -> bool {
+        self.links.is_linked(node) || self.exclusive_admission.probed_nodes.contains(&node)
+    }
+
+    /// Returns whether a node has responded through which this one hears of zones that it has no link to.
+    fn hears_of_other_zones(&self, has_responded: &impl Fn(NodeId) -> bool) -> bool {
+        let local = self.links.linked_local_peers().filter(|_| !self.zones.is_gateway());
+        local.chain(self.links.linked_remote_peers()).any(|node| self.is_confirmed(node, has_responded))
     }
 
     fn is_member_reachable(&self, node: NodeId, has_responded: &impl Fn(NodeId) -> bool) -> bool {
@@ -102,16 +66,39 @@ impl Node {
         node == self.ctx.me || (is_alive && self.is_confirmed(node, has_responded))
     }
 
+    /// Returns whether this node reaches most of the nodes that it knows. If not, it may itself be cut off. Retired
+    /// nodes other than `subject` are left out.
+    pub(super) fn reaches_most_nodes(&self, subject: NodeId) -> bool {
+        let NodeCount { reachable, known } =
+            self.count_nodes_among(|node| node == subject || !self.is_retiring(node), |_| true);
+        2 * reachable > known && self.has_caught_up()
+    }
+
     pub(super) fn count_nodes(&self, has_responded: impl Fn(NodeId) -> bool) -> NodeCount {
+        self.count_nodes_among(|_| true, has_responded)
+    }
+
+    fn count_nodes_among(
+        &self,
+        is_included: impl Fn(NodeId) -> bool,
+        has_responded: impl Fn(NodeId) -> bool,
+    ) -> NodeCount {
         let counts = |info: &NodeInfo| !info.is_scheduled() && info.left != Some(true);
         let remote = self.count_nodes_of_other_zones(&has_responded);
         let mut count = NodeCount { reachable: remote.reachable + 1, known: remote.known + 1 };
-        for (node, _) in self.nodes.iter().filter(|(node, info)| **node != self.ctx.me && counts(info)) {
+        for (node, _) in self
+            .nodes
+            .iter()
+            .filter(|(node, info)| **node != self.ctx.me && counts(info) && is_included(**node))
+        {
             count.known += 1;
             count.reachable += u32::from(self.is_member_reachable(*node, &has_responded));
         }
-        let expired =
-            self.records.retained_expired().filter_map(|record| NodeRecordBody::from_record(record).ok());
+        let expired = self
+            .records
+            .retained_expired()
+            .filter(|record| is_included(record.id().author.into()))
+            .filter_map(|record| NodeRecordBody::from_record(record).ok());
         count.known += expired.filter(|body| counts(&body.info)).count() as u32;
         count
     }
@@ -124,18 +111,26 @@ impl Node {
         {
             gateways.entry(&summary.zone).or_default().push(gateway);
         }
-        for (zone, KnownZone { leader, nodes }) in &self.exclusive_admission.known_zones {
-            let mut alive = gateways.remove(zone.as_str()).unwrap_or_default();
-            let is_retired = self.authority.is_revoked(&(*leader).into()) || self.nodes.contains_key(leader);
-            if *zone == self.own_node_info.zone || (alive.is_empty() && is_retired) {
+        for (zone, known) in self.known_zones.iter() {
+            let mut alive = gateways.remove(zone).unwrap_or_default();
+            if zone == self.own_node_info.zone || (alive.is_empty() && self.has_left_zone(known.leader, zone))
+            {
                 continue;
             }
-            if alive.iter().any(|node| self.links.is_linked(*node)) {
-                alive.retain(|node| self.links.is_linked(*node));
+            // The leader's count may be from before a partition that has split its zone.
+            let is_silent = |node: NodeId| !alive.contains(&node) || !self.is_confirmed(node, has_responded);
+            let silent = self
+                .zones
+                .summaries()
+                .filter(|(node, of)| of.zone == zone && of.office != Office::None && is_silent(*node));
+            let reachable =
+                known.reachable_count.min(known.node_count.saturating_sub(silent.count() as u32).max(1));
+            if alive.iter().any(|node| self.can_probe(*node)) || !self.hears_of_other_zones(has_responded) {
+                alive.retain(|node| self.can_probe(*node));
             }
-            count.known += nodes.known;
+            count.known += known.node_count;
             count.reachable +=
-                nodes.reachable * u32::from(alive.iter().any(|node| self.is_confirmed(*node, has_responded)));
+                reachable * u32::from(alive.iter().any(|node| self.is_confirmed(*node, has_responded)));
         }
         count
     }
@@ -209,7 +204,8 @@ impl Node {
             for peer in
                 linked.filter(|peer| pending.iter().any(|submission| !submission.responders.contains(peer)))
             {
-                send_durability_message(&mut self.ctx, peer, &DurabilityMessage::Ping);
+                self.exclusive_admission.probed_nodes.insert(peer);
+                self.ctx.send_unreliably(peer, PeerMessage::Ping);
             }
         }
     }
@@ -238,6 +234,9 @@ impl Node {
                 }
                 Err(why) => self.ctx.reply(pending.command, Err(why.to_string())),
             }
+        }
+        if self.exclusive_admission.pending_submissions.is_empty() {
+            self.exclusive_admission.probed_nodes.clear();
         }
     }
 }

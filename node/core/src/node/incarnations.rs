@@ -1,9 +1,8 @@
 //! Detects state loss and duplicate identities. Peers send a node the records of its other incarnations, and
 //! the node raises its generation above them. See [`crate::identity`].
 
-use crate::event::{Event, EventKind};
 use crate::identity::OtherIncarnationStatus;
-use crate::io::Output;
+use crate::interface::{Event, EventKind, Output};
 use crate::node::Node;
 use crate::node::records::encode_datagram;
 use crate::protocol::body::NodeRecordBody;

@@ -1,23 +1,26 @@
 //! Handles a disk that is damaged, full, or has gone back in time.
 
 use super::Node;
-use super::voters::send_durability_message;
 use crate::durability::ValueDamageReport;
-use crate::durability::extension::DurabilityMessage;
-use crate::io::{BatchId, Write};
+use crate::entry::DatabaseEntry;
+use crate::interface::Output;
+use crate::io::Write;
+use crate::peer_message::PeerMessage;
 use crate::progress::MARKS_PER_PEER_MAX;
-use crate::protocol::progress::{NodeEntry, ProgressMark};
+use crate::protocol::progress::ProgressMark;
 use orbweave_model::plant::DataDefect;
-use orbweave_model::{NodeId, Now, wire};
+use orbweave_model::{NodeId, wire};
 
 const DAMAGE_MARKER_KEY: &[u8] = b"damaged";
 
 impl Node {
     /// Restores the entries about this node and its peers, after all others.
-    pub(crate) fn restore_node_entries(&mut self, entries: &[NodeEntry]) {
+    pub(crate) fn restore_node_entries(&mut self, entries: &[DatabaseEntry]) {
         self.progress.restore(&mut self.ctx, entries);
-        self.exclusive_admission.restore(entries);
-        if entries.contains(&NodeEntry::Damaged) {
+        self.known_zones.restore(entries);
+        self.mirrors.restore_states(entries);
+        self.replica_agent.restore_last_components(entries);
+        if entries.contains(&DatabaseEntry::Damaged) {
             self.on_state_lost();
             self.await_forgotten_peers();
             self.ctx.queue_write(Write::DropEntry { key: DAMAGE_MARKER_KEY.to_vec() });
@@ -40,7 +43,7 @@ impl Node {
 
     pub(super) fn remind_peer_of_progress(&mut self, peer: NodeId) {
         if let Some(marks) = self.progress.on_link_up(peer).filter(|_| self.supports_rosters()) {
-            send_durability_message(&mut self.ctx, peer, &DurabilityMessage::SeenProgress(marks));
+            self.ctx.send_unreliably(peer, PeerMessage::SeenProgress(marks));
         }
     }
 
@@ -49,7 +52,7 @@ impl Node {
             return;
         }
         for (peer, marks) in self.progress.take_reminders() {
-            send_durability_message(&mut self.ctx, peer, &DurabilityMessage::SeenProgress(marks));
+            self.ctx.send_unreliably(peer, PeerMessage::SeenProgress(marks));
         }
         if self.ctx.disk.is_writable() {
             self.progress.save_peer_marks(&mut self.ctx, self.is_leaving);
@@ -60,11 +63,11 @@ impl Node {
 
     /// Tells the linked nodes whether this node can write. A record could not, because it must be written first.
     pub(crate) fn announce_disk_status(&mut self) {
-        let message = DurabilityMessage::DiskStatus(self.ctx.disk.is_writable());
+        let message = PeerMessage::DiskStatus(self.ctx.disk.is_writable());
         let linked = self.links.linked_local_peers().chain(self.links.linked_remote_peers());
         let supports_rosters = self.supports_rosters();
         for peer in linked.filter(|peer| supports_rosters && !self.links.is_on_scheduled_links(*peer)) {
-            send_durability_message(&mut self.ctx, peer, &message);
+            self.ctx.send_unreliably(peer, message.clone());
         }
     }
 }
@@ -74,27 +77,27 @@ impl Node {
     /// Returns the write that the driver adds to a database from which it has dropped damaged parts. A node that
     /// starts with it distrusts its copies until it has restored them from other nodes.
     pub fn damage_marker() -> Write {
-        Write::PutEntry { key: DAMAGE_MARKER_KEY.to_vec(), value: wire::encode(&NodeEntry::Damaged) }
+        Write::PutEntry { key: DAMAGE_MARKER_KEY.to_vec(), value: wire::encode(&DatabaseEntry::Damaged) }
     }
 
-    /// Emits the node's whole persistent state from memory, as one batch. Together with the batches that are not
-    /// durable yet, it can replace a damaged database. Drain the outputs afterwards.
-    pub fn rewrite_persisted_state(&mut self, now: Now) -> BatchId {
-        self.advance_clock(now);
-        let (batch, ctx) = (self.ctx.next_batch_id(), &mut self.ctx);
+    /// Emits the node's whole persistent state from memory, as one batch.
+    pub(super) fn rewrite_persisted_state(&mut self) {
+        let ctx = &mut self.ctx;
+        ctx.emit(Output::FullState { batch: ctx.next_batch_id() });
         self.records.rewrite(ctx, self.catalogue.records_of_revoked_authors());
         self.catalogue.rewrite_displaced_records(ctx);
         self.catalogue.rollback_guard().entries().for_each(|entry| ctx.queue_write(entry.into()));
-        self.exclusive_admission.writes().for_each(|write| ctx.queue_write(write));
+        self.known_zones.writes().for_each(|write| ctx.queue_write(write));
         self.progress.rewrite(ctx);
         self.registers.rewrite(ctx);
+        self.mirrors.rewrite(ctx);
         self.leases.rewrite_slot_data(ctx);
         self.jobs.rewrite(ctx);
+        self.spares.rewrite(ctx);
         self.relay.rewrite(ctx);
         self.messages.rewrite(ctx);
         ctx.is_node_state_entry_dirty = true;
         self.flush_writes();
-        batch
     }
 
     /// Returns the values of stores whose copies this node found to differ under the same version.

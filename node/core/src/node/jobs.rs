@@ -4,9 +4,11 @@ use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::contacts::Contacts;
 use crate::context::Context;
+use crate::copies::Spares;
 use crate::cordon::Service;
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::JobReport;
+use crate::job::ticket::JobSpec;
 use crate::job_view::{JobsView, MeshQueries};
 use crate::jobs::Jobs;
 use crate::links::Links;
@@ -14,6 +16,7 @@ use crate::node::Node;
 use crate::node::links::{node_display_name, reported_load};
 use crate::node_info::NodeInfo;
 use crate::relay::Relay;
+use crate::schedule::record::open_ticket;
 use crate::schedules::Schedules;
 use crate::standing::Standing;
 use crate::worker::Worker;
@@ -50,6 +53,7 @@ macro_rules! state_for_jobs {
             catalogue: &$node.catalogue,
             certificates: &$node.certificates,
             links: &$node.links,
+            spares: &$node.spares,
             zones: &$node.zones,
             store: $node.records.store(),
             job_worker: None,
@@ -96,7 +100,8 @@ impl Node {
     }
 
     pub(crate) fn on_job_message(&mut self, from: NodeId, message: JobMessage) {
-        if matches!(&message, JobMessage::Take(ticket) if self.refuse_tick(from, ticket)) {
+        if matches!(&message, JobMessage::Take(ticket) if self.refuse_tick(from, ticket) || self.refuse_finished_job(from, ticket))
+        {
             return;
         }
         match message {
@@ -127,6 +132,31 @@ impl Node {
             }
             message => self.with_jobs(|jobs, ctx, view| jobs.handle_message(ctx, view, from, message)),
         }
+    }
+
+    /// Refuses to coordinate a job if this node has a spare copy of another job with its name. Returns whether it did.
+    fn refuse_finished_job(&mut self, from: NodeId, ticket: &[u8]) -> bool {
+        let opened = self
+            .spares
+            .jobs()
+            .next()
+            .and_then(|_| open_ticket(ticket, self.ctx.mesh, &*self.ctx.signature_verifier).ok());
+        let Some((Ok(spec), ticket)) = opened.map(|ticket| (JobSpec::of(&ticket), ticket)) else {
+            return false;
+        };
+        let is_other = |(name, identity): &&(WorkloadName, Hash)| {
+            name.as_str() == ticket.id().key
+                && *identity != spec.identity(&ticket.id().author)
+                && !self.jobs.is_coordinator_of(name)
+        };
+        let Some((name, _)) = self.spares.jobs().map(|(id, _)| id).find(is_other).cloned() else {
+            return false;
+        };
+        let why = format!(
+            "a job named {name} has already finished, and is not run again: see `orbweave job get {name}`"
+        );
+        self.ctx.send(from, JobMessage::Taken(name, ticket.digest(), Some(why)));
+        true
     }
 
     /// Resends job tickets (signed job specifications) to a peer that lost its database. Covers the jobs that
@@ -184,6 +214,7 @@ pub(super) struct NodeStateForJobs<'a> {
     catalogue: &'a Catalogue,
     certificates: &'a BTreeMap<NodeId, Arc<Certificate>>,
     links: &'a Links,
+    spares: &'a Spares,
     zones: &'a Zones,
     pub store: &'a Store,
     /// The job worker, or `None` if these references are passed to the worker itself.
@@ -193,6 +224,12 @@ pub(super) struct NodeStateForJobs<'a> {
 impl NodeStateForJobs<'_> {
     pub fn zone(&self) -> &str {
         &self.own_node_info.zone
+    }
+
+    pub fn is_zone_alive(&self, zone: &str) -> bool {
+        self.zones
+            .summaries()
+            .any(|(node, summary)| summary.zone == zone && self.zones.is_recognized_leader(node))
     }
 
     pub fn view(&self) -> JobsView<'_> {
@@ -244,7 +281,7 @@ impl MeshQueries for NodeStateForJobs<'_> {
     }
 
     fn local_output_hashes(&self) -> BTreeSet<Hash> {
-        self.job_worker.into_iter().flat_map(Worker::output_hashes).collect()
+        self.job_worker.into_iter().flat_map(Worker::output_hashes).chain(self.spares.job_outputs()).collect()
     }
 
     fn display_name(&self, node: NodeId) -> String {

@@ -2,14 +2,13 @@
 
 use crate::catalogue::Catalogue;
 use crate::context::Context;
-use crate::durability::extension::DurabilityMessage;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
+use crate::interface::{Event, EventKind, Output};
 use crate::links::view::{LinkQueries, LinksView};
 use crate::links::{LinkChanges, Links};
-use crate::message::{Load, Message};
+use crate::message::{Datagram, Load};
 use crate::node::Node;
 use crate::node::records::{RecordSource, encode_datagram};
+use crate::peer_message::PeerMessage;
 use crate::placer::{PLACEMENT_PAUSE_AFTER_DECLARED_DOWN, PLACEMENT_PAUSE_AFTER_FIRST_PEERS};
 use crate::protocol::body::NodeRecordBody;
 use crate::zones::Zones;
@@ -46,7 +45,7 @@ impl Node {
             nodes: &self.nodes,
             is_on_scheduled_links: self.is_on_scheduled_links(),
             is_membership_reliable: self.placer.is_ready_to_place() && !self.membership.in_self_doubt(),
-            may_only_renew_certificate: self.is_own_certificate_expired(),
+            is_certificate_expired: self.is_own_certificate_expired(),
             queries: &refs,
         };
         let result = act(&mut self.links, &mut self.ctx, &view);
@@ -71,6 +70,7 @@ impl Node {
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
         let is_reconnect = self.links.on_link_up(self.ctx.now.mono, peer, rtt);
         self.messages.on_link_up(peer);
+        self.spares.on_link_changed(peer);
         self.remind_peer_of_progress(peer);
         self.push_displaced_versions_to([peer]);
         self.membership.set_rtt(peer, rtt);
@@ -136,17 +136,15 @@ impl Node {
     /// Sends this node's record to a peer.
     pub(crate) fn send_node_record(&mut self, peer: NodeId) {
         let Some(own) = self.records.own_node_record(self.ctx.me) else { return };
-        self.ctx.emit(match encode_datagram(own) {
-            Some(bytes) => Output::Datagram { to: peer, bytes },
+        match encode_datagram(own) {
+            Some(bytes) => self.ctx.emit(Output::Datagram { to: peer, bytes }),
             // A long table of passes can make the record too large for a datagram.
-            None => super::voters::durability_message_output(
-                peer,
-                &DurabilityMessage::SignedRecord(own.bytes().to_vec().into()),
-            ),
-        });
+            None => self.ctx.send_unreliably(peer, PeerMessage::SignedRecord(own.bytes().to_vec().into())),
+        }
     }
 
     pub(crate) fn on_link_down(&mut self, peer: NodeId) {
+        self.spares.on_link_changed(peer);
         if self.links.on_link_down(self.ctx.now.mono, peer) {
             if self.links.is_in_other_zone(peer) {
                 self.zones.request_leader_selection();
@@ -212,7 +210,7 @@ impl Node {
             self.nodes.get(&node).is_some_and(|old| old.certificate == info.certificate);
         if node != self.ctx.me
             && !(is_same_certificate && self.certificates.contains_key(&node))
-            && let Ok(certificate) = orbweave_trust::Certificate::verify(
+            && let Ok(certificate) = orbweave_trust::Certificate::verify_for_renewal(
                 &info.certificate,
                 &self.authority,
                 self.ctx.wall_time(),
@@ -267,9 +265,9 @@ impl Node {
 
     /// Handles a datagram. Returns whether it affected anything other than membership.
     pub(crate) fn on_datagram(&mut self, from: NodeId, bytes: &[u8]) -> bool {
-        let Ok(message) = Message::decode(bytes) else { return false };
+        let Ok(message) = Datagram::decode(bytes) else { return false };
         // The most common case. The link authenticates the sender, and membership rejects evicted nodes.
-        if let Message::Membership(bytes) = message {
+        if let Datagram::Membership(bytes) = message {
             if !self.is_on_scheduled_links()
                 && !self.links.is_on_scheduled_links(from)
                 && !self.links.is_in_other_zone(from)
@@ -279,37 +277,37 @@ impl Node {
             }
             return false;
         }
-        if let Message::Between(bytes) = message {
+        if let Datagram::Between(bytes) = message {
             self.zones.on_gateway_datagram(self.ctx.now.mono, from, bytes);
             return true;
         }
         if !self.links.on_peer_seen(self.ctx.now.mono, from) {
             return false;
         }
-        if let Message::Registers(bytes) = message {
+        if let Datagram::PeerMessage(bytes) = message {
             return self.on_peer_message(from, bytes);
         }
         match message {
-            Message::Membership(_) | Message::Between(_) | Message::Registers(_) => {}
+            Datagram::Membership(_) | Datagram::Between(_) | Datagram::PeerMessage(_) => {}
             // Slots are placed only within a zone.
-            Message::Offer(_) | Message::Answer(_) if self.links.is_in_other_zone(from) => {}
+            Datagram::Offer(_) | Datagram::Answer(_) if self.links.is_in_other_zone(from) => {}
             // Leases are also granted only within a zone.
-            Message::LeaseRequest(_) | Message::LeaseAnswer(_) if self.links.is_in_other_zone(from) => {}
-            Message::LeaseRequest(request) => {
+            Datagram::LeaseRequest(_) | Datagram::LeaseAnswer(_) if self.links.is_in_other_zone(from) => {}
+            Datagram::LeaseRequest(request) => {
                 self.with_leases(|leases, ctx, view| leases.on_lease_request(ctx, view, from, request));
             }
-            Message::LeaseAnswer(response) => {
+            Datagram::LeaseAnswer(response) => {
                 self.with_leases(|leases, ctx, _| leases.on_lease_response(ctx, from, response));
             }
-            Message::Offer(offer) => self.on_offer(from, offer),
-            Message::Answer(response) => self.on_offer_response(from, &response),
-            Message::Record(bytes) => self.ingest_records(vec![bytes.to_vec()], self.record_source(from)),
+            Datagram::Offer(offer) => self.on_offer(from, offer),
+            Datagram::Answer(response) => self.on_offer_response(from, &response),
+            Datagram::Record(bytes) => self.ingest_records(vec![bytes.to_vec()], self.record_source(from)),
             // The previous wire version does not support gossip digests, and ignores them.
-            Message::Rumour(_) | Message::Ask(_) if self.wire_version != WireVersion::Current => {}
-            Message::Rumour(bytes) => {
+            Datagram::Rumour(_) | Datagram::Ask(_) if self.wire_version != WireVersion::Current => {}
+            Datagram::Rumour(bytes) => {
                 self.with_sync(|sync, ctx, view| sync.on_gossip_digests(ctx, view, from, bytes))
             }
-            Message::Ask(bytes) => {
+            Datagram::Ask(bytes) => {
                 if self.with_sync(|sync, ctx, view| sync.on_record_request(ctx, view, from, bytes)) {
                     self.schedule_record_exchange();
                 }
@@ -336,11 +334,12 @@ impl Node {
         while let Some(output) = self.membership.poll_output() {
             match output {
                 membership::Output::Send { to, bytes } => {
-                    let bytes = Message::Membership(&bytes).encode();
+                    let bytes = Datagram::Membership(&bytes).encode();
                     self.ctx.emit(Output::Datagram { to, bytes });
                 }
                 membership::Output::Event(event) => {
                     had_events = true;
+                    self.spares.invalidate_plan();
                     self.on_membership_event(event);
                 }
             }

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::cordon::Service;
 use crate::links::Links;
 use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
-use crate::messages::{MessageOptions, MessageOutput, Messages, Queue, Topic};
+use crate::messages::{MessageOptions, Messages, Queue, Topic};
 use crate::node::Node;
 use crate::node::links::node_display_name;
 use crate::node::zones::gateways_to_workload;
@@ -52,15 +52,6 @@ impl Node {
     /// Sets this node's messaging limits.
     pub fn set_message_options(&mut self, options: MessageOptions) {
         self.messages.set_options(options);
-    }
-
-    /// Returns the next messaging action for the driver. Drain it after [`Node::poll_output`].
-    pub fn poll_message_output(&mut self) -> Option<MessageOutput> {
-        let mut output = self.messages.poll_output()?;
-        if let MessageOutput::Deliver(delivery) = &mut output {
-            delivery.translate_topics(self.catalogue.isolation());
-        }
-        Some(output)
     }
 
     /// Returns the number of messages that this node has discarded since it started. A message is discarded

@@ -1,9 +1,9 @@
 //! Connects the placer, which offers vacant slots to nodes, and the reconcile queue to the rest of the node,
 //! and applies their decisions.
 
-use crate::durability::extension::DurabilityMessage;
 use crate::message::{Answer, Load};
 use crate::node::Node;
+use crate::peer_message::PeerMessage;
 use crate::placer::MEMBER_FLAP_WINDOW;
 use crate::placer::view::{LocalSlot, LocalSlotLookup, MemberLookup, PlacerView, SlotHolderLookup};
 use crate::workload::WorkloadSpec;
@@ -135,8 +135,8 @@ impl Node {
     fn send_offered_workloads(&mut self, node: NodeId) {
         for name in self.placer.workloads_offered_to(node).collect::<BTreeSet<_>>() {
             for record in self.records.store().rivals(RecordKind::WORKLOAD, name.as_str()) {
-                let message = DurabilityMessage::SignedRecord(record.bytes().to_vec().into());
-                self.ctx.emit(super::voters::durability_message_output(node, &message));
+                let message = PeerMessage::SignedRecord(record.bytes().to_vec().into());
+                self.ctx.send_unreliably(node, message.clone());
             }
         }
     }

@@ -1,9 +1,9 @@
 //! Network inputs from the driver: this node's addresses, peers that are alive without a link, and peers
-//! found by discovery. These inputs are methods because [`Input`](crate::Input) is a released enum and cannot
+//! found by discovery. These inputs are methods because [`Input`](crate::interface::Input) is a released enum and cannot
 //! gain variants.
 
 use crate::node::Node;
-use orbweave_model::{Mono, NodeId, Now, limit};
+use orbweave_model::{Mono, NodeId, limit};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -50,12 +50,8 @@ impl AddressChangeLimiter {
 }
 
 impl Node {
-    /// Records evidence that a peer is alive, although this node has no usable link to it. For the next five
-    /// seconds, the peer is suspect but is not declared down: it keeps its slots, but receives no work. Drain
-    /// [`Node::poll_output`] afterwards.
-    #[doc(hidden)]
-    pub fn on_peer_seen_indirectly(&mut self, now: Now, peer: NodeId) {
-        self.advance_clock(now);
+    /// Returns whether all parts must run.
+    pub(super) fn on_peer_seen_indirectly(&mut self, peer: NodeId) -> bool {
         let now = self.ctx.now.mono;
         self.membership.record_relayed_liveness_proof(now, peer);
         self.zones.mark_seen_indirectly(now, peer);
@@ -65,37 +61,26 @@ impl Node {
             self.subsystems_idle_until =
                 self.subsystems_idle_until.min(self.record_sync.next_reconciliation_at());
         }
-        self.run_pending_work(self.zones.is_gateway());
+        self.zones.is_gateway()
     }
 
-    /// Returns whether a peer without a usable link is known to be alive, because of a recent call of
-    /// [`Node::on_peer_seen_indirectly`].
+    /// Returns whether a peer without a usable link is known to be alive, because of a recent
+    /// [`Input::PeerSeenIndirectly`](crate::interface::Input::PeerSeenIndirectly).
     #[doc(hidden)]
     pub fn is_peer_seen_indirectly(&self, peer: NodeId) -> bool {
         self.membership.is_seen_indirectly(peer) || self.zones.is_peer_seen_indirectly(peer)
     }
 
-    /// Replaces this node's addresses, each `ip:port` or `dns-name:port`, and publishes them if the set
-    /// changed. Up to three changes are published immediately, and further ones at most every ten seconds.
-    /// Drain [`Node::poll_output`] afterwards.
-    #[doc(hidden)]
-    pub fn set_addresses(&mut self, now: Now, addresses: Vec<String>) {
-        self.advance_clock(now);
+    /// Replaces this node's addresses, and returns whether they were published immediately.
+    pub(super) fn set_addresses(&mut self, addresses: Vec<String>) -> bool {
         self.address_change_limiter.set_addresses(addresses, &self.own_node_info.addresses);
-        let is_published = self.publish_addresses();
-        self.run_pending_work(is_published);
+        self.publish_addresses()
     }
 
-    /// Adds a peer that was found by discovery and may belong to another mesh. Unlike with
-    /// [`Input::Found`](crate::Input::Found), each new address is dialled only a few times, unless the peer
-    /// connects or has a node record. Drain [`Node::poll_output`] afterwards.
-    #[doc(hidden)]
-    pub fn on_peer_discovered(&mut self, now: Now, peer: NodeId, addresses: Vec<SocketAddr>) {
-        self.advance_clock(now);
+    pub(super) fn on_peer_discovered(&mut self, peer: NodeId, addresses: Vec<SocketAddr>) {
         if self.may_dial(peer) {
             self.with_links(|links, ctx, view| links.on_peer_discovered(ctx, view, peer, addresses));
         }
-        self.run_pending_work(true);
     }
 
     /// Publishes pending addresses if the rate limit allows it, and returns whether it did.

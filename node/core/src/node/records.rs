@@ -4,19 +4,20 @@ use super::Node;
 use crate::allotment::Allotment;
 use crate::claim::Claim;
 use crate::context::{AfterCommitAction, RecordDraft};
-use crate::event::{Event, EventKind};
-use crate::io::Output;
-use crate::message::Message;
+use crate::copies::Ledger;
+use crate::interface::{Event, EventKind, Output};
+use crate::message::Datagram;
+use crate::node_info::NodeRecordFields;
 use crate::protocol::body::{self, NodeRecordBody};
-use crate::protocol::support::{has_roster_support, with_roster_support};
 use crate::records::{AuthorisationError, AuthorisationView, MergeOutcome, StagedRecord, processing_order};
-use crate::summary::Summary;
+use crate::summary::{Summary, SummaryFields};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, Namespace, NodeId, PublicKey, WorkloadName, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_state::record::{Record, RecordId, RecordKind, Scope};
 use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Applied, TrustStatement};
+use std::sync::Arc;
 
 /// The route by which a record reached this node. New records that did not arrive by gossip are forwarded to
 /// the zone.
@@ -33,7 +34,7 @@ pub(super) enum RecordSource {
 
 /// Encodes a record as a datagram for immediate delivery. Returns `None` if it is too large.
 pub(super) fn encode_datagram(record: &Record) -> Option<Vec<u8>> {
-    let bytes = Message::Record(record.bytes()).encode();
+    let bytes = Datagram::Record(record.bytes()).encode();
     (bytes.len() <= limit::DATAGRAM_BYTES_MAX).then_some(bytes)
 }
 
@@ -123,7 +124,12 @@ impl Node {
 
     /// Checks that a record's author may publish it.
     pub(super) fn authorise_record(&self, record: &Record) -> Result<(), AuthorisationError> {
-        let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+        let view = AuthorisationView {
+            authority: &self.authority,
+            nodes: &self.nodes,
+            zones: &self.zones,
+            own_zone: self.zone(),
+        };
         view.authorise(&self.ctx, record)
     }
 
@@ -182,9 +188,15 @@ impl Node {
             }
             RecordKind::SUMMARY => {
                 if let Ok(summary) = record.read(Summary::decode) {
-                    self.set_roster_support(node, has_roster_support(record.body()));
-                    self.remember_zone(node, &summary, crate::summary::silent_node_count(record.body()));
-                    self.on_zone_summary(node, summary);
+                    let fields = SummaryFields::of_record_body(record.body());
+                    self.set_roster_support(node, fields.supports_rosters == Some(true));
+                    self.on_zone_summary(node, Arc::clone(&summary));
+                    self.remember_zone(
+                        node,
+                        &summary,
+                        fields.silent_node_count.unwrap_or(0),
+                        record.hlc().wall,
+                    );
                 }
             }
             RecordKind::ALLOTMENT => {
@@ -247,7 +259,7 @@ impl Node {
     /// key.
     fn resolve_author_conflicts(&mut self, id: &RecordId) {
         match id.kind {
-            RecordKind::WORKLOAD => {
+            RecordKind::WORKLOAD | RecordKind::SITE => {
                 if let Ok(name) = id.key.parse::<WorkloadName>() {
                     self.with_catalogue(|catalogue, ctx, view| {
                         catalogue.resolve_effective_spec(ctx, view, &name)
@@ -259,6 +271,9 @@ impl Node {
                     self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_cordon(ctx, view, node));
                 }
                 self.schedules.on_records_changed(&self.ctx, self.records.store(), &id.key);
+            }
+            RecordKind::SCHEDULE_HANDOVERS => {
+                self.schedules.on_handovers_changed(&self.ctx, self.records.store(), &id.key)
             }
             RecordKind::CONTACT_PLAN => {
                 if let Ok(node) = id.key.parse::<NodeId>() {
@@ -373,6 +388,9 @@ impl Node {
         MergeOutcome { changes_content: is_news, is_first_version: is_first }: MergeOutcome,
     ) {
         self.index_record(record);
+        if super::access::is_audited(record) {
+            self.spares.on_ledger_changed(Ledger::Audit);
+        }
         let (horizon, is_own) =
             (self.ctx.latest_plausible_timestamp(), record.id().author == self.ctx.me.into());
         if is_own && record.hlc().wall > horizon && self.ctx.hlc.last().wall <= horizon {
@@ -466,10 +484,16 @@ impl Node {
             self.own_node_info.lives_ms = Some(self.node_record_ttl_ms());
         }
         self.own_node_info.coordinate = Some(self.links.coordinate()).filter(Coordinate::is_sure);
-        let body = self.own_node_info.encode_with(self.identity_tracker.own_incarnation);
-        let body = if self.supports_rosters() { with_roster_support(&body) } else { body };
-        let body = self.append_contact_settings(body);
-        let body = self.append_can_admit_field(&body);
+        let is_current = self.wire_version == WireVersion::Current;
+        let fields = NodeRecordFields {
+            incarnation: self.identity_tracker.own_incarnation,
+            supports_rosters: self.supports_rosters().then_some(true),
+            contact_settings: Some(self.contact_settings_to_publish()).filter(|_| is_current),
+            can_admit_nodes: is_current.then(|| self.can_admit_nodes()),
+            keeps_spares: self.supports_rosters().then_some(true),
+            held_keys: Some(self.held_keys.clone()).filter(|keys| !keys.is_empty()),
+        };
+        let body = fields.encode_with(&self.own_node_info);
         self.publish_record(RecordKind::NODE, &self.ctx.me.to_string(), body, Vec::new());
     }
 

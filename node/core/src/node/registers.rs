@@ -2,23 +2,20 @@
 
 use crate::catalogue::DesiredWorkload;
 use crate::context::Context;
-use crate::durability::extension::CopySourceVoterState;
-use crate::durability::{FetchOutcome, StoreEvent};
 use crate::exclusive::{Change, Exclusive};
-use crate::io::{CommandId, Output};
-use crate::letter::Letter;
+use crate::io::CommandId;
 use crate::links::Links;
 use crate::node::Node;
-use crate::node::voters::{
-    VoterSelectionInputs, WorkloadVoterView, datagram_or_stream_output, durability_message_output, sources,
-};
+use crate::node::voters::{VoterSelectionInputs, WorkloadVoterView, sources};
+use crate::peer_message::PeerMessage;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::register::{STORE_BYTES, StoreRequest};
+use crate::registers::Registers;
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
-use crate::registers::{Registers, StoreOutput};
 use crate::replica::plan::StoreCopyOutcome;
 use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
-use orbweave_model::{NodeId, Resources, Wall, WorkloadName};
+use orbweave_model::{NodeId, Resources, Selector, Wall, WorkloadName};
 use std::time::Duration;
 
 impl Node {
@@ -57,6 +54,7 @@ impl Node {
         request: StoreRequest,
         holders: Option<Vec<NodeId>>,
     ) {
+        let Some(request) = self.route_store_request(id, request) else { return };
         let has_voters = self.leases.effective_voters_of(&request.workload).is_some();
         if has_voters && self.remote_voters.record_store_use(self.ctx.now.mono, &request.workload) {
             self.maintain_links_to_remote_voters();
@@ -77,16 +75,11 @@ impl Node {
         }
     }
 
-    pub(crate) fn poll_register_output(&mut self) -> Option<Output> {
-        match self.registers.poll_messages() {
-            Some((to, messages)) => Some(datagram_or_stream_output(
-                to,
-                Letter::Registers(messages).encode_with_mark(self.ctx.durable_progress),
-            )),
-            None => self
-                .registers
-                .poll_copy_message()
-                .map(|(to, message)| durability_message_output(to, &message)),
+    pub(crate) fn send_next_register_message(&mut self) {
+        if let Some((to, messages)) = self.registers.poll_messages() {
+            self.ctx.send_unreliably(to, PeerMessage::Registers(messages, None));
+        } else if let Some((to, message)) = self.registers.poll_copy_message() {
+            self.ctx.send_unreliably(to, message);
         }
     }
 
@@ -94,7 +87,7 @@ impl Node {
     pub(super) fn resources_used_by_jobs_and_stores(&self) -> Resources {
         let jobs = self.job_worker.resources_in_use();
         // In whole MiB, so that the reported load does not change with every write.
-        let stores = self.registers.memory_bytes() >> 20 << 20;
+        let stores = (self.registers.memory_bytes() + self.mirrors.memory_bytes()) >> 20 << 20;
         Resources { memory_bytes: jobs.memory_bytes.saturating_add(stores), ..jobs }
     }
 
@@ -109,7 +102,9 @@ impl Node {
         let repaired = self.with_voter_group(workload, |group| {
             (!group.is_data_deleted).then(|| voters_after_immediate_repair(group))
         });
-        repaired.flatten().unwrap_or_else(|| self.choose_initial_voters(workload, false))
+        repaired
+            .flatten()
+            .unwrap_or_else(|| self.choose_initial_voters(workload, false, &Selector::default()))
     }
 
     /// Returns whether this node currently votes on a workload's shared stores. A node that has lost its
@@ -122,21 +117,6 @@ impl Node {
     /// any.
     pub fn store_size(&self, workload: &WorkloadName) -> Option<(usize, u64)> {
         self.registers.key_and_byte_counts(workload)
-    }
-
-    /// Returns the next shared store output for the driver. Drain it after [`Node::poll_output`].
-    pub fn poll_store_output(&mut self) -> Option<StoreOutput> {
-        loop {
-            match self.registers.poll_event()? {
-                StoreEvent::Completed { id, result } => {
-                    return Some(StoreOutput::Answered { id, result: result.map_err(|e| e.to_string()) });
-                }
-                // A driver that uses this method copies the bytes of objects by itself.
-                StoreEvent::FetchObject(fetch) => self.with_registers(|registers, ctx, _| {
-                    registers.copier().record_object_fetched(ctx, fetch.id, &FetchOutcome::Stored);
-                }),
-            }
-        }
     }
 }
 

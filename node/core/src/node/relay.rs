@@ -1,32 +1,19 @@
 //! Connects the planning and relaying of job batches across contacts to the rest of the node.
 
-use crate::contacts::{Contacts, Outlook, Transfer, TransferOutcome};
+use crate::contacts::{Contacts, Outlook};
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::job::assignment::{AssignmentMessage, ITEMS_PER_MESSAGE_MAX};
+use crate::job::assignment::ITEMS_PER_MESSAGE_MAX;
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::node::Node;
 use crate::node::jobs::JobSubsystems;
+use crate::peer_message::PeerMessage;
 use crate::relay::{Relay, RelayView};
 use crate::standing::Standing;
-use orbweave_model::{Hash, NodeId, Now};
+use orbweave_model::NodeId;
 
 impl Node {
-    /// Returns the next blob transfer for the driver. Drain it after [`Node::poll_output`].
-    #[doc(hidden)]
-    pub fn poll_transfer(&mut self) -> Option<Transfer> {
-        self.relay.poll_transfer()
-    }
-
-    /// Handles the end of the transfer of a blob. Drain the outputs afterwards.
-    #[doc(hidden)]
-    pub fn on_transfer_ended(&mut self, now: Now, hash: Hash, outcome: TransferOutcome) {
-        self.advance_clock(now);
-        self.relay.on_transfer_ended(&mut self.ctx, hash, &outcome);
-        self.run_pending_work(true);
-    }
-
     /// Returns a copy of this node's knowledge of passes and of the work that is planned for them.
     #[doc(hidden)]
     pub fn contact_outlook(&self) -> Outlook {
@@ -78,7 +65,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn on_assignment_message(&mut self, from: NodeId, message: AssignmentMessage) {
+    pub(crate) fn on_assignment_message(&mut self, from: NodeId, message: PeerMessage) {
         if self.is_on_scheduled_links() {
             return self
                 .with_relay(|relay, ctx, view| relay.on_message_from_ground(ctx, view, from, message));
@@ -86,18 +73,18 @@ impl Node {
         let (now, is_own) = (self.ctx.wall_time(), from == self.ctx.me);
         let Some(is_from_ground) = self.nodes.get(&from).map(|info| !info.is_scheduled()) else { return };
         match &message {
-            AssignmentMessage::Reports(reports) if reports.len() > ITEMS_PER_MESSAGE_MAX => return,
-            AssignmentMessage::Reports(reports) if is_from_ground => {
+            PeerMessage::BatchReports(reports) if reports.len() > ITEMS_PER_MESSAGE_MAX => return,
+            PeerMessage::BatchReports(reports) if is_from_ground => {
                 return self.with_planning(|jobs, ctx, view, contacts| {
                     reports
                         .iter()
                         .for_each(|report| jobs.on_batch_report(ctx, view, contacts, from, report.clone()));
                 });
             }
-            AssignmentMessage::Reports(_) => {}
+            PeerMessage::BatchReports(_) => {}
             _ if !is_from_ground => return,
             // A leader updates its own schedule directly.
-            AssignmentMessage::Assigned(assignments) => {
+            PeerMessage::BatchesAssigned(assignments) => {
                 for assignment in assignments {
                     if !is_own {
                         self.contacts.on_assignment_announced(now, assignment.clone());
@@ -109,13 +96,13 @@ impl Node {
                     }
                 }
             }
-            AssignmentMessage::Stage(assignment, _) if !is_own => {
+            PeerMessage::StageBatch(assignment, _) if !is_own => {
                 self.contacts.on_assignment_announced(now, *assignment.clone())
             }
-            AssignmentMessage::Ended(batch, worker, cost) => {
+            PeerMessage::BatchEnded(batch, worker, cost) => {
                 self.contacts.end_assignment(now, batch, *worker, *cost)
             }
-            AssignmentMessage::PassFailing(node, is_failing) => {
+            PeerMessage::PassFailing(node, is_failing) => {
                 self.contacts.set_pass_failing(now, *node, from, *is_failing);
                 self.jobs.on_passes_changed(&self.ctx);
             }

@@ -1,39 +1,89 @@
 //! Certificate renewal.
 //!
-//! A node with an admission key reissues certificates once half of their validity has elapsed. They are
-//! replicated as records, so a node normally renews without sending a request. A node whose certificate
-//! expired while it was offline gets neither links nor records, and requests a renewal from the peers that it
-//! would otherwise dial. Revoked nodes are not renewed.
+//! A node with an admission key reissues the certificates of its zone once half of their validity has elapsed. They
+//! are replicated as records. Any other node requests its renewal from the gateways of other zones. Until one
+//! responds, a node whose certificate has expired works only with its own zone. Revoked nodes are not renewed.
 
-use crate::common::concat_cbor_maps;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::links::Links;
 use crate::node::Node;
-use minicbor::{Decode, Encode};
-use orbweave_model::{NodeId, limit, wire};
+use crate::protocol::body::NodeRecordBody;
+use orbweave_model::{Mono, NodeId};
 use orbweave_state::record::{Record, RecordKind};
-use orbweave_state::sync::WireVersion;
 use orbweave_trust::{Certificate, Roles, SecretKey};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// The field of a node record that specifies whether the node can renew certificates. Older releases omit the
-/// field.
-#[derive(Encode, Decode)]
-#[cbor(map)]
-struct CanAdmitField {
-    #[n(30)]
-    can_admit_nodes: Option<bool>,
+/// Time for which a renewal that is due waits for an admitting node of the same zone.
+const LOCAL_RENEWAL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Interval between requests to other zones, before and after the certificate has expired.
+const REQUEST_INTERVALS: (Duration, Duration) = (Duration::from_secs(300), Duration::from_secs(10));
+/// Number of gateways that are asked at a time.
+const GATEWAYS_PER_REQUEST: usize = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct RenewalRequests {
+    next_at: Mono,
+    asked_count: usize,
+}
+
+/// The nodes whose certificates a node accepts after their expiry.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct ZoneMembers {
+    nodes: BTreeSet<NodeId>,
+    /// Set while a node that its site has admitted knows none of the site's nodes.
+    includes_all: bool,
+}
+
+impl ZoneMembers {
+    /// Returns whether `node` is one of them.
+    pub fn contains(&self, node: NodeId) -> bool {
+        self.includes_all || self.nodes.contains(&node)
+    }
 }
 
 impl Node {
-    /// Returns the encoded node record `body` with an added flag that specifies whether this node holds a
-    /// valid admission key.
-    pub(crate) fn append_can_admit_field(&self, body: &[u8]) -> Vec<u8> {
-        let admits = (self.wire_version == WireVersion::Current).then(|| self.can_admit_nodes());
-        concat_cbor_maps(body, &wire::encode(&CanAdmitField { can_admit_nodes: admits }))
+    /// Returns the nodes that this node knows, or has known, as members of its zone.
+    #[doc(hidden)]
+    pub fn zone_members(&self) -> ZoneMembers {
+        let earlier = self.records.retained_expired().map(|record| record.id().author.into());
+        let nodes: BTreeSet<NodeId> = self.nodes.keys().copied().chain(earlier).collect();
+        let is_alone = nodes.iter().all(|node| *node == self.ctx.me);
+        ZoneMembers { includes_all: is_alone && self.was_admitted_by_site(), nodes }
     }
 
-    fn can_admit_nodes(&self) -> bool {
+    pub(crate) fn was_admitted_by_site(&self) -> bool {
+        let own = self.certificates.get(&self.ctx.me);
+        own.is_some_and(|own| self.authority.is_site_key(&own.issuer, self.ctx.wall_time()))
+    }
+
+    pub(crate) fn is_renewal_overdue(&self) -> bool {
+        let own = self.certificates.get(&self.ctx.me);
+        own.is_some_and(|own| own.renew_from() + LOCAL_RENEWAL_TIMEOUT <= self.ctx.wall_time())
+    }
+
+    /// Asks the next gateways of other zones for a renewal, if no node of this zone has made one.
+    pub(crate) fn request_overdue_renewal(&mut self) {
+        let now = self.ctx.now.mono;
+        if now < self.renewal_requests.next_at || !self.is_renewal_overdue() || self.is_on_scheduled_links() {
+            return;
+        }
+        let interval =
+            if self.is_own_certificate_expired() { REQUEST_INTERVALS.1 } else { REQUEST_INTERVALS.0 };
+        let (gateways, first) = (self.remembered_gateways(), self.renewal_requests.asked_count);
+        self.renewal_requests = RenewalRequests {
+            next_at: now + interval,
+            asked_count: first.wrapping_add(GATEWAYS_PER_REQUEST),
+        };
+        let next = gateways.iter().cycle().skip(first % gateways.len().max(1));
+        for (peer, addresses) in next.take(GATEWAYS_PER_REQUEST.min(gateways.len())).cloned() {
+            self.ctx.emit(Output::AskRenewal { peer, addresses });
+        }
+    }
+
+    pub(super) fn can_admit_nodes(&self) -> bool {
         let is_valid =
             |key: &SecretKey| self.authority.may(&key.public(), Roles::ADMIT, self.ctx.wall_time());
         self.admission_key.as_ref().is_some_and(is_valid)
@@ -46,10 +96,7 @@ impl Node {
         if node == self.ctx.me {
             return Some(self.can_admit_nodes());
         }
-        let body = self.records.own_node_record(node)?.body();
-        wire::decode_open::<CanAdmitField>("a node record", body, limit::RECORD_BYTES_MAX)
-            .ok()?
-            .can_admit_nodes
+        NodeRecordBody::from_record(self.records.own_node_record(node)?).ok()?.can_admit_nodes
     }
 
     /// Returns the certificates of this zone's nodes.
@@ -67,13 +114,15 @@ impl Node {
         let now = self.ctx.wall_time();
         let Some(issuer) = self.admission_key.as_ref().map(|key| key.public()) else { return };
         // A renewal that cannot be persisted never becomes visible, and would be reissued endlessly.
-        if !self.ctx.disk.is_writable() || !self.authority.may(&issuer, Roles::ADMIT, now) {
+        if !self.ctx.disk.is_writable() || !self.authority.may_admit(&issuer, now) {
             return;
         }
         let due: Vec<Arc<Certificate>> = self
             .certificates
             .values()
-            .filter(|c| self.nodes.contains_key(&c.node))
+            .filter(|c| {
+                self.nodes.contains_key(&c.node) && c.may_be_renewed_by(&self.authority, &issuer, now)
+            })
             // A certificate that is not valid yet was issued by a node whose clock was ahead.
             .filter(|c| {
                 (c.renew_from() <= now || c.not_before > now) && !self.authority.is_revoked(&c.node.into())
@@ -113,10 +162,16 @@ impl Node {
                 )
                 .ok()
             })
+            .filter(|renewed| self.may_replace_certificate_of(node, renewed))
             .max_by_key(|c| c.serial)
     }
 
-    /// Returns whether this node's certificate has expired, so that it may only request a renewal.
+    fn may_replace_certificate_of(&self, node: NodeId, renewed: &Certificate) -> bool {
+        let held = self.certificates.get(&node);
+        held.is_none_or(|held| held.may_be_renewed_by(&self.authority, &renewed.issuer, self.ctx.wall_time()))
+    }
+
+    /// Returns whether this node's certificate has expired, so that other zones refuse it.
     pub(crate) fn is_own_certificate_expired(&self) -> bool {
         self.certificates.get(&self.ctx.me).is_some_and(|own| own.expires <= self.ctx.wall_time())
     }
@@ -137,7 +192,7 @@ impl Node {
             return;
         };
         let newer = self.certificates.get(&self.ctx.me).is_none_or(|own| renewed.serial > own.serial);
-        if renewed.node == self.ctx.me && newer {
+        if renewed.node == self.ctx.me && newer && self.may_replace_certificate_of(self.ctx.me, &renewed) {
             self.own_node_info.labels =
                 self.own_node_info.labels.with_trusted(&Certificate::labels_unchecked(body));
             self.own_node_info.certificate = body.to_vec().into();

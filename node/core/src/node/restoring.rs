@@ -1,42 +1,20 @@
 //! Restores a node's records from disk after a restart.
 
 use crate::catalogue::InitialSync;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeRecordBody;
 use crate::protocol::scope::{has_revoked_grant, is_author_trusted};
-use crate::records::processing_order;
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{MeshId, NodeId, PublicKey, WorkloadName};
-use orbweave_state::record::{Opener, Record, RecordKind, Scope};
-use orbweave_trust::access::Document;
-use orbweave_trust::{Authority, SecretKey};
+use orbweave_model::{NodeId, PublicKey, WorkloadName};
+use orbweave_state::record::{Record, RecordKind, Scope};
+use orbweave_trust::SecretKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a restarted node waits for a peer before it relies on the records on its disk.
 const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Opens the persisted records, applies the trust documents to `authority`, and returns the records with
-/// trust documents first. A corrupt record is skipped; reconciliation fetches it again.
-pub(crate) fn restore_records(
-    envelopes: &[Vec<u8>],
-    mesh: MeshId,
-    authority: &mut Authority,
-    check: &dyn Opener,
-) -> Vec<Record> {
-    let mut records: Vec<Record> =
-        envelopes.iter().filter_map(|bytes| Record::open(bytes, mesh, check).ok()).collect();
-    records.sort_by_key(|r| processing_order(r.id().kind));
-    for record in records.iter().filter(|r| r.id().kind == RecordKind::TRUST) {
-        match Document::open(record.body(), mesh, check) {
-            Some(document) => authority.apply_access(document),
-            None => drop(authority.apply(record.body(), check)),
-        }
-    }
-    records
-}
 
 impl Node {
     /// Loads the persisted records, except those signed by a revoked key. Each record was authorised when it

@@ -3,7 +3,7 @@
 
 use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::cordon::Cordon;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::node::Node;
 use crate::protocol::scope;
 use crate::quota::Quota;
@@ -94,6 +94,9 @@ impl Node {
             }
         }
         let workloads = self.catalogue.workloads().values().map(|desired| &desired.record);
-        workloads.chain(best.into_values().map(|(_, record)| record)).collect()
+        workloads
+            .filter(|record| !record.is_derived())
+            .chain(best.into_values().map(|(_, record)| record))
+            .collect()
     }
 }

@@ -3,8 +3,8 @@
 use crate::job::message::JobMessage;
 use crate::jobs::{JobCoordinator, Jobs};
 use crate::node::Node;
-use crate::protocol::job_schedule::{Tick, job_of_tick};
-use crate::schedules::{Change, ChangeError, LocalJob, ScheduleReport, SchedulesView, Term};
+use crate::schedule::record::{Tick, job_of_tick};
+use crate::schedules::{ChangeError, LocalJob, ScheduleChange, ScheduleReport, SchedulesView, Term};
 use orbweave_model::{Hash, NodeId, WorkloadName};
 
 impl Node {
@@ -16,7 +16,11 @@ impl Node {
 
     /// Returns the term with which an operator should sign a change of a schedule.
     #[doc(hidden)]
-    pub fn next_schedule_term(&self, name: &WorkloadName, change: Change) -> Result<Term, ChangeError> {
+    pub fn next_schedule_term(
+        &self,
+        name: &WorkloadName,
+        change: ScheduleChange,
+    ) -> Result<Term, ChangeError> {
         self.with_schedules_view(|view| self.schedules.next_term(&self.ctx, view, name, change))
     }
 
@@ -26,16 +30,27 @@ impl Node {
             return;
         }
         let retired = self.schedules.take_retired_blobs();
-        if !retired.is_empty() {
-            let referenced = self.referenced_blobs();
-            retired.difference(&referenced).for_each(|hash| self.ctx.set_blob_shared(*hash, false));
+        self.stop_sharing_unreferenced(retired);
+        // This comes first, so that the status for a new version does not claim these ticks.
+        for job in self.with_schedules_view(|view| self.schedules.superseded_jobs(&self.ctx, view)) {
+            self.with_jobs(|jobs, ctx, view| jobs.remove_job(ctx, view, &job));
         }
         let has_caught_up = self.has_caught_up();
+        let sources =
+            self.schedules.first_template().map(|name| self.component_sources(name)).unwrap_or_default();
         let (subsystems, ctx, refs) = self.borrow_job_subsystems();
         let local_jobs = |prefix: &str| local_jobs(subsystems.jobs, prefix);
         let (store, zone) = (refs.store, refs.zone());
-        let view = SchedulesView { jobs: &refs.view(), store, zone, has_caught_up, local_jobs: &local_jobs };
-        subsystems.schedules.tick(ctx, &view);
+        let is_zone_alive = &|zone: &str| refs.is_zone_alive(zone);
+        let view = SchedulesView {
+            jobs: &refs.view(),
+            store,
+            zone,
+            has_caught_up,
+            is_zone_alive,
+            local_jobs: &local_jobs,
+        };
+        subsystems.schedules.tick(ctx, &view, &sources);
         self.publish_draft_records();
     }
 
@@ -54,7 +69,7 @@ impl Node {
     /// Returns whether a ticket is for a tick of a schedule that was changed or removed before that tick.
     pub(super) fn is_withdrawn_tick(&self, ticket: &[u8]) -> bool {
         let tick = Tick::open(ticket, self.ctx.mesh, &*self.ctx.signature_verifier);
-        tick.is_some_and(|tick| tick.is_withdrawn(self.records.store()))
+        tick.is_some_and(|tick| self.schedules.has_withdrawn(&tick))
     }
 
     fn with_schedules_view<T>(&self, act: impl FnOnce(&SchedulesView<'_>) -> T) -> T {
@@ -64,6 +79,7 @@ impl Node {
             store: refs.store,
             zone: refs.zone(),
             has_caught_up: self.has_caught_up(),
+            is_zone_alive: &|zone| refs.is_zone_alive(zone),
             local_jobs: &|prefix| local_jobs(&self.jobs, prefix),
         })
     }
@@ -76,6 +92,7 @@ fn local_jobs(jobs: &Jobs, prefix: &str) -> Vec<LocalJob> {
         ticket: job.ticket.clone(),
         is_durable: job.is_durable,
         is_accepted: job.is_accepted_by_majority,
+        is_unshared: job.is_unshared,
         // The flag `is_finished` is cleared while a returning coordinator catches up.
         is_finished: job.registers_by_batch.len() >= job.spec.lots() as usize,
     };

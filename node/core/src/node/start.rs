@@ -2,7 +2,7 @@
 
 use super::contact_plans::OwnContactPlan;
 use super::reachability::AddressChangeLimiter;
-use super::{Node, NodeConfig, PersistedNodeState, Restored, StartError, refresh, restoring};
+use super::{Node, NodeConfig, PersistedNodeState, Restored, StartError, refresh};
 use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
@@ -73,7 +73,8 @@ impl Node {
             .flat_map(|_| guard.entries())
             .map(Write::from)
             .collect::<Vec<_>>();
-        let records = restoring::restore_records(&restored.records, mesh, &mut authority, &*config.check);
+        let records =
+            crate::records::restore_records(&restored.records, mesh, &mut authority, &*config.check);
         // Everything that this node persisted lies in the past, even if its clock was reset.
         let written = records.iter().filter(|r| r.id().author == me.into()).map(|r| r.hlc()).max();
         let mut clock = Clock::new(written.map_or(own.hlc.wall, |w| w.wall.max(own.hlc.wall)));
@@ -143,13 +144,15 @@ impl Node {
             progress,
             displaced_version_push: Default::default(),
             exclusive_admission: Default::default(),
+            known_zones: Default::default(),
             ctx,
-            changes_to_audit: None,
             admission_key: config.admission,
             own_contact_plan: OwnContactPlan::new(&info),
             contacts: Default::default(),
             relay: Default::default(),
             schedules: Default::default(),
+            spares: Default::default(),
+            held_keys: Vec::new(),
             own_node_info: info,
             wire_version: config.speaks,
             gossip_enabled: config.gossip,
@@ -162,6 +165,11 @@ impl Node {
             leases: Leases::new(now.mono, own.state_loss.clone())
                 .with_returned_stores(own.returned_stores.clone()),
             registers,
+            mirrors: Default::default(),
+            published_mirrors: Default::default(),
+            satellite_demand_until: BTreeMap::new(),
+            site_duties: Default::default(),
+            renewal_requests: Default::default(),
             voter_manager: Default::default(),
             remote_voters: Default::default(),
             nodes_without_roster_support: Default::default(),

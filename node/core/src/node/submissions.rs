@@ -6,6 +6,7 @@ use crate::node::{ContactProfileError, Node};
 use crate::protocol::body::WorkloadRecordBody;
 use crate::records::{AuthorisationError, AuthorisationView};
 use crate::workload::{SpecError, WorkloadSpec};
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{IdError, Namespace, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordError, RecordKind};
 use orbweave_trust::{Release, ReleaseError, RollbackGuard};
@@ -69,6 +70,20 @@ pub(crate) enum SubmitError {
          use: repeat it with an `orbweave` of this node's version"
     )]
     LineageRequired { name: WorkloadName },
+    #[error(
+        "this node does not know {name} yet: delete it through another node, or when this one has caught up"
+    )]
+    DeletionOfUnknownWorkload { name: WorkloadName },
+    #[error(
+        "{name} follows {template}, which runs in each site: change {template} instead. To delete this site's data, \
+         add --data"
+    )]
+    FollowsTemplate { name: WorkloadName, template: WorkloadName },
+    #[error(
+        "{name} runs in each site, where its `partition.class` and `lease` cannot change: keep them, choose another \
+         name, or free this one with `orbweave delete {name} --data`"
+    )]
+    SiteExclusivityChanged { name: WorkloadName },
     #[error(transparent)]
     Namespace(#[from] Box<super::access::NamespaceError>),
     #[error(transparent)]
@@ -113,7 +128,19 @@ impl Node {
     fn validate_spec_update(&self, record: &Record, spec: &WorkloadSpec) -> Result<(), SubmitError> {
         let name = record.id().key.parse::<WorkloadName>()?;
         let Some(known) = self.catalogue.workloads().get(&name).map(|desired| &desired.spec) else {
-            return Ok(());
+            // Such a deletion would give the data a new identity, under which the real data would be set aside.
+            // A shared store has no replicas, so its record is a deletion from the start.
+            let names_new_data = spec.deleted
+                && SharedStoreName::from_owner_workload(&name).is_none()
+                && WorkloadRecordBody::from_record(record)?
+                    .lineage
+                    .as_ref()
+                    .is_some_and(|lineage| lineage.data.is_some());
+            return if names_new_data {
+                Err(SubmitError::DeletionOfUnknownWorkload { name })
+            } else {
+                Ok(())
+            };
         };
         let same = self.records.store().get(record.id()).is_some_and(|held| held.digest() == record.digest());
         if !same && spec.generation <= known.generation {
@@ -230,12 +257,15 @@ impl Node {
             return Err(SubmitError::NotCaughtUp { name });
         }
         let known = self.catalogue.workloads().get(&name).filter(|known| !known.deletes_stores_with_workload);
+        let restore = body.lineage.as_ref().and_then(|lineage| lineage.restore);
         match (known.and_then(|known| known.store_voters.as_ref()), &body.store_voters) {
             (Some(known), Some(after)) if known == after => Ok(()),
             (Some(known), Some(after)) if known.since == after.since => {
                 Ok(self.check_voter_change(&name, &after.voters)?)
             }
             (Some(_), _) if spec.deleted && body.deletes_stores => Ok(()),
+            // The earlier stores are set aside.
+            (Some(_), Some(_)) if restore.is_some_and(|restore| !restore.is_complete) => Ok(()),
             (Some(_), _) => Err(SubmitError::SpecOmitsExistingStores { name }),
             (None, _) => Ok(()),
         }
@@ -246,14 +276,20 @@ impl Node {
         if record.hlc().wall > self.ctx.wall_time() + limit::CLOCK_AHEAD_MAX {
             return Err(SubmitError::TimestampInFuture);
         }
-        let view = AuthorisationView { authority: &self.authority, nodes: &self.nodes, zones: &self.zones };
+        let view = AuthorisationView {
+            authority: &self.authority,
+            nodes: &self.nodes,
+            zones: &self.zones,
+            own_zone: self.zone(),
+        };
         view.authorise_submission(&self.ctx, &record)?;
         self.validate_namespace_rules(&record).map_err(Box::new)?;
         if record.id().kind == RecordKind::WORKLOAD {
             let spec = WorkloadRecordBody::from_record(&record)?.spec.clone();
+            let name = record.id().key.parse::<WorkloadName>()?;
+            self.validate_site_rules(&name, &*WorkloadRecordBody::from_record(&record)?)?;
             self.validate_spec_update(&record, &spec)?;
             self.validate_store_voters(&record, &spec)?;
-            let name = record.id().key.parse::<WorkloadName>()?;
             self.validate_submitted_release(&name, &spec)?;
             let has_lineage = WorkloadRecordBody::from_record(&record)?.lineage.is_some();
             if !has_lineage && self.catalogue.would_switch_data(self.records.store(), &name, &record) {

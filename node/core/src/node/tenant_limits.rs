@@ -1,8 +1,8 @@
 //! Limits on the submissions of invited users, so that one namespace cannot use up a limit of the whole mesh.
 
 use super::Node;
-use crate::protocol::job_schedule::Schedule;
 use crate::protocol::scope;
+use crate::schedule::record::Schedule;
 use crate::schedules::SCHEDULES_MAX;
 use crate::secrets::Secret;
 use crate::workload::WorkloadSpec;

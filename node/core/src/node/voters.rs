@@ -4,17 +4,14 @@ mod api;
 mod members;
 
 use crate::catalogue::Catalogue;
-use crate::context::Context;
 use crate::durability::VoterChangeRequest;
-use crate::durability::extension::DurabilityMessage;
 use crate::durability::roster::Roster;
 use crate::exclusive::Exclusive;
-use crate::io::Output;
-use crate::message::Message;
 use crate::node::Node;
+use crate::peer_message::PeerMessage;
 use crate::voters::view::{LocalVoterState, PublishedVoterRecords};
 use crate::voting::Votes;
-use orbweave_model::{NodeId, Wall, WorkloadName, limit, wire};
+use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_state::store::Store;
 use orbweave_state::sync::WireVersion;
@@ -58,14 +55,9 @@ impl Node {
             };
             for voter in set.lenders().iter().filter(supports_digests) {
                 let (contents, mark) = (Some(digest.content_checksum), self.ctx.durable_progress);
-                let message = DurabilityMessage::StoreDigest(
-                    name.clone(),
-                    set.change(),
-                    digest.checksum,
-                    contents,
-                    mark,
-                );
-                send_durability_message(&mut self.ctx, *voter, &message);
+                let message =
+                    PeerMessage::StoreDigest(name.clone(), set.change(), digest.checksum, contents, mark);
+                self.ctx.send_unreliably(*voter, message);
             }
         }
     }
@@ -121,7 +113,7 @@ impl Node {
         {
             return;
         }
-        let mut wanted = BTreeSet::new();
+        let (mut wanted, mut probed) = (BTreeSet::new(), BTreeSet::new());
         for (name, voters) in
             self.leases.voter_groups().filter(|(name, _)| self.leases.exclusive_voters(name).is_none())
         {
@@ -130,8 +122,16 @@ impl Node {
             let holders = if is_user { self.set_aside_data_of(name) } else { Vec::new() };
             let holders = holders.into_iter().flat_map(|data| data.holders.into_keys());
             let used = voters.lenders().iter().copied().filter(|_| is_user).chain(holders);
-            for node in used.chain(self.voter_manager.group_peers(name)) {
+            let needed = used.chain(self.voter_manager.group_peers(name)).map(|node| (node, true));
+            // A mirror notices a silent voter by itself.
+            let sources = voters
+                .lenders()
+                .iter()
+                .filter(|_| self.mirrors.needs_home(name) && !self.is_on_scheduled_links());
+            let sources: Vec<_> = sources.map(|node| (*node, false)).collect();
+            for (node, is_probed) in needed.chain(sources) {
                 let is_local = node == self.ctx.me || self.nodes.contains_key(&node);
+                probed.extend(is_probed.then_some(node));
                 if is_local || !self.may_dial(node) || wanted.contains(&node) {
                     continue;
                 }
@@ -151,19 +151,19 @@ impl Node {
             }
         }
         self.links.retain_pinned_peers(&wanted);
-        for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &wanted) {
+        for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &(&wanted & &probed)) {
             if self.links.is_linked(node) {
-                send_durability_message(&mut self.ctx, node, &DurabilityMessage::Ping);
+                self.ctx.send_unreliably(node, PeerMessage::Ping);
             }
         }
         self.with_links(crate::links::Links::dial_unlinked_peers);
     }
 
-    /// Handles a protocol extension message. Returns whether it affected anything other than shared stores.
-    pub(crate) fn on_durability_message(&mut self, from: NodeId, message: DurabilityMessage) -> bool {
+    /// Handles a message about voters or their copies. Returns whether it affected anything other than shared stores.
+    pub(crate) fn on_voter_message(&mut self, from: NodeId, message: PeerMessage) -> bool {
         // A node on scheduled links has no rosters, but is sent records.
         let is_understood = match message {
-            DurabilityMessage::SignedRecord(_) => self.wire_version == WireVersion::Current,
+            PeerMessage::SignedRecord(_) => self.wire_version == WireVersion::Current,
             _ => self.supports_rosters(),
         };
         if !is_understood {
@@ -171,18 +171,16 @@ impl Node {
         }
         self.remote_voters.on_message_received(self.ctx.now.mono, from);
         match message {
-            DurabilityMessage::Copy(workload, session, message) => {
-                self.with_registers(|registers, ctx, view| {
-                    registers.handle_copy_message(ctx, view, (from, workload, session), message);
-                })
-            }
-            DurabilityMessage::SignedRecord(bytes) => {
+            PeerMessage::Copy(workload, session, message) => self.with_registers(|registers, ctx, view| {
+                registers.handle_copy_message(ctx, view, (from, workload, session), message);
+            }),
+            PeerMessage::SignedRecord(bytes) => {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            DurabilityMessage::Ping => send_durability_message(&mut self.ctx, from, &DurabilityMessage::Pong),
-            DurabilityMessage::Pong => return self.on_probe_response(from),
-            DurabilityMessage::StoreDigest(name, change, sum, contents, mark) => {
+            PeerMessage::Ping => self.ctx.send_unreliably(from, PeerMessage::Pong),
+            PeerMessage::Pong => return self.on_probe_response(from),
+            PeerMessage::StoreDigest(name, change, sum, contents, mark) => {
                 mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
                     let own = self.registers.replica_digest(&name);
@@ -193,11 +191,12 @@ impl Node {
                     self.voter_manager.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
                 }
             }
-            DurabilityMessage::Progress(mark) => self.progress.on_peer_mark(from, mark),
-            DurabilityMessage::SeenProgress(marks) => return self.on_own_progress_marks(&marks),
-            DurabilityMessage::DiskStatus(is_writable) => {
+            PeerMessage::Progress(mark) => self.progress.on_peer_mark(from, mark),
+            PeerMessage::SeenProgress(marks) => return self.on_own_progress_marks(&marks),
+            PeerMessage::DiskStatus(is_writable) => {
                 self.remote_voters.on_disk_status(self.ctx.now.mono, from, is_writable)
             }
+            _ => {}
         }
         false
     }
@@ -218,7 +217,7 @@ impl Node {
         let has_votes = *kind == RecordKind::VOTE || record.read(Roster::decode).is_ok_and(is_election);
         if let Some(mark) = self.ctx.durable_progress.filter(|_| has_votes) {
             for peer in peers.iter().filter(|peer| self.links.is_linked(**peer)) {
-                send_durability_message(&mut self.ctx, *peer, &DurabilityMessage::Progress(mark));
+                self.ctx.send_unreliably(*peer, PeerMessage::Progress(mark));
             }
         }
         if *kind == RecordKind::VOTE {
@@ -227,11 +226,7 @@ impl Node {
             peers.extend(roster.proposed_voters.iter().flat_map(|invitation| &invitation.voters));
         }
         for peer in peers.into_iter().filter(|peer| self.links.is_linked(*peer)) {
-            send_durability_message(
-                &mut self.ctx,
-                peer,
-                &DurabilityMessage::SignedRecord(record.bytes().to_vec().into()),
-            );
+            self.ctx.send_unreliably(peer, PeerMessage::SignedRecord(record.bytes().to_vec().into()));
         }
     }
 
@@ -242,11 +237,7 @@ impl Node {
         if let Some(record) = self.records.store().get(&id)
             && self.remote_voters.may_send_roster(self.ctx.now.mono, client, name)
         {
-            send_durability_message(
-                &mut self.ctx,
-                client,
-                &DurabilityMessage::SignedRecord(record.bytes().to_vec().into()),
-            );
+            self.ctx.send_unreliably(client, PeerMessage::SignedRecord(record.bytes().to_vec().into()));
         }
     }
 
@@ -273,11 +264,7 @@ impl Node {
                 .is_some_and(|(other, before)| other != incarnation && before >= generation)
             && !self.nodes.contains_key(&author)
         {
-            send_durability_message(
-                &mut self.ctx,
-                author,
-                &DurabilityMessage::SignedRecord(known.bytes().to_vec().into()),
-            );
+            self.ctx.send_unreliably(author, PeerMessage::SignedRecord(known.bytes().to_vec().into()));
         }
     }
 
@@ -320,24 +307,6 @@ impl Node {
             }
         }
     }
-}
-
-pub(super) fn durability_message_output(to: NodeId, message: &DurabilityMessage) -> Output {
-    datagram_or_stream_output(to, wire::encode(message))
-}
-
-/// Returns the output that sends `payload`: a datagram if the payload fits, and otherwise a stream, which
-/// costs ten times as much.
-pub(super) fn datagram_or_stream_output(to: NodeId, payload: Vec<u8>) -> Output {
-    let datagram = (payload.len() < limit::DATAGRAM_BYTES_MAX).then(|| Message::Registers(&payload).encode());
-    match datagram.filter(|datagram| datagram.len() <= limit::DATAGRAM_BYTES_MAX) {
-        Some(bytes) => Output::Datagram { to, bytes },
-        None => Output::Letter { to, bytes: payload },
-    }
-}
-
-pub(super) fn send_durability_message(ctx: &mut Context, to: NodeId, message: &DurabilityMessage) {
-    ctx.emit(durability_message_output(to, message));
 }
 
 fn roster_of(store: &Store, name: &WorkloadName, node: NodeId) -> Option<Arc<Roster>> {

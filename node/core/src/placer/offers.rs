@@ -6,9 +6,8 @@ use super::vacancies::{SlotBatchKey, Vacancy};
 use super::view::PlacerView;
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
-use crate::message::{Answer, Message, Offer};
+use crate::interface::{Event, EventKind, Output};
+use crate::message::{Answer, Datagram, Offer};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use orbweave_scheduler::candidate::Choice;
 use orbweave_scheduler::verdict::Verdict;
@@ -212,7 +211,7 @@ impl Placer {
         if to == ctx.me {
             return Some(offer);
         }
-        ctx.emit(Output::Datagram { to, bytes: Message::Offer(offer).encode() });
+        ctx.emit(Output::Datagram { to, bytes: Datagram::Offer(offer).encode() });
         None
     }
 

@@ -13,9 +13,8 @@ use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::claim::{Claim, EPOCH_MAX};
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
-use crate::message::{Answer, Message, Offer};
+use crate::interface::{Event, EventKind, Output};
+use crate::message::{Answer, Datagram, Offer};
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Backoff, Mono, NodeId, WorkloadName};
 use orbweave_scheduler::candidate::Choice;
@@ -243,7 +242,7 @@ impl Placer {
                     deadline: until,
                     is_accepted: false,
                 });
-                ctx.emit(Output::Datagram { to, bytes: Message::Offer(offer).encode() });
+                ctx.emit(Output::Datagram { to, bytes: Datagram::Offer(offer).encode() });
             }
         }
     }

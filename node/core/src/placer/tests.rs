@@ -4,9 +4,9 @@ use super::view::{LocalSlot, LocalSlotLookup, MemberLookup, PlacerView, SlotHold
 use super::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
 use crate::catalogue::Catalogue;
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::links::Links;
-use crate::message::{Answer, Load, Message, Offer};
+use crate::message::{Answer, Datagram, Load, Offer};
 use crate::node_info::NodeInfo;
 use crate::testing::{START_TIME, TestMesh, node_info};
 use crate::zones::Zones;
@@ -244,8 +244,8 @@ impl Fixture {
     fn take_sent_offers(&mut self) -> Vec<(NodeId, Offer)> {
         let outputs = std::iter::from_fn(|| self.ctx.poll_output());
         let offer = |output| match output {
-            Output::Datagram { to, bytes } => match Message::decode(&bytes) {
-                Ok(Message::Offer(offer)) => Some((to, offer)),
+            Output::Datagram { to, bytes } => match Datagram::decode(&bytes) {
+                Ok(Datagram::Offer(offer)) => Some((to, offer)),
                 _ => None,
             },
             _ => None,

@@ -4,11 +4,11 @@
 use crate::claim::Claim;
 use crate::exclusive::Exclusive;
 use crate::messaging::Topics;
-use crate::node_info::{Life, NodeInfo};
+use crate::node_info::{Life, NodeInfo, NodeRecordFields};
 use crate::protocol::contact_profile::{ContactProfile, ContactSettings};
 use crate::protocol::lineage::Lineage;
 use crate::protocol::register::StoreVoters;
-use crate::protocol::support::has_roster_support;
+use crate::protocol::spares::HeldKey;
 use crate::workload::{SpecError, WorkloadOptions, WorkloadSpec};
 use orbweave_model::uses::Uses;
 use orbweave_model::wire::WireError;
@@ -25,6 +25,10 @@ pub(crate) struct NodeRecordBody {
     pub incarnation: Option<Life>,
     /// Whether the record's author supports rosters, and so takes part in electing new voters.
     pub supports_rosters: bool,
+    /// Whether the node holds a valid admission key, or `None` if it runs an older release.
+    pub can_admit_nodes: Option<bool>,
+    pub keeps_spares: bool,
+    pub held_keys: Vec<HeldKey>,
     /// The node's contact settings, or `None` if it runs an older release.
     pub contact_settings: Option<ContactSettings>,
     /// The node's contact plan, with its capacity.
@@ -40,14 +44,24 @@ impl NodeRecordBody {
             let mut info = NodeInfo::decode(body)?;
             info.labels = info.labels.with_trusted(&Certificate::labels_unchecked(&info.certificate));
             let addresses = info.socket_addresses().into();
-            let contact_settings = ContactSettings::of_node_record(body);
+            let NodeRecordFields {
+                contact_settings,
+                supports_rosters,
+                can_admit_nodes,
+                keeps_spares,
+                held_keys,
+                ..
+            } = NodeRecordFields::of_record_body(body);
             let capacity = contact_settings.and_then(|settings| settings.capacity).unwrap_or_default();
             Ok(Self {
                 contact_settings,
                 contact_profile: info.plan.clone().map(|plan| Arc::new(ContactProfile { plan, capacity })),
                 info: Arc::new(info),
                 incarnation: Life::decode(body)?,
-                supports_rosters: has_roster_support(body),
+                supports_rosters: supports_rosters == Some(true),
+                can_admit_nodes,
+                keeps_spares: keeps_spares == Some(true),
+                held_keys: held_keys.unwrap_or_default(),
                 addresses,
                 certificate: OnceLock::new(),
             })
@@ -80,23 +94,27 @@ impl WorkloadRecordBody {
     }
 
     pub fn decode(body: &[u8]) -> Result<Self, SpecError> {
-        let spec = Arc::new(WorkloadSpec::decode(body)?);
         // Nodes of the first release accept a record regardless of its options, and all nodes must store
         // the same records. Invalid options are therefore ignored rather than rejected, and grant no
         // permissions.
+        let spec = WorkloadSpec::decode(body)?;
+        Ok(Self::from_parts(spec, WorkloadOptions::decode_lenient(body), Lineage::of_record_body(body)))
+    }
+
+    pub fn from_parts(spec: WorkloadSpec, options: WorkloadOptions, lineage: Option<Lineage>) -> Self {
         let WorkloadOptions { topics, uses, stores, drops_stores, spread_voters_across_zones: across_zones } =
-            WorkloadOptions::decode_lenient(body);
-        Ok(Self {
+            options;
+        Self {
             instance_settings_hash: spec.run_key(),
-            spec,
+            spec: Arc::new(spec),
             topics: Arc::new(topics.unwrap_or_default()),
             external_resources: Arc::new(uses.unwrap_or_default()),
             store_voters: stores.map(Arc::new),
             deletes_stores: drops_stores.unwrap_or(false),
             stores_span_zones: across_zones.unwrap_or(false),
-            lineage: Lineage::of_record_body(body),
+            lineage,
             release: OnceLock::new(),
-        })
+        }
     }
 
     /// Returns the voters of the workload's exclusive data or stores.

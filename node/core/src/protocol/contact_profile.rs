@@ -1,7 +1,6 @@
 //! A node's contact plan together with the data rates of its contacts. A node publishes its own in its node
 //! record. An operator replaces it with a record of kind `CONTACT_PLAN`, whose key is the node's ID.
 
-use crate::common::concat_cbor_maps;
 use crate::link_plan::LinkPlan;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
@@ -82,25 +81,4 @@ pub struct ContactSettings {
     /// When the published plan was written. An operator's plan applies only if it is newer.
     #[n(1)]
     pub plan_written_at: Option<Wall>,
-}
-
-#[derive(Encode, Decode)]
-#[cbor(map)]
-struct ContactSettingsField {
-    #[n(14)]
-    settings: Option<ContactSettings>,
-}
-
-impl ContactSettings {
-    /// Adds the settings to the body of a node record.
-    pub fn append_to(self, body: &[u8]) -> Vec<u8> {
-        concat_cbor_maps(body, &wire::encode(&ContactSettingsField { settings: Some(self) }))
-    }
-
-    /// Returns the settings in the body of a node record, or `None` if it comes from an older release.
-    pub(crate) fn of_node_record(body: &[u8]) -> Option<Self> {
-        wire::decode_open::<ContactSettingsField>("a node record", body, limit::RECORD_BYTES_MAX)
-            .ok()?
-            .settings
-    }
 }

@@ -7,7 +7,7 @@
 
 use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
-use orbweave_model::{NodeId, Wall, limit, wire};
+use orbweave_model::{NodeId, PublicKey, Wall, limit, wire};
 
 /// Maximum number of branches in a lineage. Older ones are folded into its horizon.
 const BRANCHES_MAX: usize = 16;
@@ -71,6 +71,24 @@ pub(crate) struct Lineage {
     /// Whether the operator vouches that nodes out of reach have no exclusive work of this name.
     #[n(9)]
     pub skips_quorum_check: bool,
+    /// Set if the stores were filled from a mirror of earlier ones.
+    #[n(10)]
+    pub restore: Option<Restore>,
+    /// The key that deployed the workload, if the restore of a backup has signed this version with another.
+    #[n(11)]
+    pub author_before_restore: Option<PublicKey>,
+}
+
+/// The progress of `store restore`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(array)]
+pub struct Restore {
+    /// The creation time of the stores whose mirror is copied.
+    #[n(0)]
+    pub from: Wall,
+    /// Whether everything has been copied. Until then the new stores serve no guests.
+    #[n(1)]
+    pub is_complete: bool,
 }
 
 #[derive(Encode, Decode)]
@@ -140,6 +158,8 @@ pub struct ChangeIntent {
     pub discards: Option<Wall>,
     /// Whether new exclusive work is accepted although most nodes are out of reach.
     pub skips_quorum_check: bool,
+    /// Starts or ends the restore of the stores from a mirror.
+    pub restore: Option<Restore>,
 }
 
 /// Appends a lineage from [`Node::lineage_for`](crate::Node::lineage_for) to the body of a workload record.

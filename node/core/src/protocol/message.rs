@@ -7,10 +7,14 @@ use orbweave_model::{Resources, WorkloadName, limit};
 use orbweave_scheduler::coordinate::Coordinate;
 use orbweave_scheduler::verdict::Verdict;
 
+#[allow(deprecated)]
+pub use crate::compat::wire::Message;
+
 /// A datagram between nodes. An unknown variant from a newer version causes a decoding error and has no other
 /// effect.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Message<'b> {
+pub enum Datagram<'b> {
     /// An encoded message of the membership protocol, which has its own framing.
     #[n(0)]
     Membership(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
@@ -26,7 +30,7 @@ pub enum Message<'b> {
     /// Digests of new records. The receiver requests the records that it lacks.
     #[n(4)]
     Rumour(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
-    /// A request for records that were announced in a [`Message::Rumour`].
+    /// A request for records that were announced in a [`Datagram::Rumour`].
     #[n(5)]
     Ask(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
     /// A membership message between the gateways of different zones.
@@ -38,9 +42,21 @@ pub enum Message<'b> {
     /// A voter's response to a lease request.
     #[n(8)]
     LeaseAnswer(#[n(0)] LeaseAnswer),
-    /// A message about shared stores that is short enough for a datagram.
+    /// An encoded [`PeerMessage`](crate::peer_message::PeerMessage) that is short enough for a datagram.
     #[n(9)]
-    Registers(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
+    PeerMessage(#[cbor(b(0), with = "minicbor::bytes")] &'b [u8]),
+}
+
+impl<'b> Datagram<'b> {
+    /// Encodes the datagram.
+    pub fn encode(&self) -> Vec<u8> {
+        wire::encode(self)
+    }
+
+    /// Decodes a datagram.
+    pub fn decode(bytes: &'b [u8]) -> Result<Self, WireError> {
+        wire::decode_open("a datagram", bytes, limit::DATAGRAM_BYTES_MAX)
+    }
 }
 
 /// A request to a voter to grant or renew the lease on a slot.
@@ -164,16 +180,4 @@ pub struct Load {
     /// The node's network coordinate, which is used to estimate round-trip times.
     #[n(2)]
     pub coordinate: Option<Coordinate>,
-}
-
-impl<'b> Message<'b> {
-    /// Encodes the datagram.
-    pub fn encode(&self) -> Vec<u8> {
-        wire::encode(self)
-    }
-
-    /// Decodes a datagram.
-    pub fn decode(bytes: &'b [u8]) -> Result<Self, WireError> {
-        wire::decode_open("a datagram", bytes, limit::DATAGRAM_BYTES_MAX)
-    }
 }

@@ -2,6 +2,8 @@
 
 use crate::common::concat_cbor_maps;
 use crate::link_plan::LinkPlan;
+use crate::protocol::contact_profile::ContactSettings;
+use crate::protocol::spares::HeldKey;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
@@ -78,6 +80,42 @@ struct NodeRecordIncarnationField {
     incarnation: Option<Life>,
 }
 
+/// The fields of a node record that the released [`NodeInfo`] lacks. A new field is added here, and is optional,
+/// because earlier releases omit it.
+#[doc(hidden)]
+#[derive(Debug, Default, PartialEq, Encode, Decode)]
+#[cbor(map)]
+pub struct NodeRecordFields {
+    #[n(12)]
+    pub incarnation: Option<Life>,
+    /// Whether the node takes part in electing new voters, and in copying stores incrementally.
+    #[n(13)]
+    pub supports_rosters: Option<bool>,
+    #[n(14)]
+    pub contact_settings: Option<ContactSettings>,
+    /// Whether the node holds a valid admission key.
+    #[n(30)]
+    pub can_admit_nodes: Option<bool>,
+    /// Whether the node keeps spare copies, and takes part in handing schedules over.
+    #[n(31)]
+    pub keeps_spares: Option<bool>,
+    /// The mesh's keys in the node's state directory.
+    #[n(32)]
+    pub held_keys: Option<Vec<HeldKey>>,
+}
+
+impl NodeRecordFields {
+    /// Encodes the body of a node record.
+    pub fn encode_with(&self, info: &NodeInfo) -> Vec<u8> {
+        concat_cbor_maps(&info.encode(), &wire::encode(self))
+    }
+
+    /// Malformed fields count as absent, because all releases must accept the same records.
+    pub(crate) fn of_record_body(body: &[u8]) -> Self {
+        wire::decode_open("a node record", body, limit::RECORD_BYTES_MAX).unwrap_or_default()
+    }
+}
+
 impl Life {
     /// Decodes the incarnation from the body of a node record, if it has one.
     pub fn decode(body: &[u8]) -> Result<Option<Self>, WireError> {
@@ -95,7 +133,7 @@ impl NodeInfo {
 
     /// Encodes a record body that also contains the node's incarnation.
     pub fn encode_with(&self, incarnation: Option<Life>) -> Vec<u8> {
-        concat_cbor_maps(&self.encode(), &wire::encode(&NodeRecordIncarnationField { incarnation }))
+        NodeRecordFields { incarnation, ..NodeRecordFields::default() }.encode_with(self)
     }
 
     /// Decodes a record body and validates its limits.

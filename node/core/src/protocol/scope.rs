@@ -2,8 +2,9 @@
 //! namespace. Permissions between namespaces can change later, so nodes check those at each use instead.
 
 use super::body::WorkloadRecordBody;
-use super::job_schedule::Schedule;
-use crate::job::ticket::JobSpec;
+use super::lineage::Lineage;
+use crate::job::ticket::{JobOptions, JobSpec};
+use crate::schedule::record::Schedule;
 use crate::workload::WorkloadSpec;
 use orbweave_model::isolation::{DEFAULT, ISOLATION_LABEL};
 use orbweave_model::{PublicKey, Selector, Wall};
@@ -64,13 +65,25 @@ pub(crate) fn is_by_deployer(authority: &Authority, record: &Record, at: Wall) -
 
 /// Returns whether a record's author may submit it now.
 pub(crate) fn may_submit(authority: &Authority, record: &Record, now: Wall) -> bool {
-    subject(record).is_some_and(|name| authority.may_change(&record.id().author, Roles::OPERATE, &name, now))
+    let mut authors = author_before_restore(record).into_iter().chain([record.id().author]);
+    subject(record)
+        .is_some_and(|name| authors.all(|key| authority.may_change(&key, Roles::OPERATE, &name, now)))
+}
+
+/// Returns the key on whose behalf the restore of a backup signed a workload, a schedule or a tick's job.
+pub fn author_before_restore(record: &Record) -> Option<PublicKey> {
+    match record.id().kind {
+        RecordKind::WORKLOAD => Lineage::of_record_body(record.body())?.author_before_restore,
+        RecordKind::JOB => JobOptions::of(record).ok()?.author_before_restore,
+        _ => Schedule::of(record)?.plan.as_ref()?.job_options().author_before_restore,
+    }
 }
 
 /// Returns the error for an author whose grants do not cover a record, or `None` if the author has no grants.
 pub(crate) fn missing_grant_error(authority: &Authority, record: &Record) -> Option<ScopeError> {
     let (access, name) = (authority.access(), subject(record)?);
-    let user = access.grants_of(&record.id().author).first()?.terms.name.to_string();
+    let author = author_before_restore(record).unwrap_or(record.id().author);
+    let user = access.grants_of(&author).first()?.terms.name.to_string();
     Some(ScopeError::NoGrant {
         user,
         namespace: access.namespaces().owner(&name).to_owned(),

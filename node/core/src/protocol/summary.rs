@@ -93,22 +93,35 @@ pub struct Summary {
     pub life: Option<u64>,
 }
 
-/// An extra field of a summary: the number of the zone's nodes that do not respond, but may still run.
-#[derive(Encode, Decode)]
+/// The fields of a summary that the released [`Summary`] lacks. A new field is added here, and is optional.
+#[derive(Debug, Default, PartialEq, Encode, Decode)]
 #[cbor(map)]
-struct SilentNodesField {
+pub(crate) struct SummaryFields {
+    /// Whether the gateway takes part in electing new voters.
+    #[n(13)]
+    pub supports_rosters: Option<bool>,
+    /// The number of the zone's nodes that do not respond, but may still run.
     #[n(14)]
-    count: Option<u32>,
+    pub silent_node_count: Option<u32>,
+    /// Whether the gateway keeps spare copies.
+    #[n(15)]
+    pub keeps_spares: Option<bool>,
 }
 
-pub(crate) fn with_silent_node_count(body: &[u8], count: usize) -> Vec<u8> {
-    let count = u32::try_from(count).ok().filter(|count| *count > 0);
-    crate::common::concat_cbor_maps(body, &wire::encode(&SilentNodesField { count }))
-}
+impl SummaryFields {
+    pub fn new(silent_node_count: usize) -> Self {
+        let silent_node_count = u32::try_from(silent_node_count).ok().filter(|count| *count > 0);
+        Self { supports_rosters: Some(true), silent_node_count, keeps_spares: Some(true) }
+    }
 
-pub(crate) fn silent_node_count(body: &[u8]) -> u32 {
-    let field = wire::decode_open::<SilentNodesField>("a zone summary", body, limit::RECORD_BYTES_MAX);
-    field.ok().and_then(|field| field.count).unwrap_or(0)
+    /// Encodes the body of a summary record.
+    pub fn encode_with(&self, summary: &Summary) -> Vec<u8> {
+        crate::common::concat_cbor_maps(&summary.encode(), &wire::encode(self))
+    }
+
+    pub fn of_record_body(body: &[u8]) -> Self {
+        wire::decode_open("a zone summary", body, limit::RECORD_BYTES_MAX).unwrap_or_default()
+    }
 }
 
 impl Summary {
@@ -159,8 +172,9 @@ mod tests {
     #[test]
     fn silent_node_count_is_omitted_if_zero() {
         let empty_map = [0xa0];
-        assert_eq!(with_silent_node_count(&empty_map, 0), empty_map);
-        assert_eq!(with_silent_node_count(&empty_map, 4), [0xa1, 14, 4]);
-        assert_eq!([silent_node_count(&empty_map), silent_node_count(&[0xa1, 14, 4])], [0, 4]);
+        assert_eq!(wire::encode(&SummaryFields::new(0)), [0xa2, 13, 0xf5, 15, 0xf5]);
+        assert_eq!(wire::encode(&SummaryFields::new(4)), [0xa3, 13, 0xf5, 14, 4, 15, 0xf5]);
+        assert_eq!(SummaryFields::of_record_body(&[0xa3, 13, 0xf5, 14, 4, 15, 0xf5]), SummaryFields::new(4));
+        assert_eq!(SummaryFields::of_record_body(&empty_map), SummaryFields::default());
     }
 }

@@ -12,13 +12,15 @@ use crate::node_info::NodeInfo;
 use crate::protocol::body::{self, NodeRecordBody, WorkloadRecordBody};
 use crate::protocol::contact_profile::ContactProfile;
 use crate::protocol::scope::{self, ScopeCheck, ScopeError};
+use crate::protocol::site::SiteRecord;
 use crate::quota::Quota;
 use crate::secrets::Secret;
 use crate::summary::Summary;
 use crate::voting::Votes;
 use crate::workload::SpecError;
 use crate::zones::Zones;
-use orbweave_model::uses::is_plain_name;
+use orbweave_model::plant::DataDefect;
+use orbweave_model::uses::{SITE_LABEL, is_plain_name};
 use orbweave_model::wire::WireError;
 use orbweave_model::{Hash, IdError, Namespace, NodeId, PublicKey, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordId, RecordKind};
@@ -34,6 +36,7 @@ pub(crate) struct AuthorisationView<'a> {
     /// All nodes of this zone.
     pub nodes: &'a BTreeMap<NodeId, Arc<NodeInfo>>,
     pub zones: &'a Zones,
+    pub own_zone: &'a str,
 }
 
 /// Why a record is not authorised.
@@ -76,6 +79,14 @@ pub(crate) enum AuthorisationError {
     NotAGateway,
     #[error("the record that assigns replicas to a zone was signed by a gateway of another zone")]
     AssignmentZoneMismatch,
+    #[error(
+        "the node was admitted with the key of a site, and is in another zone: start it with that site's --zone"
+    )]
+    AdmittedToOtherZone,
+    #[error("the record of a site's workload has the name of another one")]
+    SiteNameMismatch,
+    #[error("the node has the label of a site that is not its zone")]
+    SiteLabelMismatch,
     #[error("invalid secret name")]
     InvalidSecretName,
     #[error("job tickets and receipts cannot be published as records")]
@@ -143,7 +154,10 @@ impl AuthorisationView<'_> {
                     return Err(AuthorisationError::NodeRecordAuthorMismatch);
                 }
                 let body = NodeRecordBody::from_record(record)?;
-                self.check_node_certificate(ctx, node, &body.info.certificate)
+                if body.info.labels.get(SITE_LABEL).is_some_and(|site| site != body.info.zone) {
+                    return Err(AuthorisationError::SiteLabelMismatch);
+                }
+                self.check_node_certificate(ctx, (node, &body.info.zone), &body.info.certificate, false)
             }
             RecordKind::CLAIM => {
                 self.check_is_known_member(node)?;
@@ -161,7 +175,15 @@ impl AuthorisationView<'_> {
                     return Err(AuthorisationError::SummaryAuthorMismatch);
                 }
                 let summary = record.read(Summary::decode)?;
-                self.check_node_certificate(ctx, node, &summary.certificate)
+                if summary
+                    .rooms
+                    .iter()
+                    .filter_map(|room| room.labels.get(SITE_LABEL))
+                    .any(|site| site != summary.zone)
+                {
+                    return Err(AuthorisationError::SiteLabelMismatch);
+                }
+                self.check_node_certificate(ctx, (node, &summary.zone), &summary.certificate, false)
             }
             RecordKind::ALLOTMENT => {
                 key.parse::<WorkloadName>()?;
@@ -216,19 +238,17 @@ impl AuthorisationView<'_> {
             }
             RecordKind::ROSTER => {
                 key.parse::<WorkloadName>()?;
-                let presented = &record.read(Roster::decode)?.certificate;
+                let roster = record.read(Roster::decode)?;
                 // A roster outlives its certificate, because its history may be the only proof of the current
                 // voters.
-                let presented = Certificate::verify_for_renewal(
-                    presented,
-                    self.authority,
-                    ctx.wall_time(),
-                    &*ctx.signature_verifier,
-                );
-                match presented?.node == node {
-                    true => Ok(()),
-                    false => Err(AuthorisationError::CertificateNodeMismatch),
+                self.check_node_certificate(ctx, (node, &roster.zone), &roster.certificate, true)
+            }
+            RecordKind::SITE => {
+                let (name, body) = (key.parse::<WorkloadName>()?, record.read(SiteRecord::decode)?);
+                if body.origin.as_ref().is_some_and(|origin| origin.site.name() != name) {
+                    return Err(AuthorisationError::SiteNameMismatch);
                 }
+                self.check_node_certificate(ctx, (node, &body.zone), &body.certificate, true)
             }
             RecordKind::JOB | RecordKind::RECEIPT => Err(AuthorisationError::JobRecordNotPublishable),
             // A record kind from a newer version is stored and forwarded for nodes that understand it.
@@ -293,16 +313,28 @@ impl AuthorisationView<'_> {
         Certificate::verify(certificate, self.authority, at, &*ctx.signature_verifier).map_err(Into::into)
     }
 
+    /// Checks that a certificate is valid for a node in a zone. It may have expired if that is this node's zone,
+    /// which must keep working while no node can renew it.
     fn check_node_certificate(
         &self,
         ctx: &Context,
-        node: NodeId,
+        (node, zone): (NodeId, &str),
         certificate: &[u8],
+        may_have_expired: bool,
     ) -> Result<(), AuthorisationError> {
-        if self.verify_certificate(ctx, certificate, ctx.wall_time())?.node == node {
-            Ok(())
+        let is_own_zone = zone == self.own_zone && !DataDefect::ExpiryBreaksSite.is_on();
+        let verify = if may_have_expired || is_own_zone {
+            Certificate::verify_for_renewal
         } else {
+            Certificate::verify
+        };
+        let certificate = verify(certificate, self.authority, ctx.wall_time(), &*ctx.signature_verifier)?;
+        if certificate.node != node {
             Err(AuthorisationError::CertificateNodeMismatch)
+        } else if !self.authority.admits_to_zone(&certificate.issuer, zone, ctx.wall_time()) {
+            Err(AuthorisationError::AdmittedToOtherZone)
+        } else {
+            Ok(())
         }
     }
 

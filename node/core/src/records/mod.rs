@@ -11,9 +11,11 @@ use crate::context::{AfterCommitAction, Context};
 use crate::io::{BatchId, Write};
 use crate::protocol::body::NodeRecordBody;
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Branch, Hash, Hlc, NodeId, PublicKey, Wall, limit, wire};
-use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_model::{Branch, Hash, Hlc, MeshId, NodeId, PublicKey, Wall, limit, wire};
+use orbweave_state::record::{Opener, Record, RecordId, RecordKind};
 use orbweave_state::store::{Merge, Store, is_corrected};
+use orbweave_trust::Authority;
+use orbweave_trust::access::Document;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -63,6 +65,26 @@ pub(crate) struct MergeOutcome {
     pub changes_content: bool,
     /// Whether the store had no previous version of the record.
     pub is_first_version: bool,
+}
+
+/// Opens the persisted records, applies the trust documents to `authority`, and returns the records with
+/// trust documents first. A corrupt record is skipped; reconciliation fetches it again.
+pub(crate) fn restore_records(
+    envelopes: &[Vec<u8>],
+    mesh: MeshId,
+    authority: &mut Authority,
+    check: &dyn Opener,
+) -> Vec<Record> {
+    let mut records: Vec<Record> =
+        envelopes.iter().filter_map(|bytes| Record::open(bytes, mesh, check).ok()).collect();
+    records.sort_by_key(|r| processing_order(r.id().kind));
+    for record in records.iter().filter(|r| r.id().kind == RecordKind::TRUST) {
+        match Document::open(record.body(), mesh, check) {
+            Some(document) => authority.apply_access(document),
+            None => drop(authority.apply(record.body(), check)),
+        }
+    }
+    records
 }
 
 /// Returns the position of a record kind in the order of processing. Later kinds depend on earlier ones.

@@ -74,6 +74,7 @@ impl Fixture {
             authority: &self.credentials.authority,
             nodes: &self.nodes,
             zones: &self.zones,
+            own_zone: "",
         };
         view.authorise(&self.ctx, record).err().map(|error| error.to_string()).unwrap_or_default()
     }

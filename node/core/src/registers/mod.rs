@@ -6,7 +6,7 @@
 //!
 //! | input | output |
 //! |---|---|
-//! | [`Input::Store`](crate::Input::Store) | [`StoreEvent::Completed`] within the request's timeout |
+//! | [`Input::Store`](crate::interface::Input::Store) | [`Output::StoreResult`] within the request's timeout |
 //! | messages from other nodes, [`Registers::on_persisted`], the timer | messages, from [`Registers::poll_messages`] |
 //!
 //! An operation is split into [tasks](commands), one per key. The tasks that are waiting for one register are
@@ -31,14 +31,17 @@ mod set_aside;
 pub(crate) mod view;
 mod voting;
 
+pub(crate) use crate::replica::disk::split_store_id;
+
 use crate::context::Context;
 use crate::copying::{Copier, StoreCopies};
-use crate::durability::StoreEvent;
-use crate::durability::extension::{CopyMessage, DurabilityMessage};
 use crate::durability::roster::{CopyProgress, RosterStoreUsage};
 use crate::exclusive::Change;
+use crate::interface::Output;
 use crate::io::{BatchId, CommandId};
-use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreOutcome, StoreRequest};
+use crate::peer_message::PeerMessage;
+use crate::protocol::store_copy::CopyMessage;
+use crate::register::{Place, RegisterBody, RegisterMessage, StoreOperation, StoreRequest};
 use crate::replica::outbox::RegisterOutbox;
 use crate::replica::plan::StoreCopyOutcome;
 use crate::replica::{self, Replica, ReplicaDigest};
@@ -50,7 +53,7 @@ use listing::KeyListing;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use proposals::ProposerState;
 use rand::Rng;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use view::{RegistersView, StoreCreation};
 
@@ -58,19 +61,6 @@ use view::{RegistersView, StoreCreation};
 const REQUEST_RESEND_DELAY: Duration = Duration::from_millis(500);
 /// How long the removal of tombstones pauses after a voter failed to acknowledge a deletion.
 const TOMBSTONE_CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(60);
-
-/// An output of the shared stores for the driver or simulator.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StoreOutput {
-    /// The response to a store operation.
-    Answered {
-        /// ID of the operation.
-        id: CommandId,
-        /// The result, or an error message.
-        result: Result<StoreOutcome, String>,
-    },
-}
 
 /// This node's state for the replicated key-value stores, in both of its Paxos roles: proposer and voter.
 #[derive(Debug)]
@@ -99,7 +89,6 @@ pub(crate) struct Registers {
     /// Time before which no tombstones are removed.
     keep_tombstones_until: Mono,
     outbox: RegisterOutbox,
-    pending_events: VecDeque<StoreEvent>,
 }
 
 impl Registers {
@@ -123,7 +112,6 @@ impl Registers {
             cleanup_cursors: BTreeMap::new(),
             keep_tombstones_until: Mono(0),
             outbox: RegisterOutbox::default(),
-            pending_events: VecDeque::new(),
         }
     }
 
@@ -229,7 +217,7 @@ impl Registers {
             self.outbox.send(Some(node), round, RegisterBody::Answered(results.collect()));
         }
         let responses = self.pending_operations.take_responses().into_iter();
-        self.pending_events.extend(responses.map(|(id, result)| StoreEvent::Completed { id, result }));
+        responses.for_each(|(id, result)| ctx.emit(Output::StoreResult { id, result }));
     }
 
     /// Performs the retries, timeouts and cleanup that are due.
@@ -276,13 +264,8 @@ impl Registers {
     }
 
     /// Returns the next outgoing message of the copy protocol.
-    pub fn poll_copy_message(&mut self) -> Option<(NodeId, DurabilityMessage)> {
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, PeerMessage)> {
         self.outbox.poll_copy_message()
-    }
-
-    /// Returns the next event for the driver.
-    pub fn poll_event(&mut self) -> Option<StoreEvent> {
-        self.pending_events.pop_front()
     }
 
     /// Removes and returns the results that this node's copying of stores from other voters has produced
@@ -297,7 +280,6 @@ impl Registers {
             process_started_at: self.process_started_at,
             replicas: &mut self.replicas,
             outbox: &mut self.outbox,
-            pending_events: &mut self.pending_events,
             repairs: &mut self.repairs,
         }
     }
@@ -313,6 +295,14 @@ impl Registers {
         let status =
             |workload: &WorkloadName, to, base| view.store_lookup.copy_source_status(workload, to, base);
         self.copier().handle_copy_message(ctx, &status, session, message);
+    }
+
+    pub fn replicas_mut(&mut self) -> &mut BTreeMap<WorkloadName, Replica> {
+        &mut self.replicas
+    }
+
+    pub fn process_started_at(&self) -> Wall {
+        self.process_started_at
     }
 
     pub fn copy_progress(&self, workload: &WorkloadName) -> Option<CopyProgress> {
@@ -373,12 +363,6 @@ fn store_id(store: &str, since: StoreCreation) -> String {
     } else {
         store.to_owned()
     }
-}
-
-/// Splits a store ID into the store's name and its creation time.
-pub(crate) fn split_store_id(id: &str) -> Option<(&str, Wall)> {
-    let (name, created_at) = id.rsplit_once('@')?;
-    Some((name, Wall(created_at.parse().ok()?)))
 }
 
 /// Returns whether a store ID belongs to the workload's current stores, whose creation time is `since`.

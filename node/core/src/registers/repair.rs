@@ -65,6 +65,11 @@ impl Repairs {
 }
 
 impl Registers {
+    /// Makes the voters agree on a register that a write has left half done.
+    pub fn request_repair(&mut self, register: RegisterId) {
+        self.repairs.request(register);
+    }
+
     pub(super) fn start_repairs(&mut self, ctx: &mut Context, view: &RegistersView<'_>) {
         let repairs = &mut self.repairs;
         let ended =

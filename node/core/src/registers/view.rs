@@ -1,7 +1,7 @@
 //! The read-only view of the rest of the node that the shared stores use.
 
-use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
+use crate::protocol::store_copy::CopySourceVoterState;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use std::time::Duration;
 

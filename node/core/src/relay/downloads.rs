@@ -4,9 +4,10 @@ use super::transfers::Transfers;
 use super::{RelayView, Wakeup};
 use crate::contacts::{Assignment, BatchRef, Transfer, TransferOutcome};
 use crate::context::Context;
-use crate::job::assignment::{AssignmentMessage, BatchReport, BatchState};
+use crate::job::assignment::{BatchReport, BatchState};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job::ticket::{OUTPUTS_BYTES_MAX, Pack, STEWARDS_MAX};
+use crate::peer_message::PeerMessage;
 use orbweave_model::{Hash, Mono, NodeId, Wall};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,7 +66,7 @@ pub(super) struct Downloads(BTreeMap<BatchRef, Download>);
 
 fn forward(ctx: &mut Context, report: &BatchReport) {
     for coordinator in report.coordinators.iter().take(STEWARDS_MAX) {
-        ctx.send_assignment_message(*coordinator, AssignmentMessage::Reports(vec![report.clone()]));
+        ctx.send(*coordinator, PeerMessage::BatchReports(vec![report.clone()]));
     }
 }
 
@@ -209,7 +210,12 @@ impl Downloads {
             });
             if let Some(partial) = elsewhere {
                 download.copied_up_to = partial.bytes;
-                transfers.start(download.output, partial.holder, partial.bytes - download.stored_bytes());
+                transfers.start(
+                    ctx,
+                    download.output,
+                    partial.holder,
+                    partial.bytes - download.stored_bytes(),
+                );
             } else if download.report.is_some()
                 && download.failures < FAILURES_MAX
                 && view.jobs.mesh_queries.is_linked(download.worker)

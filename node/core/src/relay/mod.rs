@@ -7,12 +7,14 @@ mod onboard;
 mod station;
 mod transfers;
 
-use crate::contacts::{Assignment, Contacts, Transfer, TransferOutcome};
+use crate::contacts::{Assignment, Contacts, TransferOutcome};
 use crate::context::Context;
-use crate::job::assignment::{AssignmentMessage, OnboardEntry};
+use crate::job::assignment::BatchOrder;
 use crate::job::message::Ran;
 use crate::job_view::JobsView;
+use crate::peer_message::PeerMessage;
 use downloads::Downloads;
+use minicbor::bytes::ByteVec;
 use onboard::Onboard;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
 use station::Station;
@@ -64,17 +66,19 @@ impl Relay {
         }
     }
 
-    pub fn poll_transfer(&mut self) -> Option<Transfer> {
-        self.transfers.poll()
-    }
-
     /// Returns the blobs of the batches that this node stages, downloads or has on board.
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
         self.station.blob_hashes().chain(self.downloads.blob_hashes()).chain(self.onboard.blob_hashes())
     }
 
-    pub fn restore(&mut self, ctx: &mut Context, view: &RelayView<'_>, entry: OnboardEntry) {
-        self.onboard.restore(ctx, view, entry);
+    pub fn restore(
+        &mut self,
+        ctx: &mut Context,
+        view: &RelayView<'_>,
+        order: BatchOrder,
+        receipt: Option<ByteVec>,
+    ) {
+        self.onboard.restore(ctx, view, order, receipt);
         self.wake(ctx);
     }
 
@@ -89,11 +93,11 @@ impl Relay {
         ctx: &mut Context,
         view: &RelayView<'_>,
         from: NodeId,
-        message: AssignmentMessage,
+        message: PeerMessage,
     ) {
         match message {
-            AssignmentMessage::Offer(offer) => self.onboard.on_offer(ctx, view, from, offer),
-            AssignmentMessage::Ended(batch, worker, _) if worker == ctx.me => {
+            PeerMessage::OfferBatch(offer) => self.onboard.on_offer(ctx, view, from, offer),
+            PeerMessage::BatchEnded(batch, worker, _) if worker == ctx.me => {
                 self.onboard.on_ended(ctx, &batch)
             }
             _ => {}
@@ -107,22 +111,22 @@ impl Relay {
         ctx: &mut Context,
         view: &RelayView<'_>,
         from: NodeId,
-        message: AssignmentMessage,
+        message: PeerMessage,
     ) {
         match message {
-            AssignmentMessage::Stage(assignment, order) => {
+            PeerMessage::StageBatch(assignment, order) => {
                 self.station.stage(ctx, view, from, &assignment, order)
             }
-            AssignmentMessage::Reports(reports) => {
+            PeerMessage::BatchReports(reports) => {
                 for report in reports.into_iter().filter(|report| report.worker == from) {
                     self.station.on_report(ctx, view, &report);
                     self.downloads.on_report(ctx, &self.transfers, report);
                 }
             }
-            AssignmentMessage::Ended(batch, worker, _) => {
+            PeerMessage::BatchEnded(batch, worker, _) => {
                 self.downloads.remove(&batch, worker);
                 if view.jobs.mesh_queries.is_linked(worker) {
-                    ctx.send_assignment_message(worker, AssignmentMessage::Ended(batch, worker, None));
+                    ctx.send(worker, PeerMessage::BatchEnded(batch, worker, None));
                 }
             }
             _ => {}

@@ -5,14 +5,14 @@ use super::transfers::Transfers;
 use super::{RelayView, Wakeup};
 use crate::contacts::{BatchRef, Transfer, TransferOutcome};
 use crate::context::Context;
+use crate::entry::DatabaseEntry;
 use crate::io::Write;
-use crate::job::assignment::{
-    AssignmentMessage, BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX, OnboardEntry,
-};
+use crate::job::assignment::{BatchOffer, BatchOrder, BatchReport, BatchState, ITEMS_PER_MESSAGE_MAX};
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job_view::JOB_RETENTION;
+use crate::peer_message::PeerMessage;
 use minicbor::bytes::ByteVec;
 use orbweave_model::{Hash, Mono, NodeId, Resources, Wall, WorkloadName, wire};
 use orbweave_scheduler::zones::room;
@@ -86,7 +86,7 @@ fn entry_key(batch: &BatchRef) -> Vec<u8> {
 }
 
 fn persist(ctx: &mut Context, batch: &BatchRef, order: &BatchOrder, receipt: Option<ByteVec>) {
-    let value = wire::encode(&OnboardEntry::Batch(order.clone(), receipt));
+    let value = wire::encode(&DatabaseEntry::OnboardBatch(order.clone(), receipt));
     ctx.queue_write(Write::PutEntry { key: entry_key(batch), value });
 }
 
@@ -111,7 +111,8 @@ impl Onboard {
         &mut self,
         ctx: &mut Context,
         view: &RelayView<'_>,
-        OnboardEntry::Batch(order, receipt): OnboardEntry,
+        order: BatchOrder,
+        receipt: Option<ByteVec>,
     ) {
         // The worker checks the signers before it runs the batch.
         let Ok(parsed) = view.jobs.parse_order(ctx, &order) else { return };
@@ -164,7 +165,7 @@ impl Onboard {
                 BatchState::Refused(truncate_reason(&why)),
                 0,
             );
-            return ctx.send_assignment_message(from, AssignmentMessage::Reports(vec![report]));
+            return ctx.send(from, PeerMessage::BatchReports(vec![report]));
         }
         let Some(batch) = self.batches.get_mut(&key) else { return };
         batch.report_to.insert(from);
@@ -292,7 +293,7 @@ impl Onboard {
         for blob in
             uninspected.filter(|blob| !self.missing_bytes.contains_key(&blob.hash)).take(INSPECTIONS_MAX)
         {
-            transfers.start(*blob, ctx.me, 0);
+            transfers.start(ctx, *blob, ctx.me, 0);
         }
         let mut by_urgency: Vec<(&BatchRef, &Batch)> = self.batches.iter().collect();
         by_urgency.sort_by_key(|(_, batch)| batch.order.priority.unwrap_or(batch.spec.deadline));
@@ -381,7 +382,7 @@ impl Onboard {
     /// Fetches the next slice for the most urgent batch whose blobs a station can send.
     fn start_upload(
         &self,
-        ctx: &Context,
+        ctx: &mut Context,
         view: &RelayView<'_>,
         transfers: &mut Transfers,
         by_urgency: &[BatchRef],
@@ -460,7 +461,7 @@ impl Onboard {
         }
         for (station, reports) in reports {
             for chunk in reports.chunks(ITEMS_PER_MESSAGE_MAX) {
-                ctx.send_assignment_message(station, AssignmentMessage::Reports(chunk.to_vec()));
+                ctx.send(station, PeerMessage::BatchReports(chunk.to_vec()));
             }
         }
     }

@@ -3,9 +3,10 @@
 use super::{RelayView, Wakeup};
 use crate::contacts::{Assignment, BatchRef, Contacts, Stage};
 use crate::context::Context;
-use crate::io::Output;
-use crate::job::assignment::{AssignmentMessage, BatchOffer, BatchOrder, BatchReport};
+use crate::interface::Output;
+use crate::job::assignment::{BatchOffer, BatchOrder, BatchReport};
 use crate::job::ticket::Pack;
+use crate::peer_message::PeerMessage;
 use orbweave_model::{Hash, Mono, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -155,7 +156,7 @@ impl Station {
         } else if !self.failing_workers.remove(&worker) {
             return;
         }
-        view.jobs.announce(ctx, &AssignmentMessage::PassFailing(worker, is_failing));
+        view.jobs.announce(ctx, &PeerMessage::PassFailing(worker, is_failing));
     }
 
     pub fn advance(&mut self, ctx: &mut Context, view: &RelayView<'_>, wakeup: &mut Wakeup) {
@@ -289,7 +290,7 @@ impl WorkerContact {
         self.last_activity = Some(now);
         self.silent_since = self.silent_since.or(self.is_in_pass.then_some(now));
         let offer = BatchOffer { batch: assignment.batch.clone(), order: staged.order.clone(), has_blobs };
-        ctx.send_assignment_message(staged.worker, AssignmentMessage::Offer(offer));
+        ctx.send(staged.worker, PeerMessage::OfferBatch(offer));
     }
 }
 

@@ -4,9 +4,10 @@
 use super::RelayView;
 use crate::contacts::{Transfer, TransferOutcome};
 use crate::context::Context;
+use crate::interface::Output;
 use crate::job::ticket::Pack;
 use orbweave_model::{Hash, NodeId, Wall};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Size of the blocks in which blobs are verified. No smaller part of a blob can be transferred.
@@ -27,7 +28,6 @@ struct PassUsage {
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    requests: VecDeque<Transfer>,
     /// The transfers that have not ended, each with whether it crosses a radio link.
     in_flight: BTreeMap<Hash, (Transfer, bool)>,
     /// The usage of each peer's pass. On a node with a table of passes, all peers share the key `None`.
@@ -35,10 +35,6 @@ pub(super) struct Transfers {
 }
 
 impl Transfers {
-    pub fn poll(&mut self) -> Option<Transfer> {
-        self.requests.pop_front()
-    }
-
     pub fn is_in_flight(&self, hash: Hash) -> bool {
         self.in_flight.contains_key(&hash)
     }
@@ -49,14 +45,14 @@ impl Transfers {
     }
 
     /// Starts a transfer that does not cross a radio link. With `bytes_max` 0, it inspects the local store.
-    pub fn start(&mut self, blob: Pack, from: NodeId, bytes_max: u64) {
-        self.request(Transfer { hash: blob.hash, size: blob.size, from, bytes_max }, false);
+    pub fn start(&mut self, ctx: &mut Context, blob: Pack, from: NodeId, bytes_max: u64) {
+        self.request(ctx, Transfer { hash: blob.hash, size: blob.size, from, bytes_max }, false);
     }
 
-    fn request(&mut self, transfer: Transfer, is_radio: bool) {
+    fn request(&mut self, ctx: &mut Context, transfer: Transfer, is_radio: bool) {
         if !self.is_in_flight(transfer.hash) {
             self.in_flight.insert(transfer.hash, (transfer, is_radio));
-            self.requests.push_back(transfer);
+            ctx.emit(Output::Transfer(transfer));
         }
     }
 
@@ -75,7 +71,7 @@ impl Transfers {
     /// Starts the next slice of a blob by radio. Returns `false` if the budget of the pass does not allow it.
     pub fn start_slice(
         &mut self,
-        ctx: &Context,
+        ctx: &mut Context,
         view: &RelayView<'_>,
         peer: NodeId,
         blob: Pack,
@@ -101,7 +97,7 @@ impl Transfers {
             .entry((scheduled == peer || table.is_none()).then_some(peer))
             .or_insert(PassUsage { ends: edge.unwrap_or(now + UNLISTED_PASS_LENGTH), bytes: 0 });
         let bytes_max = rate.saturating_mul(SLICE_SECONDS).max(4 * BLOCK_BYTES).min(allowance);
-        self.request(Transfer { hash: blob.hash, size: blob.size, from: peer, bytes_max }, true);
+        self.request(ctx, Transfer { hash: blob.hash, size: blob.size, from: peer, bytes_max }, true);
         true
     }
 

@@ -48,6 +48,7 @@ impl Replica {
             return Vec::new();
         }
         self.store_stats.retain(|store, _| !is_selected(store));
+        self.change_index = None;
         let removed = self.registers.extract_if(.., |(store, _), _| is_selected(store));
         let written = removed.filter(|(_, register)| register.accepted_ballot != Ballot::default());
         written.map(|(key, register)| (key, register.accepted_ballot, register.content)).collect()

@@ -1,13 +1,13 @@
 //! The database entries of a voter's registers and promises.
 
 use super::RegisterKey;
-use crate::entry::{Entry, StoreEntry};
+use crate::entry::{DatabaseEntry, StoreEntry};
 use crate::io::Write;
 use crate::register::{Ballot, Content, RegisterEntry};
-use orbweave_model::{WorkloadName, wire};
+use orbweave_model::{Wall, WorkloadName, wire};
 
 pub(crate) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
-    let value = wire::encode(&Entry::Store(StoreEntry::Promised(workload.clone(), ballot)));
+    let value = wire::encode(&DatabaseEntry::Store(StoreEntry::Promised(workload.clone(), ballot)));
     Write::PutEntry { key: promise_limit_disk_key(workload), value }
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn register_disk_write(
     let entry = build_register_entry(workload, key, ballot, &content);
     Write::PutEntry {
         key: register_disk_key(workload, key),
-        value: wire::encode(&Entry::Store(StoreEntry::Register(entry))),
+        value: wire::encode(&DatabaseEntry::Store(StoreEntry::Register(entry))),
     }
 }
 
@@ -43,4 +43,10 @@ pub(crate) fn build_register_entry(
 ) -> RegisterEntry {
     let (store, key) = key.clone();
     RegisterEntry { workload: workload.clone(), store, key, ballot, content: content.clone() }
+}
+
+/// Splits a store ID into the store's name and its creation time.
+pub(crate) fn split_store_id(id: &str) -> Option<(&str, Wall)> {
+    let (name, created_at) = id.rsplit_once('@')?;
+    Some((name, Wall(created_at.parse().ok()?)))
 }

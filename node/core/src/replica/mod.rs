@@ -6,6 +6,7 @@
 //! allowed it to promise earlier. The few promises for ballots further ahead of the clock are persisted
 //! ([`Replica::raise_persisted_promise_limit`]).
 
+pub(crate) mod changes;
 mod checksums;
 mod copies;
 pub(crate) mod disk;
@@ -125,6 +126,7 @@ pub(crate) struct Replica {
     /// that contains the limit.
     persisted_promise_limit: (u64, BatchId),
     store_stats: BTreeMap<String, StoreStats>,
+    change_index: Option<Box<changes::ChangeIndex>>,
 }
 
 /// A response, and the batch of disk writes that must be durable before the response is sent.
@@ -143,6 +145,7 @@ impl Replica {
             highest_promised_ballot: Ballot::default(),
             persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
+            change_index: None,
         }
     }
 
@@ -183,45 +186,33 @@ impl Replica {
         size.checksum = size.checksum.wrapping_add(digest_contribution(ballot, &content));
         let content_checksum = checksum_of(&content);
         size.content_checksum += u64::from(content_checksum);
+        let indexed_key = (self.change_index.is_some() && content.value.is_some()).then(|| key.clone());
+        let new = Register {
+            promised_ballot: promised,
+            accepted_ballot: ballot,
+            content,
+            content_checksum,
+            disk_write_batch: written_in,
+            listed_by_sources_mask: 0,
+            ballot_confirmed_by_sources_mask: 0,
+        };
         match self.registers.get_mut(&key) {
             Some(register) => {
-                let listed = register.listed_by_sources_mask;
-                let new = Register {
-                    promised_ballot: promised,
-                    accepted_ballot: ballot,
-                    content,
-                    content_checksum,
-                    disk_write_batch: written_in,
-                    listed_by_sources_mask: listed,
-                    ballot_confirmed_by_sources_mask: 0,
-                };
                 let old = std::mem::replace(register, new);
+                register.listed_by_sources_mask = old.listed_by_sources_mask;
                 debug_assert!(promised >= old.promised_ballot, "a promise was withdrawn");
-
                 self.subtract_from_stats(&key, &old);
             }
-            None => {
-                self.registers.insert(
-                    key,
-                    Register {
-                        promised_ballot: promised,
-                        accepted_ballot: ballot,
-                        content,
-                        content_checksum,
-                        disk_write_batch: written_in,
-                        listed_by_sources_mask: 0,
-                        ballot_confirmed_by_sources_mask: 0,
-                    },
-                );
-            }
+            None => drop(self.registers.insert(key, new)),
+        }
+        if let Some((index, key)) = self.change_index.as_mut().zip(indexed_key) {
+            index.insert(&key, ballot);
         }
     }
 
-    fn subtract_from_stats(
-        &mut self,
-        key: &RegisterKey,
-        Register { accepted_ballot: ballot, content, content_checksum, .. }: &Register,
-    ) {
+    fn subtract_from_stats(&mut self, key: &RegisterKey, old: &Register) {
+        let Register { accepted_ballot: ballot, content, content_checksum, .. } = old;
+        self.change_index.iter_mut().for_each(|index| index.remove(key, old));
         if let Some(size) = self.store_stats.get_mut(&key.0) {
             size.checksum = size.checksum.wrapping_sub(digest_contribution(*ballot, content));
             size.bytes_counted_toward_limit =
@@ -457,7 +448,8 @@ impl Replica {
     }
 
     pub fn memory_bytes(&self) -> u64 {
-        self.store_stats.values().map(|size| size.memory_bytes).sum()
+        let index = self.change_index.iter().map(|index| index.memory_bytes());
+        self.store_stats.values().map(|size| size.memory_bytes).chain(index).sum()
     }
 
     /// Returns the total number of keys and bytes in all key-value stores.

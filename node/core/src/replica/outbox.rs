@@ -1,8 +1,9 @@
 //! The outbox for register messages to other nodes and to this node itself. Messages to the same node are
 //! coalesced. A response that reports durable state waits for the disk.
 
-use crate::durability::extension::{CopyMessage, DurabilityMessage};
 use crate::io::BatchId;
+use crate::peer_message::PeerMessage;
+use crate::protocol::store_copy::CopyMessage;
 use crate::register::{Content, RegisterAct, RegisterBody, RegisterMessage, RegisterPiece};
 use crate::replica::DeferredResponse;
 use orbweave_model::{NodeId, WorkloadName};
@@ -25,7 +26,7 @@ pub(crate) struct RegisterOutbox {
     last_durable_batch: BatchId,
     /// Messages of the copy protocol, each with the batch of disk writes that must be durable before it is
     /// sent, and its recipient.
-    copy_messages: VecDeque<(BatchId, NodeId, DurabilityMessage)>,
+    copy_messages: VecDeque<(BatchId, NodeId, PeerMessage)>,
 }
 
 /// Estimates the encoded size of a message.
@@ -95,16 +96,16 @@ impl RegisterOutbox {
         after: Option<BatchId>,
     ) {
         self.copy_messages.retain(|(_, node, unsent)| {
-            *node != to || !matches!(unsent, DurabilityMessage::Copy(_, other, _) if *other == session)
+            *node != to || !matches!(unsent, PeerMessage::Copy(_, other, _) if *other == session)
         });
         self.copy_messages.push_back((
             after.unwrap_or(BatchId(0)),
             to,
-            DurabilityMessage::Copy(workload, session, message),
+            PeerMessage::Copy(workload, session, message),
         ));
     }
 
-    pub fn poll_copy_message(&mut self) -> Option<(NodeId, DurabilityMessage)> {
+    pub fn poll_copy_message(&mut self) -> Option<(NodeId, PeerMessage)> {
         let ready = self.copy_messages.iter().position(|(after, ..)| *after <= self.last_durable_batch)?;
         self.copy_messages.remove(ready).map(|(_, to, message)| (to, message))
     }

@@ -1,8 +1,8 @@
 //! The parameters and the result of a copy of a workload's stores.
 
 use super::RegisterKey;
-use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::register::{Ballot, Content};
 use orbweave_model::{NodeId, Wall};
 use std::collections::BTreeMap;

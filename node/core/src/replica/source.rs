@@ -3,8 +3,8 @@
 use super::is_valid_content;
 use super::plan::{CopyGoal, CopyPlan};
 use crate::context::Context;
-use crate::durability::extension::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::object;
+use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::register::{Ballot, KEY_BYTES_MAX, RegisterBody, RegisterEntry};
 use crate::replica::outbox::RegisterOutbox;
 use crate::replica::{RegisterKey, register_size};

@@ -2,8 +2,8 @@
 
 use super::{Current, LocalJob, Schedules, SchedulesView};
 use crate::context::Context;
-use crate::protocol::job_schedule::{Tick, ticket_of_tick};
-use orbweave_model::{Hash, Wall};
+use crate::schedule::record::Tick;
+use orbweave_model::{Wall, WorkloadName};
 
 /// Maximum number of unfinished jobs of a schedule that allows overlap. It keeps a schedule whose jobs cannot run
 /// from using up the capacity of its coordinators.
@@ -15,7 +15,8 @@ impl Schedules {
         let name = &tick.schedule.name;
         let jobs = view.jobs_of(ctx, name);
         let is_known = |(at, job): &(Wall, LocalJob)| {
-            *at == tick.time && job.ticket.bytes()[..] == ticket_of_tick(&tick.record, tick.time)[..]
+            let open = || Tick::open(job.ticket.bytes(), ctx.mesh, &*ctx.signature_verifier);
+            *at == tick.time && open().is_some_and(|known| known.version == tick.version)
         };
         if jobs.iter().any(is_known) {
             return None;
@@ -34,11 +35,43 @@ impl Schedules {
                 .then(|| format!("another job of the schedule {name} has not finished")),
         }
     }
+
+    /// Returns the jobs that this node has admitted under an earlier version, and that cannot have been accepted.
+    /// Their ticks belong to the version in effect, whose jobs need the names.
+    pub fn superseded_jobs(&self, ctx: &Context, view: &SchedulesView<'_>) -> Vec<WorkloadName> {
+        let mut superseded = Vec::new();
+        for (name, current) in self.by_name.iter().filter(|(_, current)| current.involves_this_node(ctx)) {
+            let term = &current.schedule.term;
+            let is_superseded = |(at, job): &(Wall, LocalJob)| {
+                let is_ruled_out = |tick: &Tick| {
+                    term.predecessors.contains(&tick.schedule.term.coordinators)
+                        && current.active_after(&view.statuses(name)).is_some_and(|after| *at > after)
+                };
+                !job.is_accepted
+                    && *at > term.starts_after
+                    && Tick::open(job.ticket.bytes(), ctx.mesh, &*ctx.signature_verifier).is_some_and(
+                        |tick| {
+                            tick.schedule.term.generation < term.generation
+                                && (job.is_unshared || is_ruled_out(&tick))
+                        },
+                    )
+            };
+            superseded
+                .extend(view.jobs_of(ctx, name).into_iter().filter(is_superseded).map(|(_, job)| job.name));
+        }
+        superseded
+    }
 }
 
 impl Current {
+    /// Returns whether this node is one of the present or previous coordinators.
+    pub(super) fn involves_this_node(&self, ctx: &Context) -> bool {
+        let term = &self.schedule.term;
+        term.predecessors.iter().chain([&term.coordinators]).any(|set| set.contains(&ctx.me))
+    }
+
     fn is_version_of(&self, tick: &Tick) -> bool {
-        self.version == Hash::of(tick.record.body())
+        self.version == tick.version
     }
 
     /// Returns whether the overlap policy keeps a tick's job from starting. The majorities of two jobs share a

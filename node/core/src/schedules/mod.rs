@@ -7,26 +7,31 @@
 //! A coordinator admits jobs only of the newest version that it has, and publishes that version in a
 //! [`ScheduleStatus`], with the latest tick that it admitted before. New coordinators wait for such a status from
 //! a majority of the previous ones, and start after those ticks. Two sets of coordinators thus never share a tick.
+//! The coordinators make such a version themselves, by a [handover], when one of them is lost.
 //! A new version also takes over a tick that has just passed and has no job yet.
 
 mod admission;
+mod handover;
 mod report;
+mod sites;
 mod succession;
 mod ticking;
 
-pub use crate::protocol::calendar::{Calendar, CalendarError};
-pub use crate::protocol::job_schedule::{
-    Plan, SCHEDULE_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, Schedule, ScheduleStatus, Term, job_of_tick,
-    open_ticket, ticket_of_tick,
+pub use crate::schedule::calendar::{Calendar, CalendarError};
+pub use crate::schedule::record::{
+    Plan, SCHEDULE_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, SITE_SCHEDULE_BYTES_MAX, Schedule, ScheduleStatus,
+    Term, job_of_tick, open_ticket, ticket_of_tick,
 };
 pub use report::{Problem, ScheduleReport};
-pub use succession::{Change, ChangeError};
+pub(crate) use succession::can_coordinate;
+pub use succession::{ChangeError, ScheduleChange};
 
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::job::ticket::Pack;
 use crate::job_view::JobsView;
-use crate::protocol::job_schedule::tick_of_job;
+use crate::schedule::handover::{Handover, HandoverRecord};
+use crate::schedule::record::{Tick, tick_of_job};
 use orbweave_model::uses::EXTENSIONS_LABEL;
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
@@ -47,6 +52,8 @@ const TAKEOVER_PERIOD: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
     by_name: BTreeMap<WorkloadName, Current>,
+    /// The schedules that run in each site. `by_name` has the version that this site has started.
+    templates: BTreeMap<WorkloadName, sites::Template>,
     /// Blobs of earlier versions that are still shared with members.
     retired_blobs: BTreeSet<Hash>,
 }
@@ -55,15 +62,24 @@ pub(crate) struct Schedules {
 #[derive(Debug)]
 struct Current {
     record: Record,
+    /// The schedule, with the term after all handovers.
     schedule: Arc<Schedule>,
-    /// The hash of the record's body, which stays the same if another operator signs it again.
+    /// The hash of the record's body, which stays the same if another operator signs it again, or that of the last
+    /// handover.
     version: Hash,
+    handovers: Vec<Handover>,
+    /// The record of handovers that this process last published. It may not be durable yet.
+    own_handovers: Option<HandoverRecord>,
+    /// The coordinators that the planner wants, if this node is one of the present ones.
+    wanted_coordinators: Option<Vec<NodeId>>,
     /// `None` if the schedule is removed.
     calendar: Option<Result<Calendar, CalendarError>>,
     /// The ticks around the present. `None` until they are first computed.
     window: Option<Window>,
-    /// The component and the input, if this node stores them.
+    /// The component and the input.
     blobs: Vec<Pack>,
+    /// Whether this node stores them.
+    stores_blobs: bool,
     missing_blobs: BTreeSet<Hash>,
     next_blob_check_at: Mono,
     /// The status that this process last published. It may not be durable yet.
@@ -91,6 +107,8 @@ pub(crate) struct SchedulesView<'a> {
     pub zone: &'a str,
     /// Whether this node has exchanged records with a peer since it started, or has stopped waiting for one.
     pub has_caught_up: bool,
+    /// Returns whether another zone is reachable.
+    pub is_zone_alive: &'a dyn Fn(&str) -> bool,
     /// Lists the jobs that this node coordinates and whose names start with the given text.
     pub local_jobs: &'a dyn Fn(&str) -> Vec<LocalJob>,
 }
@@ -102,6 +120,8 @@ pub(crate) struct LocalJob {
     pub is_durable: bool,
     /// Whether a majority of the coordinators is known to have the job.
     pub is_accepted: bool,
+    /// Whether no other coordinator can have counted on this node's copy.
+    pub is_unshared: bool,
     pub is_finished: bool,
 }
 
@@ -109,37 +129,77 @@ impl Schedules {
     /// Selects the version that is in effect among the records with this key.
     pub fn on_records_changed(&mut self, ctx: &Context, store: &Store, key: &str) {
         let best = Schedule::newest(store, key);
-        let known = self.by_name.iter().find(|(_, current)| current.record.id().key == key);
-        if known.map(|(_, known)| known.record.digest()) == best.as_ref().map(|(record, _)| record.digest()) {
+        let known = self.newest_versions().find(|known| known.record.id().key == key);
+        if known.map(|known| known.record.digest()) == best.as_ref().map(|(record, _)| record.digest()) {
             return;
         }
-        let previous = known.map(|(name, _)| name.clone()).and_then(|name| self.by_name.remove(&name));
-        self.retired_blobs.extend(previous.iter().flat_map(|previous| &previous.blobs).map(|pack| pack.hash));
-        if let Some((record, schedule)) = best {
-            let replaces_plan = previous.as_ref().is_some_and(|previous| previous.calendar.is_some());
-            let own_status = previous.and_then(|previous| previous.own_status);
-            let current =
-                Current { own_status, replaces_plan, ..Current::new(ctx, record.clone(), schedule) };
-            self.by_name.insert(current.schedule.name.clone(), current);
+        let known = known.map(|known| known.schedule.name.clone());
+        match (best.map(|(record, schedule)| Current::new(ctx, record.clone(), schedule)), known) {
+            (Some(best), _) if best.schedule.term.is_template() && best.calendar.is_some() => {
+                self.set_template(best)
+            }
+            (Some(best), _) => {
+                self.remove_template(&best.schedule.name);
+                self.replace_current(ctx, store, best);
+            }
+            (None, Some(name)) => drop((self.remove_template(&name), self.remove_current(&name))),
+            (None, None) => {}
         }
+    }
+
+    fn replace_current(&mut self, ctx: &Context, store: &Store, mut next: Current) {
+        if let Some(previous) = self.remove_current(&next.schedule.name) {
+            next.replaces_plan = previous.calendar.is_some();
+            (next.own_status, next.own_handovers) = (previous.own_status, previous.own_handovers);
+        }
+        next.adopt_handovers(ctx, store);
+        self.by_name.insert(next.schedule.name.clone(), next);
+    }
+
+    fn remove_current(&mut self, name: &WorkloadName) -> Option<Current> {
+        let removed = self.by_name.remove(name)?;
+        self.retired_blobs
+            .extend(removed.blobs.iter().filter(|_| removed.stores_blobs).map(|pack| pack.hash));
+        Some(removed)
+    }
+
+    /// Returns the last version of each schedule that an operator has signed.
+    fn newest_versions(&self) -> impl Iterator<Item = &Current> {
+        let ordinary = self.by_name.values().filter(|current| current.start().is_none());
+        ordinary.chain(self.templates.values().map(|template| &template.signed))
     }
 
     /// Returns whether there is no schedule, and nothing is left to do for an earlier one.
     pub fn is_idle(&self) -> bool {
-        self.by_name.is_empty() && self.retired_blobs.is_empty()
+        self.by_name.is_empty() && self.templates.is_empty() && self.retired_blobs.is_empty()
     }
 
     /// Returns the records of the versions that are in effect, newest first, and then removals. These
     /// accumulate, so the result has at most twice [`SCHEDULES_MAX`] records.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
-        let mut all: Vec<_> = self.by_name.values().collect();
+        let mut all: Vec<_> = self.newest_versions().collect();
         all.sort_by_key(|current| (current.schedule.plan.is_none(), std::cmp::Reverse(current.record.hlc())));
         all.into_iter().map(|current| &current.record).take(2 * SCHEDULES_MAX)
     }
 
     /// Returns the hashes of the components and inputs that this node stores for schedules.
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
-        self.by_name.values().flat_map(|current| &current.blobs).map(|pack| pack.hash)
+        let all = self.by_name.values().chain(self.templates.values().map(|template| &template.signed));
+        let stored = all.filter(|current| current.stores_blobs);
+        stored.flat_map(|current| &current.blobs).map(|pack| pack.hash)
+    }
+
+    /// Returns each schedule that is set, with its record and its blobs.
+    pub fn with_blobs(&self) -> impl Iterator<Item = (&WorkloadName, &Record, &[Pack])> {
+        let set = self.newest_versions().filter(|current| current.calendar.is_some());
+        set.map(|current| (&current.schedule.name, &current.record, &current.blobs[..]))
+    }
+
+    /// Returns whether a later version than the tick's began well before the tick.
+    pub fn has_withdrawn(&self, tick: &Tick) -> bool {
+        self.by_name
+            .get(&tick.schedule.name)
+            .is_some_and(|current| tick.is_withdrawn_by(&current.schedule.term))
     }
 
     /// Returns the blobs that schedules needed until recently.
@@ -149,7 +209,8 @@ impl Schedules {
 
     /// Notes that a blob is now stored on this node.
     pub fn on_blob_fetched(&mut self, hash: Hash) {
-        for current in self.by_name.values_mut() {
+        let templates = self.templates.values_mut().map(|template| &mut template.signed);
+        for current in self.by_name.values_mut().chain(templates).filter(|current| current.stores_blobs) {
             current.missing_blobs.remove(&hash);
         }
     }
@@ -157,9 +218,9 @@ impl Schedules {
 
 impl Current {
     fn new(ctx: &Context, record: Record, schedule: Arc<Schedule>) -> Self {
-        let stores_blobs = schedule.term.origin == ctx.me || schedule.term.coordinators.contains(&ctx.me);
+        let stores_blobs = schedule.term.blob_holders().any(|node| node == ctx.me);
         let mut blobs = Vec::new();
-        if let Some(plan) = schedule.plan.as_ref().filter(|_| stores_blobs) {
+        if let Some(plan) = &schedule.plan {
             let release = Release::read(&plan.job.release, &*ctx.signature_verifier).ok();
             blobs.extend(release.map(|release| Pack { hash: release.blake3, size: release.size }));
             blobs.extend(&plan.job.inputs);
@@ -170,6 +231,10 @@ impl Current {
             window: None,
             missing_blobs: blobs.iter().map(|pack| pack.hash).collect(),
             blobs,
+            stores_blobs,
+            handovers: Vec::new(),
+            own_handovers: None,
+            wanted_coordinators: None,
             next_blob_check_at: Mono(0),
             own_status: None,
             quorum_since: None,
@@ -206,7 +271,8 @@ impl Current {
 
     /// Returns the time at which this version was made.
     fn changed_at(&self) -> Wall {
-        Wall(self.schedule.term.generation)
+        let last = self.handovers.last().filter(|last| last.site.is_none());
+        last.map_or(Wall(self.schedule.term.generation), |last| last.starts_after)
     }
 
     /// Returns this node's newest status, which may be about another version.

@@ -1,5 +1,6 @@
 //! Describes schedules and their problems.
 
+use super::sites::Template;
 use super::{Current, PUNCTUAL_WITHIN, Schedule, ScheduleStatus, Schedules, SchedulesView, Statuses};
 use crate::common::Quorum;
 use crate::context::Context;
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time before the expiry of a release or a delegation from which it is reported.
+/// Time before the expiry of a delegation from which it is reported.
 const EXPIRY_NOTICE_PERIOD: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// A schedule as this node sees it. The fields from `is_confirmed` on are known only in the schedule's zone.
@@ -23,6 +24,8 @@ pub struct ScheduleReport {
     pub name: WorkloadName,
     /// The version that is in effect, or `None` if the key that signed it is revoked.
     pub schedule: Option<Arc<Schedule>>,
+    /// The generation that the operator signed. Each handover adds one to that of the term.
+    pub signed_generation: Option<u64>,
     /// The next tick.
     pub next_tick: Option<Wall>,
     /// Whether a majority of the coordinators has this version and its blobs, and their predecessors have stopped.
@@ -42,8 +45,6 @@ pub enum Problem {
     OperatorExpired(PublicKey),
     /// The release or the calendar is not valid, for the given reason.
     Invalid(String),
-    /// The release expires at the given time.
-    ReleaseExpires(Wall),
     /// The delegation of a role to a key expires at the given time.
     DelegationExpires(PublicKey, Roles, Wall),
     /// The given coordinators are unreachable, and the others are no majority.
@@ -64,6 +65,8 @@ pub enum Problem {
     Skipped(Wall),
     /// The latest tick has no job, for another reason.
     Missed(Wall),
+    /// This site has not started the newest version of a schedule that runs in each site.
+    NotStartedInSite,
 }
 
 impl Schedules {
@@ -71,15 +74,21 @@ impl Schedules {
     pub fn reports(&self, ctx: &Context, view: &SchedulesView<'_>) -> Vec<ScheduleReport> {
         let with_status = view.store.of_kind(RecordKind::SCHEDULE_STATUS);
         let mut names: BTreeSet<WorkloadName> = with_status.filter_map(|r| r.id().key.parse().ok()).collect();
-        names.extend(self.by_name.keys().cloned());
+        names.extend(self.by_name.keys().chain(self.templates.keys()).cloned());
         let report = |name: WorkloadName| {
             let statuses = view.statuses(&name);
+            let current = self.by_name.get(&name);
+            let is_pending = |of: &&Template| current.is_none_or(|current| !of.is_run_by(current));
+            if let Some(template) = self.templates.get(&name).filter(is_pending) {
+                return Some(template.report(ctx, view, current.map(|of| of.report(ctx, view, &statuses))));
+            }
             let Some(revoked) = self.revoked_version(view, &name, &statuses) else {
-                return Some(self.by_name.get(&name)?.report(ctx, view, &statuses));
+                return Some(current?.report(ctx, view, &statuses));
             };
             Some(ScheduleReport {
                 name,
                 schedule: None,
+                signed_generation: None,
                 next_tick: None,
                 is_confirmed: false,
                 last_started: revoked.last_started,
@@ -116,7 +125,12 @@ impl Current {
         let last_started = involved.filter_map(|node| statuses.get(node)?.last_started).max();
         let mut problems = self.authority_problems(ctx, view);
         let is_set = self.schedule.plan.is_some();
-        if is_set && !Quorum(&term.coordinators).has_majority(|node| !view.is_removed(*node)) {
+        // Other zones do not learn of handovers.
+        let knows_coordinators = term.zone == view.zone || !(view.is_zone_alive)(&term.zone);
+        if is_set
+            && knows_coordinators
+            && !Quorum(&term.coordinators).has_majority(|node| !view.is_removed(*node))
+        {
             // Revocations are known in every zone, and the schedule's own zone may have no nodes left.
             let removed = term.coordinators.iter().copied().filter(|node| view.is_removed(*node));
             problems.push(Problem::MajorityRemoved(removed.collect()));
@@ -130,6 +144,7 @@ impl Current {
         ScheduleReport {
             name: self.schedule.name.clone(),
             schedule: Some(Arc::clone(&self.schedule)),
+            signed_generation: Schedule::of(&self.record).map(|signed| signed.term.generation),
             next_tick: self.window.and_then(|window| window.next),
             is_confirmed: ready.count() > term.coordinators.len() / 2,
             last_started,
@@ -137,9 +152,10 @@ impl Current {
         }
     }
 
-    fn authority_problems(&self, ctx: &Context, view: &SchedulesView<'_>) -> Vec<Problem> {
+    pub(super) fn authority_problems(&self, ctx: &Context, view: &SchedulesView<'_>) -> Vec<Problem> {
         let Some(plan) = &self.schedule.plan else { return Vec::new() };
-        let (now, operator) = (ctx.wall_time(), self.record.id().author);
+        let operator = crate::scope::author_before_restore(&self.record).unwrap_or(self.record.id().author);
+        let now = ctx.wall_time();
         let mut problems = Vec::new();
         let mut keys = Vec::new();
         match view.jobs.authorize_submission(ctx, &self.record) {
@@ -147,15 +163,12 @@ impl Current {
             Err(TicketError::Scope(error)) => problems.push(Problem::Invalid(error.to_string())),
             Err(_) => problems.push(Problem::OperatorExpired(operator)),
         }
-        match view.jobs.verify_release(ctx, &plan.job).as_ref().map_err(TicketError::to_string) {
-            Ok(release) => {
-                let release = release.statement();
-                keys.push((release.publisher, Roles::PUBLISH));
-                let is_soon = release.expires <= now + EXPIRY_NOTICE_PERIOD;
-                problems.extend(is_soon.then_some(Problem::ReleaseExpires(release.expires)));
-            }
-            Err(why) => problems.push(Problem::Invalid(why)),
-        }
+        problems.extend(
+            view.jobs
+                .verify_deployed_release(ctx, &plan.job)
+                .err()
+                .map(|why| Problem::Invalid(why.to_string())),
+        );
         if let Some(Err(error)) = &self.calendar {
             problems.push(Problem::Invalid(error.to_string()));
         }

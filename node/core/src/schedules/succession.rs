@@ -4,7 +4,8 @@ use super::{Current, PUNCTUAL_WITHIN, SCHEDULES_MAX, Schedules, SchedulesView, S
 use crate::context::Context;
 use crate::cordon::Service;
 use crate::job::ticket::STEWARDS_MAX;
-use crate::protocol::job_schedule::PREDECESSORS_MAX;
+use crate::job_view::JobsView;
+use crate::schedule::record::PREDECESSORS_MAX;
 use orbweave_model::uses::EXTENSIONS_LABEL;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rank;
@@ -12,11 +13,13 @@ use orbweave_state::membership::MemberState;
 
 /// A change that an operator wants to make to a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Change {
+pub struct ScheduleChange {
     /// Whether the schedule is removed rather than set.
     pub is_removal: bool,
     /// Whether the operator confirms that the unreachable coordinators will not start any more jobs.
     pub is_forced: bool,
+    /// Whether the schedule is to run in each site.
+    pub is_per_site: bool,
 }
 
 /// The reason why a schedule cannot be changed on this node now. Nothing was changed.
@@ -43,6 +46,9 @@ pub enum ChangeError {
     /// Too many earlier changes of the coordinators are still pending.
     #[error("earlier changes of the schedule's coordinators have not taken effect yet")]
     Pending,
+    /// The schedule runs in each site and the change does not, or the reverse.
+    #[error("a schedule cannot change between running in each site and running in one zone")]
+    PerSiteChanged,
 }
 
 impl Schedules {
@@ -52,7 +58,7 @@ impl Schedules {
         ctx: &Context,
         view: &SchedulesView<'_>,
         name: &WorkloadName,
-        change: Change,
+        change: ScheduleChange,
     ) -> Result<Term, ChangeError> {
         if !view.has_caught_up {
             return Err(ChangeError::NotCaughtUp);
@@ -65,7 +71,22 @@ impl Schedules {
             origin: ctx.me,
             coordinators: Vec::new(),
             predecessors: Vec::new(),
+            is_per_site: change.is_per_site.then_some(true),
         };
+        let is_full =
+            self.newest_versions().filter(|other| other.calendar.is_some()).count() >= SCHEDULES_MAX;
+        let template = self.templates.get(name).map(|template| &template.signed);
+        if template.is_some() || change.is_per_site {
+            let known = template.or(current);
+            let is_set = known.is_some_and(|known| known.calendar.is_some());
+            if is_set && !change.is_removal && template.is_some() != change.is_per_site {
+                return Err(ChangeError::PerSiteChanged);
+            }
+            let generation =
+                known.map_or(0, |known| known.schedule.term.generation.saturating_add(1)).max(now.0);
+            let term = Term { generation, coordinators: vec![ctx.me], ..term };
+            return if is_full && !is_set { Err(ChangeError::TooMany) } else { Ok(term) };
+        }
         let revoked = self.revoked_version(view, name, &statuses);
         // The sets of coordinators that may be starting jobs. The last one is the newest.
         let mut earlier = Vec::new();
@@ -89,9 +110,7 @@ impl Schedules {
         if change.is_removal && !is_listed {
             return Err(ChangeError::Unknown);
         }
-        if !is_listed
-            && self.by_name.values().filter(|other| other.calendar.is_some()).count() >= SCHEDULES_MAX
-        {
+        if !is_listed && is_full {
             return Err(ChangeError::TooMany);
         }
         let newest = earlier.last().cloned().unwrap_or_default();
@@ -109,7 +128,7 @@ impl Schedules {
         term.coordinators = if change.is_removal && !change.is_forced {
             newest
         } else {
-            let kept = newest.into_iter().filter(|node| view.is_eligible(*node) && is_up(*node));
+            let kept = newest.into_iter().filter(|node| can_coordinate(view.jobs, *node) && is_up(*node));
             view.fill_coordinators(name, kept.collect(), &is_up)
         };
         if term.coordinators.is_empty() {
@@ -127,30 +146,31 @@ impl Schedules {
 
 impl Current {
     /// Returns the tick that is still punctual, unless it is known to be started or skipped.
-    fn pending_tick(&self, now: Wall, statuses: &Statuses) -> Option<Wall> {
+    pub(super) fn pending_tick(&self, now: Wall, statuses: &Statuses) -> Option<Wall> {
         let Some(Ok(calendar)) = &self.calendar else { return None };
         let tick = calendar.latest(now - PUNCTUAL_WITHIN, now)?;
         (!self.is_reported_as_handled(tick, statuses)).then_some(tick)
     }
 }
 
-impl SchedulesView<'_> {
-    /// Returns whether a node may be chosen as a coordinator. Older releases lack the label.
-    fn is_eligible(&self, node: NodeId) -> bool {
-        self.jobs.mesh_queries.cordon_state(node) == Service::Open
-            && self.jobs.nodes.get(&node).is_some_and(|info| {
-                !info.is_scheduled() && info.left != Some(true) && info.labels.get(EXTENSIONS_LABEL).is_some()
-            })
-    }
+/// Returns whether a node may be chosen as a coordinator. Older releases lack the label.
+pub(crate) fn can_coordinate(view: &JobsView<'_>, node: NodeId) -> bool {
+    view.mesh_queries.cordon_state(node) == Service::Open
+        && view.nodes.get(&node).is_some_and(|info| {
+            !info.is_scheduled() && info.left != Some(true) && info.labels.get(EXTENSIONS_LABEL).is_some()
+        })
+}
 
+impl SchedulesView<'_> {
     /// Adds eligible nodes to `chosen`, so that there are three or one, of which a majority is up.
-    fn fill_coordinators(
+    pub(super) fn fill_coordinators(
         &self,
         name: &WorkloadName,
         mut chosen: Vec<NodeId>,
         is_up: &dyn Fn(NodeId) -> bool,
     ) -> Vec<NodeId> {
-        let others = self.jobs.nodes.keys().copied().filter(|n| self.is_eligible(*n) && !chosen.contains(n));
+        let others =
+            self.jobs.nodes.keys().copied().filter(|n| can_coordinate(self.jobs, *n) && !chosen.contains(n));
         let (up, down): (Vec<_>, Vec<_>) =
             rank::placers(name.as_str(), 0, others, usize::MAX).into_iter().partition(|node| is_up(*node));
         chosen.extend(up);

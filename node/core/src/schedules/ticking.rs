@@ -4,10 +4,10 @@ use super::{
     Current, PUNCTUAL_WITHIN, ScheduleStatus, Schedules, SchedulesView, Statuses, TAKEOVER_PERIOD, Window,
 };
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use crate::job::message::JobMessage;
-use crate::protocol::job_schedule::ticket_of_tick;
-use orbweave_model::{Wall, wire};
+use crate::schedule::record::ticket_after_handovers;
+use orbweave_model::{NodeId, Wall, wire};
 use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
@@ -20,15 +20,20 @@ const SHARE_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_DELAY: Duration = Duration::from_secs(15);
 
 impl Schedules {
-    /// Runs the periodic work for all schedules. Called once a second.
-    pub fn tick(&mut self, ctx: &mut Context, view: &SchedulesView<'_>) {
+    /// Runs the periodic work for all schedules. Called once a second. `sources` may have the blobs of templates.
+    pub fn tick(&mut self, ctx: &mut Context, view: &SchedulesView<'_>, sources: &[NodeId]) {
+        self.tick_templates(ctx, view, sources);
         for current in self.by_name.values_mut() {
             current.advance_window(ctx.wall_time());
-            current.keep_blobs(ctx);
-            let term = &current.schedule.term;
-            let is_involved =
-                term.predecessors.iter().chain([&term.coordinators]).any(|s| s.contains(&ctx.me));
-            if is_involved && !view.jobs.is_leaving {
+            // A gateway stores them for the backups that are made in other zones.
+            let stores_blobs = current.schedule.term.blob_holders().any(|node| node == ctx.me)
+                || (view.jobs.is_gateway && current.schedule.term.zone == view.zone);
+            if std::mem::replace(&mut current.stores_blobs, stores_blobs) && !stores_blobs {
+                current.missing_blobs = current.blobs.iter().map(|pack| pack.hash).collect();
+                self.retired_blobs.extend(&current.missing_blobs);
+            }
+            current.keep_blobs(ctx, &[]);
+            if current.involves_this_node(ctx) && !view.jobs.is_leaving {
                 current.coordinate(ctx, view);
             }
         }
@@ -36,7 +41,7 @@ impl Schedules {
 }
 
 impl Current {
-    fn advance_window(&mut self, now: Wall) {
+    pub(super) fn advance_window(&mut self, now: Wall) {
         let Some(Ok(calendar)) = &self.calendar else { return };
         let is_valid =
             |window: Window| window.computed_at <= now && window.next.is_none_or(|next| now < next);
@@ -48,13 +53,13 @@ impl Current {
         }
     }
 
-    fn keep_blobs(&mut self, ctx: &mut Context) {
-        if self.blobs.is_empty() || ctx.now.mono < self.next_blob_check_at {
+    pub(super) fn keep_blobs(&mut self, ctx: &mut Context, sources: &[NodeId]) {
+        if self.blobs.is_empty() || !self.stores_blobs || ctx.now.mono < self.next_blob_check_at {
             return;
         }
-        let term = &self.schedule.term;
-        let holders = std::iter::once(&term.origin).chain(&term.coordinators);
-        let providers: Vec<_> = holders.copied().filter(|node| *node != ctx.me).collect();
+        let holders =
+            self.schedule.term.blob_holders().filter(|node| *node != ctx.me && !sources.contains(node));
+        let providers: Vec<_> = sources.iter().copied().chain(holders).collect();
         for pack in &self.blobs {
             ctx.set_blob_shared(pack.hash, true);
             if self.missing_blobs.contains(&pack.hash) {
@@ -87,6 +92,9 @@ impl Current {
             let has_quorum = view.has_live_majority(ctx, &self.schedule.term.coordinators);
             self.quorum_since = has_quorum.then(|| self.quorum_since.unwrap_or(ctx.now.mono));
             self.start_latest_tick(ctx, view, &statuses, &mut status);
+        }
+        if self.calendar.is_some() {
+            self.publish_handovers(ctx, view, &statuses, &status);
         }
         if published.as_ref() != Some(&status) {
             let name = self.schedule.name.as_str();
@@ -188,10 +196,13 @@ impl Current {
         if self.is_blocked_by_other_jobs(ctx, tick, &jobs) {
             status.last_skipped = Some(tick);
         } else if view.jobs.authorize_submission(ctx, &self.record).is_ok()
-            && view.jobs.verify_release(ctx, &plan.job).is_ok()
+            && view.jobs.verify_deployed_release(ctx, &plan.job).is_ok()
         {
             // Once the job is durable here, this node sends it to the other coordinators.
-            ctx.send(ctx.me, JobMessage::Take(ticket_of_tick(&self.record, tick).into()));
+            ctx.send(
+                ctx.me,
+                JobMessage::Take(ticket_after_handovers(&self.record, &self.handovers, tick).into()),
+            );
         }
     }
 }

@@ -5,18 +5,23 @@
 //! sends it to them. If enough other holders rank before it, it deletes its own copy unless it needs the
 //! value. All nodes use the same ranking, so the first three holders never delete their copies.
 
-use super::{Keep, Secrets};
+use super::{Keep, Secrets, StoredSecret};
+use crate::copies::drain::SecretAtRisk;
 use crate::cordon::Service;
 use crate::durability::TARGET_COPY_COUNT;
 use crate::zone::ZoneReport;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId};
+use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_trust::Roles;
 use std::collections::BTreeSet;
 
 /// Maximum number of nodes in a zone that are queried for their copies of secrets. The limit applies
 /// separately to two groups: the best-ranked holders, and the nodes on which secrets were set.
 const NODES_QUERIED_FOR_COPIES_MAX: usize = 16;
+/// Time for which an operator's permission to export a secret is valid.
+const EXPORT_PERMISSION_LIFETIME_MS: u64 = 10 * 60 * 1_000;
 
 /// A message about the replication of secrets, sent on a secret stream in place of a
 /// [`Request`](super::Request). Older nodes close the stream when they receive such a message.
@@ -30,6 +35,9 @@ pub struct SecretControlMessage {
     /// disk, and empty otherwise.
     #[n(21)]
     pub copy_to_store: Option<EncryptedSecretCopy>,
+    /// With a census: an operator's [permission](Secrets::check_export) to add one value to the inventories.
+    #[n(22)]
+    pub export_permission: Option<ByteVec>,
 }
 
 /// The set of nodes that a query for copies of secrets (a census) covers.
@@ -89,6 +97,9 @@ pub struct SecretInventory {
     /// report one. Such a node is assumed to have the values of the secrets that were set on it.
     #[n(6)]
     pub is_assumed_for_legacy_node: bool,
+    /// The value that the census was permitted to export, encrypted to the key in the permission.
+    #[n(7)]
+    pub exported_value: Option<ByteVec>,
 }
 
 /// A survey of which nodes store which secret values, built from the inventories of the nodes that responded.
@@ -276,7 +287,33 @@ impl Secrets<'_> {
             required_value_hashes: needed.filter_map(|stored| stored.secret.hash).collect(),
             accepts_secret_copies: self.ctx.disk.is_writable() && !self.own_info.is_scheduled(),
             is_assumed_for_legacy_node: false,
+            exported_value: None,
         }
+    }
+
+    /// Returns the secrets that would have too few copies if `node` were stopped.
+    pub fn at_risk(self, census: &SecretCopyCensus, node: NodeId) -> Vec<SecretAtRisk> {
+        let risk = |stored: StoredSecret<'_>| {
+            let shortfall = census.shortfall_if_stopped(stored.secret.hash?, stored.secret.origin, node)?;
+            Some(SecretAtRisk {
+                name: stored.name.to_owned(),
+                other_copies: shortfall.other_copy_count as u32,
+                waiting_helps: shortfall.is_another_copy_expected,
+            })
+        };
+        self.stored_secrets().filter_map(risk).collect()
+    }
+
+    /// Returns the name and hash of the secret that an operator's permission lets a backup read, and the key to
+    /// which the value is to be encrypted.
+    pub fn check_export(self, permission: &[u8]) -> Option<(String, Hash, NodeId)> {
+        let record = Record::open(permission, self.ctx.mesh, &*self.ctx.signature_verifier).ok()?;
+        let (RecordId { kind, key, author }, now) = (record.id(), self.ctx.wall_time());
+        let is_valid = *kind == RecordKind::SECRET_EXPORT
+            && self.authority.may(author, Roles::OPERATE, now)
+            && record.hlc().wall.0.abs_diff(now.0) <= EXPORT_PERMISSION_LIFETIME_MS;
+        let stored = self.stored_secrets().find(|stored| is_valid && stored.name == key)?;
+        Some((key.clone(), stored.secret.hash?, NodeId(record.body().try_into().ok()?)))
     }
 
     /// Returns an assumed inventory of secret values for a node whose version is too old to report one.
@@ -293,6 +330,7 @@ impl Secrets<'_> {
             value_hashes_on_disk: saved,
             accepts_secret_copies: false,
             is_assumed_for_legacy_node: true,
+            exported_value: None,
         }
     }
 
@@ -347,6 +385,7 @@ mod tests {
                 required_value_hashes: set('n'),
                 accepts_secret_copies: !flags.contains('a'),
                 is_assumed_for_legacy_node: flags.contains('a'),
+                exported_value: None,
             };
             NodeSecretHoldings {
                 inventory,

@@ -212,7 +212,11 @@ fn copies_and_withheld_values_keep_their_encoding() {
     });
     let control = pinned!(
         "secret-control",
-        &wire::encode(&SecretControlMessage { census_scope: Some(CensusScope::Zone), copy_to_store: copy })
+        &wire::encode(&SecretControlMessage {
+            census_scope: Some(CensusScope::Zone),
+            copy_to_store: copy,
+            export_permission: None
+        })
     );
     assert!(wire::decode_open::<Request>("it", &control, 1_000).is_err(), "older nodes reject it");
     let (name, zone) = ("n1".to_owned(), "north".to_owned());
@@ -225,6 +229,7 @@ fn copies_and_withheld_values_keep_their_encoding() {
         required_value_hashes: needed,
         accepts_secret_copies: true,
         is_assumed_for_legacy_node: false,
+        exported_value: None,
     };
     pinned!("secret-inventory", &wire::encode(&inventory));
 

@@ -6,8 +6,8 @@ use crate::context::Context;
 use crate::job::ticket::{JobOptions, JobSpec};
 use crate::node_info::NodeInfo;
 use crate::protocol::body::NodeRecordBody;
-use crate::protocol::job_schedule::{Tick, open_ticket};
 use crate::protocol::scope::is_author_trusted;
+use crate::schedule::record::{Tick, open_ticket};
 use orbweave_model::isolation::JOB_PREFIX;
 use orbweave_model::{Labels, NodeId, PublicKey, Selector, Wall, WorkloadName};
 use orbweave_state::record::{Record, RecordKind};
@@ -148,13 +148,17 @@ impl<'a> Secrets<'a> {
         let presented = self.verify_record(&request.node, RecordKind::NODE)?;
         let node = NodeId::from(presented.id().author);
         let info = &NodeRecordBody::from_record(&presented).ok()?.info;
-        let certificate = Certificate::verify(
-            &info.certificate,
-            self.authority,
-            self.ctx.wall_time(),
-            &*self.ctx.signature_verifier,
-        )
-        .ok()?;
+        let verify = if self.nodes.contains_key(&node) {
+            Certificate::verify_for_renewal
+        } else {
+            Certificate::verify
+        };
+        let certificate =
+            verify(&info.certificate, self.authority, self.ctx.wall_time(), &*self.ctx.signature_verifier)
+                .ok()?;
+        if !self.authority.admits_to_zone(&certificate.issuer, &info.zone, self.ctx.wall_time()) {
+            return None;
+        }
         // Prefer the local record, because another member may present an older record of that node.
         let labels = &self.nodes.get(&node).unwrap_or(info).labels;
         let may_run_job =

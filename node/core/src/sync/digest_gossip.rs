@@ -7,8 +7,8 @@
 use super::RecordSync;
 use super::view::SyncView;
 use crate::context::Context;
-use crate::io::Output;
-use crate::message::Message;
+use crate::interface::Output;
+use crate::message::Datagram;
 use orbweave_model::{Hash, Mono, NodeId, Wall, limit};
 use orbweave_state::record::{Record, Scope};
 use orbweave_state::store::index::{Entry, Key};
@@ -215,7 +215,7 @@ impl RecordSync {
         if entries.is_empty() {
             return;
         }
-        let bytes = Message::Rumour(&sync::write_offer(&entries)).encode();
+        let bytes = Datagram::Rumour(&sync::write_offer(&entries)).encode();
         for _ in 0..GOSSIP_FANOUT.min(peers.len()) {
             let to = peers.swap_remove(ctx.rng.random_range(0..peers.len()));
             ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
@@ -244,7 +244,7 @@ impl RecordSync {
             }
         }
         if !lacking.is_empty() {
-            let bytes = Message::Ask(&sync::repeat_offer(&lacking)).encode();
+            let bytes = Datagram::Ask(&sync::repeat_offer(&lacking)).encode();
             ctx.emit(Output::Datagram { to: from, bytes });
         }
     }
@@ -264,7 +264,7 @@ impl RecordSync {
         let scope = if view.peers.is_in_other_zone(from) { Scope::Mesh } else { Scope::Zone };
         for offer in offers {
             let Some(entry) = view.store.find_in(scope, offer.wall, &offer.prefix) else { continue };
-            let bytes = Message::Record(entry.record.bytes()).encode();
+            let bytes = Datagram::Record(entry.record.bytes()).encode();
             if !self.charge_peer_rate_limit(ctx, from, bytes.len() + RECORD_REQUEST_COST_BYTES) {
                 break;
             }

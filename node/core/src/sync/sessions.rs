@@ -3,7 +3,8 @@
 use super::RecordSync;
 use super::view::SyncView;
 use crate::context::Context;
-use crate::io::{Output, SyncId};
+use crate::interface::Output;
+use crate::io::SyncId;
 use orbweave_model::{Mono, NodeId, limit};
 use orbweave_state::record::Scope;
 use orbweave_state::store::index::Key;

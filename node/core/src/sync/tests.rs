@@ -3,8 +3,9 @@
 use super::view::{PeerLinks, SyncView};
 use super::{FrameOutcome, RecordSync};
 use crate::context::Context;
-use crate::io::{Output, SyncId};
-use crate::message::Message;
+use crate::interface::Output;
+use crate::io::SyncId;
+use crate::message::Datagram;
 use crate::testing::{START_TIME, TestMesh};
 use orbweave_model::{Hlc, NodeId};
 use orbweave_state::record::{Record, RecordKind};
@@ -116,14 +117,14 @@ impl Fixture {
             }
             Output::Datagram { to, bytes } => {
                 let to = position(to);
-                match Message::decode(&bytes).unwrap() {
-                    Message::Rumour(bytes) => {
+                match Datagram::decode(&bytes).unwrap() {
+                    Datagram::Rumour(bytes) => {
                         self.with_sync(to, |sync, ctx, view| sync.on_gossip_digests(ctx, view, me, bytes));
                     }
-                    Message::Ask(bytes) => {
+                    Datagram::Ask(bytes) => {
                         self.with_sync(to, |sync, ctx, view| sync.on_record_request(ctx, view, me, bytes));
                     }
-                    Message::Record(bytes) => self.merge(to, bytes),
+                    Datagram::Record(bytes) => self.merge(to, bytes),
                     other => panic!("{other:?}"),
                 }
             }

@@ -29,6 +29,8 @@ const CATCH_UP_PAUSE_FACTOR_DURING_WRITES: u32 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct DataDriftDetector {
+    /// Whether this process has compared its copy with those of the other voters.
+    has_compared: bool,
     /// The last digest sent, the time at which it was sent, and the number of times that it is still to be
     /// sent at the shorter interval.
     last_sent_digest: (u64, Mono, u8),
@@ -47,6 +49,13 @@ struct PeerDigestDifference {
     /// Multiplier for the pause before the next check for missed writes, or `None` if no check is needed. It
     /// is set once two consecutive digests from the other voter have differed from the local digest.
     catch_up_pause_factor: Option<u32>,
+}
+
+impl super::VoterManager {
+    /// Returns whether this process has compared its copy of a workload's stores with those of the other voters.
+    pub fn has_compared_copies(&self, name: &orbweave_model::WorkloadName) -> bool {
+        self.groups.get(name).is_some_and(|state| state.data_drift_detector.has_compared)
+    }
 }
 
 impl DataDriftDetector {
@@ -91,6 +100,7 @@ impl DataDriftDetector {
 
     /// Records the completion of a check for missed writes (a catch-up) that started at or after `started`.
     pub fn on_caught_up(&mut self, now: Mono, started: Mono) {
+        self.has_compared = true;
         self.last_caught_up_at = now;
         for peer in self.digest_difference_by_peer.values_mut() {
             if let Some((difference, _)) =

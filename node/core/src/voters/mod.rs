@@ -17,6 +17,7 @@
 mod drift;
 mod election;
 mod history;
+mod home;
 mod planning;
 mod remote;
 mod report;
@@ -119,6 +120,10 @@ impl Default for VoterManager {
 impl VoterManager {
     pub fn set_replacement_delay(&mut self, delay: Duration) {
         self.unreachable_voter_replacement_delay = delay;
+    }
+
+    pub fn replacement_delay(&self) -> Duration {
+        self.unreachable_voter_replacement_delay
     }
 
     pub fn mark_for_review(&mut self, name: &WorkloadName) {

@@ -1,9 +1,10 @@
 //! Selects the nodes that should be voters.
 
+use super::home::matching_zones;
 use super::view::{Reachability, VoterGroup, VoterNodeLookup};
 use crate::common::Quorum;
 use crate::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeRequest};
-use orbweave_model::{Labels, NodeId, WorkloadName};
+use orbweave_model::{Labels, NodeId, Selector, WorkloadName};
 use orbweave_scheduler::rank;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,17 +13,18 @@ use std::collections::BTreeSet;
 pub(crate) fn choose_initial_voters(
     name: &WorkloadName,
     nodes: &dyn VoterNodeLookup,
-    (zone, across_zones): (&str, bool),
+    (zone, across_zones, requires): (&str, bool, &Selector),
     candidates: &[NodeId],
 ) -> Vec<NodeId> {
     let is_here = |node: &&NodeId| nodes.node_status(**node).zone == Some(zone);
     let is_large = candidates.iter().filter(is_here).count() >= TARGET_COPY_COUNT;
-    let spreads = across_zones || !nodes.any_zone_fits_all_store_copies();
+    let spreads = across_zones || !has_large_zone(nodes, requires);
     let count = if candidates.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT };
     let home = (spreads || is_large || count == 1).then_some(zone);
     let choice = VoterSelector {
         workload: name,
         nodes,
+        requires,
         spreads_across_zones: spreads,
         home_zone: home,
         required_memory_bytes: 0,
@@ -30,6 +32,35 @@ pub(crate) fn choose_initial_voters(
         is_recently_failed_invitee: &|_| false,
     };
     choice.add_best_candidates(Vec::new(), candidates, count)
+}
+
+/// Returns whether all copies of a store fit into one zone in which its workload can run.
+fn has_large_zone(nodes: &dyn VoterNodeLookup, requires: &Selector) -> bool {
+    let mut zones = matching_zones(nodes, requires);
+    if zones.is_empty() {
+        zones = matching_zones(nodes, &Selector::default());
+    }
+    zones.into_iter().any(|zone| nodes.fits_all_store_copies(zone))
+}
+
+/// Returns the voters that a group would have with its `strays` replaced by nodes of the `home` zones.
+pub(super) fn voters_at_home(
+    group: &VoterGroup<'_>,
+    strays: &[NodeId],
+    home: Option<&BTreeSet<&str>>,
+) -> Vec<NodeId> {
+    let choice = VoterSelector {
+        workload: group.workload,
+        nodes: group.nodes,
+        requires: group.requires,
+        spreads_across_zones: group.manifest_requests_cross_zone_voters,
+        home_zone: None,
+        required_memory_bytes: 0,
+        invited_nodes: BTreeSet::new(),
+        is_recently_failed_invitee: &|_| false,
+    };
+    let staying = group.voters.lenders().iter().copied().filter(|node| !strays.contains(node)).collect();
+    choice.add_best_candidates(staying, &group.spare_nodes_in(home), TARGET_COPY_COUNT)
 }
 
 /// Returns the voters that a group would have if its most urgent repair happened now, without waiting for the
@@ -115,11 +146,7 @@ fn plan_repair(
             Reachability::Alive => None,
             _ => Some(VoterChangeObstacle::WaitingForVoter),
         });
-    // The current voters were chosen explicitly by an operator.
-    let is_pinned =
-        group.operator_voter_request.as_ref().zip(group.voters.next.as_ref()).is_some_and(|(order, next)| {
-            order.replaced_voter_set == next.after && order.voters == next.voters
-        });
+    let is_pinned = group.is_pinned();
     let grows = current.len() < TARGET_COPY_COUNT && !is_pinned;
     let zone_of = |node: &NodeId| nodes.node_status(*node).zone;
     let crowded =
@@ -129,21 +156,21 @@ fn plan_repair(
     // replaced.
     let spans = current.iter().filter_map(zone_of).collect::<BTreeSet<_>>().len() > 1;
     let spreads = || {
-        is_stores
-            && (group.manifest_requests_cross_zone_voters || spans || !nodes.any_zone_fits_all_store_copies())
+        let needs_more_zones = current.len() == 1 && !has_large_zone(nodes, group.requires);
+        is_stores && (group.manifest_requests_cross_zone_voters || spans || needs_more_zones)
     };
     let crowded = crowded.filter(|_| !is_pinned && wait_reason.is_none() && spreads());
     if leaving.is_none() && !grows && crowded.is_none() {
         return wait_reason.map_or(Ok(None), Err);
     }
     let home = current.iter().find_map(zone_of);
-    let mut candidates = nodes.voter_candidates();
-    candidates.retain(|node| !current.contains(node) && (is_stores || zone_of(node) == home));
+    let mut candidates = group.spare_nodes_in(group.permitted_zones().as_ref());
     let bytes =
         group.rosters.values().map(|roster| required_memory_bytes(&roster.store_usage)).max().unwrap_or(0);
     let choice = VoterSelector {
         workload: group.workload,
         nodes,
+        requires: group.requires,
         spreads_across_zones: spreads(),
         home_zone: home,
         required_memory_bytes: bytes,
@@ -181,6 +208,8 @@ fn required_memory_bytes(usage: &[crate::durability::roster::RosterStoreUsage]) 
 struct VoterSelector<'a> {
     workload: &'a WorkloadName,
     nodes: &'a dyn VoterNodeLookup,
+    /// Nodes with these labels are preferred.
+    requires: &'a Selector,
     /// Whether to place voters in different zones rather than in the same zone.
     spreads_across_zones: bool,
     /// The preferred zone of the first voter.
@@ -228,7 +257,8 @@ impl VoterSelector<'_> {
                     .min();
                 let is_last_choice =
                     ((self.is_recently_failed_invitee)(*node), member.runs_older_release, lacks_memory);
-                (is_last_choice, zone_cost, !is_invited, Reverse(differs))
+                let lacks_labels = member.labels.is_some_and(|labels| !self.requires.matches(labels));
+                (is_last_choice, zone_cost, !is_invited, lacks_labels, Reverse(differs))
             };
             let Some(best) = (0..ranked.len()).min_by_key(|i| cost(&ranked[*i])) else { break };
             voters.push(ranked.remove(best));

@@ -1,14 +1,15 @@
 //! Reports the state of a voter group, and the risks of stopping one of its nodes.
 
 use super::VoterManager;
+use super::planning::voters_at_home;
 use super::view::{Reachability, VoterGroup};
 use crate::common::Quorum;
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
     NodeStopRisk, NodeStopRiskKind, StoreUsage, TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeReport,
-    VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterProblem, VoterReport, VoterState,
+    VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterHome, VoterProblem, VoterReport, VoterState,
 };
-use orbweave_model::{Mono, Namespace, NodeId};
+use orbweave_model::{Mono, Namespace, NodeId, Selector, TRUSTED_LABEL_PREFIX};
 
 impl VoterGroup<'_> {
     /// Builds the report for one voter. `is_decided` specifies whether the switch to the voter set that
@@ -45,6 +46,20 @@ impl VoterGroup<'_> {
             is_drained: member.is_drained,
             runs_outdated_release: member.runs_older_release,
         }
+    }
+
+    fn home_report(&self) -> VoterHome {
+        let (stray_voters, home) = self.stray_voters();
+        let voters_at_home = match stray_voters.is_empty() {
+            true => Vec::new(),
+            false => voters_at_home(self, &stray_voters, home.as_ref()),
+        };
+        let has_choice =
+            self.stores_created_at.is_some() && self.nodes.zones_by_match(&Selector::default()).len() > 1;
+        let zones = self.permitted_zones().filter(|_| has_choice).into_iter().flatten();
+        let trusted_labels =
+            self.requires.conditions().filter(|label| label.contains(TRUSTED_LABEL_PREFIX)).collect();
+        VoterHome { zones: zones.map(str::to_owned).collect(), trusted_labels, stray_voters, voters_at_home }
     }
 
     /// Returns the store sizes published by the voter with the most data.
@@ -166,6 +181,7 @@ impl VoterManager {
             } else {
                 obstacle
             },
+            home: group.home_report(),
             stores,
             lost_object_count: lost.max().unwrap_or(0),
             can_delete_data: group.stores_created_at.is_some()

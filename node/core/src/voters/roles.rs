@@ -1,8 +1,8 @@
 //! Determines this node's role in copying a workload's stores, as receiver or source.
 
 use super::view::VoterGroup;
-use crate::durability::extension::CopySourceVoterState;
 use crate::exclusive::Change;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::replica::plan::{CopyGoal, CopyPlan};
 use orbweave_model::NodeId;
 

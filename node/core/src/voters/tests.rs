@@ -1,5 +1,7 @@
 //! Unit tests for voter selection and election.
 
+mod home;
+
 use super::VoterManager;
 use super::election::ElectionProposer;
 use super::history::VoterHistory;
@@ -11,7 +13,7 @@ use crate::durability::{NodeStopRiskKind, VoterChangeObstacle, VoterChangeReques
 use crate::exclusive::Exclusive;
 use crate::leases::VoterStatus;
 use crate::testing::TestMesh;
-use orbweave_model::{Labels, Mono, NodeId, Wall, WorkloadName};
+use orbweave_model::{Labels, Mono, NodeId, Selector, Wall, WorkloadName};
 use orbweave_trust::Strict;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -25,6 +27,7 @@ struct Fleet {
     contexts: Vec<Context>,
     zones: Vec<&'static str>,
     labels: Vec<Labels>,
+    requires: Selector,
     dead: BTreeSet<usize>,
     drained: BTreeSet<usize>,
     legacy: BTreeSet<usize>,
@@ -43,6 +46,7 @@ impl Fleet {
             contexts: (0..zones.len()).map(context).collect(),
             zones: zones.to_vec(),
             labels: vec![Labels::default(); zones.len()],
+            requires: Selector::default(),
             dead: BTreeSet::new(),
             drained: BTreeSet::new(),
             legacy: BTreeSet::new(),
@@ -68,6 +72,8 @@ impl Fleet {
             stores_created_at: Some(Wall(1)),
             is_data_deleted: false,
             manifest_requests_cross_zone_voters: false,
+            requires: &self.requires,
+            site: None,
             are_voters_known_to_legacy_nodes: true,
             rosters: BTreeMap::new(),
             votes: BTreeMap::new(),
@@ -100,7 +106,12 @@ impl Fleet {
     }
 
     fn first_zones(&self, zone: &str, across_zones: bool) -> Vec<&str> {
-        let first = choose_initial_voters(&self.name, self, (zone, across_zones), &self.voter_candidates());
+        let first = choose_initial_voters(
+            &self.name,
+            self,
+            (zone, across_zones, &self.requires),
+            &self.voter_candidates(),
+        );
         let mut zones: Vec<&str> = first.into_iter().map(|node| self.zones[self.number(node)]).collect();
         zones.sort_unstable();
         zones
@@ -133,8 +144,20 @@ impl VoterNodeLookup for Fleet {
         self.ids(&(0..self.zones.len()).filter(is_open).collect::<Vec<_>>())
     }
 
-    fn any_zone_fits_all_store_copies(&self) -> bool {
-        self.zones.iter().any(|zone| self.zones.iter().filter(|other| *other == zone).count() >= 3)
+    fn fits_all_store_copies(&self, zone: &str) -> bool {
+        self.voter_candidates().iter().filter(|node| self.zones[self.number(**node)] == zone).count() >= 3
+    }
+
+    fn zones_by_match(&self, requires: &Selector) -> BTreeMap<&str, bool> {
+        let mut matches = BTreeMap::new();
+        for (zone, labels) in self.zones.iter().zip(&self.labels) {
+            *matches.entry(*zone).or_default() |= requires.matches(labels);
+        }
+        matches
+    }
+
+    fn has_trusted_labels(&self, node: NodeId, requires: &Selector) -> bool {
+        requires.matches_trusted(&self.labels[self.number(node)])
     }
 
     fn node_name(&self, node: NodeId) -> String {
@@ -193,8 +216,12 @@ fn no_site_gets_two_of_three_voters() {
     let sites = ["a", "a", "a", "b", "b", "c"];
     fleet.labels = sites.map(|site| [format!("site={site}").parse().unwrap()].into_iter().collect()).to_vec();
     for name in ["shop", "cart", "stock"] {
-        let first =
-            choose_initial_voters(&name.parse().unwrap(), &fleet, ("a", false), &fleet.voter_candidates());
+        let first = choose_initial_voters(
+            &name.parse().unwrap(),
+            &fleet,
+            ("a", false, &fleet.requires),
+            &fleet.voter_candidates(),
+        );
         assert_eq!(first.iter().map(|node| sites[fleet.number(*node)]).collect::<BTreeSet<_>>().len(), 3);
     }
 }

@@ -7,7 +7,7 @@ use crate::exclusive::{Change, Exclusive};
 use crate::leases::VoterStatus;
 use crate::node_info::{Life, NodeInfo};
 use crate::voting::Votes;
-use orbweave_model::{Labels, NodeId, Wall, WorkloadName};
+use orbweave_model::{Labels, NodeId, Selector, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -27,6 +27,10 @@ pub(crate) struct VoterGroup<'a> {
     /// Whether the workload's data has been deleted.
     pub is_data_deleted: bool,
     pub manifest_requests_cross_zone_voters: bool,
+    /// The labels of the nodes on which the workload can run.
+    pub requires: &'a Selector,
+    /// The zone of a site's workload, whose data belongs nowhere else.
+    pub site: Option<&'a str>,
     /// Whether nodes on an older release can determine the current voters. Such nodes do not read rosters, so
     /// they rely on the specification and on the handovers in vote records.
     pub are_voters_known_to_legacy_nodes: bool,
@@ -55,8 +59,12 @@ pub(crate) trait VoterNodeLookup {
     fn node_status(&self, node: NodeId) -> VoterNodeStatus<'_>;
     /// Returns the nodes that can become voters: members of this zone, and gateways of other zones.
     fn voter_candidates(&self) -> Vec<NodeId>;
-    /// Returns whether any zone has enough nodes to hold all three copies of a store.
-    fn any_zone_fits_all_store_copies(&self) -> bool;
+    /// Returns whether a zone has enough nodes to hold all three copies of a store.
+    fn fits_all_store_copies(&self, zone: &str) -> bool;
+    /// Returns each zone whose labels are known, and whether any of its nodes has the required ones.
+    fn zones_by_match(&self, requires: &Selector) -> BTreeMap<&str, bool>;
+    /// Returns `false` if a node's certificate is known to lack a required trusted label.
+    fn has_trusted_labels(&self, node: NodeId, requires: &Selector) -> bool;
     fn node_name(&self, node: NodeId) -> String;
 }
 

@@ -8,7 +8,8 @@
 //! coordinators therefore never deal with nodes in other zones.
 
 use crate::context::Context;
-use crate::io::{LotOutput, Output};
+use crate::interface::Output;
+use crate::io::LotOutput;
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::ticket::Pack;

@@ -6,8 +6,8 @@
 mod forwarded;
 
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::{LotInput, LotOutput, Output, RunLot};
+use crate::interface::{Event, EventKind, Output};
+use crate::io::{LotInput, LotOutput, RunLot};
 use crate::job::message::{JobMessage, Ran};
 use crate::job::outcome::Receipt;
 use crate::job::source::exceeds_input_limit;
@@ -225,7 +225,7 @@ impl Worker {
                 None => LotInput::None,
             };
             let (output_bytes_max, outputs_bytes_max) = options.output_bounds(tasks.len() as u64);
-            ctx.emit(Output::RunLot(Box::new(RunLot {
+            ctx.emit(Output::RunBatch(Box::new(RunLot {
                 job: key.0,
                 identity,
                 lot: key.1,
@@ -352,7 +352,7 @@ impl Worker {
             ctx.send(forwarded.worker, JobMessage::Over(key.0.clone(), batch));
         }
         if ended.receipt.is_none() && ended.concurrent_task_count > 0 {
-            ctx.emit(Output::StopLot { job: key.0, lot: batch });
+            ctx.emit(Output::StopBatch { job: key.0, lot: batch });
         }
         self.start_batches(ctx, view);
     }
@@ -391,7 +391,7 @@ impl Worker {
         let ended =
             self.batches.iter().filter(|((job, _), batch)| is_running(batch) && revoked.contains(job));
         for (job, batch) in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            ctx.emit(Output::StopLot { job: job.clone(), lot: batch });
+            ctx.emit(Output::StopBatch { job: job.clone(), lot: batch });
             self.record_batch_outcome(
                 ctx,
                 job,

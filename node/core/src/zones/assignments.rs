@@ -5,7 +5,7 @@ use super::Zones;
 use crate::allotment::Allotment;
 use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
-use crate::io::Output;
+use crate::interface::Output;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName, pieces};
 use orbweave_scheduler::contract::Absence;
 use orbweave_scheduler::rivals::{self, Holding, Phase};

@@ -10,10 +10,9 @@ use super::view::LocalNodeView;
 use super::zone::{GATEWAYS, ZoneState};
 use super::{Gateway, Zones};
 use crate::context::Context;
-use crate::io::Output;
-use crate::message::Message;
-use crate::protocol::support::with_roster_support;
-use crate::summary::{NAMED_MAX, Office, Summary};
+use crate::interface::Output;
+use crate::message::Datagram;
+use crate::summary::{NAMED_MAX, Office, Summary, SummaryFields};
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
 use orbweave_state::membership::{self, MemberState, Membership, MembershipConfig, Timing};
 use orbweave_state::record::RecordKind;
@@ -184,7 +183,7 @@ impl Zones {
             ctx.publish_record(
                 RecordKind::SUMMARY,
                 &ctx.me.to_string(),
-                with_roster_support(&summary.encode()),
+                SummaryFields::new(0).encode_with(&summary),
                 Vec::new(),
             );
         }
@@ -436,7 +435,7 @@ fn send_gateway_membership_datagrams(ctx: &mut Context, gateways: &mut Membershi
     while let Some(output) = gateways.poll_output() {
         match output {
             membership::Output::Send { to, bytes } => {
-                let bytes = Message::Between(&bytes).encode();
+                let bytes = Datagram::Between(&bytes).encode();
                 ctx.emit(Output::Datagram { to, bytes });
             }
             membership::Output::Event(membership::Event::Renewed { generation }) => {

@@ -19,7 +19,7 @@ use crate::allotment::Allotment;
 use crate::catalogue::DesiredWorkload;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use orbweave_model::{Hash, NodeId, SlotRange, Slots, WorkloadName, limit, pieces};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::record::RecordKind;

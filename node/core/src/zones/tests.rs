@@ -7,8 +7,8 @@ use crate::allotment::Allotment;
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange};
 use crate::context::Context;
-use crate::io::Output;
-use crate::message::Message;
+use crate::interface::Output;
+use crate::message::Datagram;
 use crate::node_info::NodeInfo;
 use crate::summary::{Office, Summary};
 use crate::testing::{START_TIME, TestMesh, node_info};
@@ -370,7 +370,7 @@ fn a_gateway_with_a_newer_clone_uses_the_current_time_as_its_generation() {
     fixture.zones.process_gateway_membership_outputs(&mut fixture.ctx);
     while let Some(output) = fixture.ctx.poll_output() {
         if let Output::Datagram { bytes, .. } = output
-            && let Ok(Message::Between(bytes)) = Message::decode(&bytes)
+            && let Ok(Datagram::Between(bytes)) = Datagram::decode(&bytes)
         {
             let _ = other.handle_datagram(now, me, bytes);
         }

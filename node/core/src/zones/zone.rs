@@ -3,8 +3,8 @@
 use super::{Gateway, Zones};
 use crate::claim::ClaimRange;
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use orbweave_model::NodeId;
+use crate::interface::{Event, EventKind};
+use orbweave_model::{NodeId, Wall};
 use orbweave_scheduler::rivals::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +42,20 @@ pub struct ZoneReport {
     pub replicas: u32,
     /// Number of assigned slots that are running.
     pub running: u32,
+}
+
+/// A zone that has been out of reach for so long that its summaries have expired.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AbsentZone {
+    /// The zone's name.
+    pub name: String,
+    /// Its number of nodes at the last contact.
+    pub node_count: u32,
+    /// The approximate time of the last contact.
+    pub last_seen: Wall,
+    /// Its last gateways that are not revoked.
+    pub gateways: Vec<NodeId>,
 }
 
 impl Zones {

@@ -1,14 +1,14 @@
 //! Golden tests for the messages and persisted entries of jobs and slot stores.
 
 use crate::{RESOURCES, with_unknown_key};
-use orbweave_core::entry::Entry;
+use orbweave_core::entry::DatabaseEntry;
 use orbweave_core::job::Kept;
 use orbweave_core::job::message::{JobMessage, Ran, StewardMessage};
 use orbweave_core::job::outcome::{Conclusion, JobReport, LotReport, Receipt};
 use orbweave_core::job::pack::{Inputs, Outputs, TaskOutput};
 use orbweave_core::job::source::Source;
 use orbweave_core::job::ticket::{JobOptions, JobSpec, Pack};
-use orbweave_core::letter::Letter;
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_core::vault::VaultEntry;
 use orbweave_core::vault::message::{Copy, VaultMessage, Words};
 use orbweave_golden::pinned;
@@ -70,8 +70,8 @@ fn job_and_slot_store_messages_keep_their_encoding() {
     let coordinator_cases = coordinator_cases
         .map(|(golden, message)| (golden, JobMessage::Among(name(), Hash([9; 32]), message)));
     for (golden, message) in cases.into_iter().chain(coordinator_cases) {
-        let envelope = Letter::from(message);
-        assert_eq!(Letter::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
+        let envelope = PeerMessage::from(message);
+        assert_eq!(PeerMessage::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
     }
     let copy = Copy { version: (4, 1, 9), entries: vec![("count".into(), b"12".to_vec().into())] };
     let changes = vec![("count".into(), Some(b"13".to_vec().into())), ("old".into(), None)];
@@ -87,7 +87,7 @@ fn job_and_slot_store_messages_keep_their_encoding() {
         ("letter-vault-fenced", Words::Fenced),
     ];
     for (golden, words) in cases {
-        let envelope = Letter::from(VaultMessage {
+        let envelope = PeerMessage::from(VaultMessage {
             workload: name(),
             slot: 2,
             ballot: 4,
@@ -95,10 +95,10 @@ fn job_and_slot_store_messages_keep_their_encoding() {
             words,
             change: None,
         });
-        assert_eq!(Letter::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
+        assert_eq!(PeerMessage::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
     }
     assert!(
-        Letter::decode(&[0x82, 0x18, 99, 0xa0]).is_err(),
+        PeerMessage::decode(&[0x82, 0x18, 99, 0xa0]).is_err(),
         "a message kind from a newer version is rejected"
     );
 }
@@ -170,13 +170,16 @@ fn jobs_receipts_and_packs_keep_their_encoding() {
 #[test]
 fn persisted_job_and_slot_store_entries_keep_their_encoding() {
     let cases = [
-        ("entry-ticket", Entry::Job(Kept::Ticket(vec![1, 2].into()))),
-        ("entry-promised", Entry::Job(Kept::Promised(name(), 4))),
-        ("entry-lot", Entry::Job(Kept::Lot(name(), batch_report(Conclusion::Cancelled)))),
-        ("entry-over", Entry::Job(Kept::Over(name()))),
-        ("entry-gone", Entry::Job(Kept::Gone(name(), Wall(1_800_000_000_000)))),
-        ("entry-vault", Entry::Vault(VaultEntry::Head(name(), 2, (4, 1, 9)))),
-        ("entry-value", Entry::Vault(VaultEntry::Value(name(), 2, "count".into(), b"12".to_vec().into()))),
+        ("entry-ticket", DatabaseEntry::Job(Kept::Ticket(vec![1, 2].into()))),
+        ("entry-promised", DatabaseEntry::Job(Kept::Promised(name(), 4))),
+        ("entry-lot", DatabaseEntry::Job(Kept::Lot(name(), batch_report(Conclusion::Cancelled)))),
+        ("entry-over", DatabaseEntry::Job(Kept::Over(name()))),
+        ("entry-gone", DatabaseEntry::Job(Kept::Gone(name(), Wall(1_800_000_000_000)))),
+        ("entry-vault", DatabaseEntry::SlotStore(VaultEntry::Head(name(), 2, (4, 1, 9)))),
+        (
+            "entry-value",
+            DatabaseEntry::SlotStore(VaultEntry::Value(name(), 2, "count".into(), b"12".to_vec().into())),
+        ),
     ];
     for (golden, entry) in cases {
         let bytes = pinned!(golden, &encode(&entry));

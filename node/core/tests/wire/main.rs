@@ -16,15 +16,16 @@ use orbweave_core::claim::{Claim, ClaimRange};
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_core::exclusive::{Change, Exclusive};
 use orbweave_core::identity::Life;
+use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_core::link_plan::{LinkPlan, Orbit, PlannedPass, Site, WalkerSlot};
-use orbweave_core::message::{Answer, LeaseAnswer, LeaseRequest, Load, Message, Offer, Refusal};
+use orbweave_core::message::{Answer, Datagram, LeaseAnswer, LeaseRequest, Load, Offer, Refusal};
 use orbweave_core::node_info::NodeInfo;
 use orbweave_core::quota::Quota;
 use orbweave_core::summary::{Office, Room, Summary};
 use orbweave_core::voting::{Vote, Votes};
 use orbweave_core::workload::{Growth, LINKS_MAX, Link, PartOf, Revision, Rollout};
-use orbweave_core::{Node, NodeConfig, Output, Restored, Route, WireVersion, WorkloadSpec};
+use orbweave_core::{Node, NodeConfig, Restored, Route, WireVersion, WorkloadSpec};
 use orbweave_golden::pinned;
 use orbweave_model::wire::{decode_open, encode};
 use orbweave_model::{Labels, Mono, NodeId, Now, Resources, Slots, Wall};
@@ -74,44 +75,47 @@ fn offer() -> Offer {
 fn datagrams_keep_their_encoding() {
     let answer = |verdict| Answer { id: 7, verdict, free: RESOURCES, held: 1, load: 2 };
     let cases = [
-        ("message-membership", Message::Membership(&[1, 2, 3])),
-        ("message-between", Message::Between(&[1, 2, 3])),
-        ("message-offer", Message::Offer(offer())),
-        ("message-offer-lot", Message::Offer(Offer { count: Some(16), ..offer() })),
-        ("message-answer-fits", Message::Answer(answer(Verdict::Fits))),
-        ("message-answer-label", Message::Answer(answer(Verdict::Label("tier=edge".into())))),
-        ("message-answer-cpu", Message::Answer(answer(Verdict::Cpu(5, 4)))),
-        ("message-answer-memory", Message::Answer(answer(Verdict::Memory(5, 4)))),
-        ("message-answer-instances", Message::Answer(answer(Verdict::Instances))),
-        ("message-answer-backing-off", Message::Answer(answer(Verdict::BackingOff))),
-        ("message-answer-stale", Message::Answer(answer(Verdict::StaleView))),
-        ("message-answer-unknown", Message::Answer(answer(Verdict::Unknown))),
-        ("message-answer-release", Message::Answer(answer(Verdict::Release("revoked".into())))),
-        ("message-answer-leaving", Message::Answer(answer(Verdict::Leaving))),
-        ("message-answer-accelerator", Message::Answer(answer(Verdict::Accelerator(5, 4)))),
-        ("message-answer-capability", Message::Answer(answer(Verdict::Capability("wasi:sockets".into())))),
-        ("message-answer-apart", Message::Answer(answer(Verdict::Apart("cache".into())))),
-        ("message-answer-crowded", Message::Answer(answer(Verdict::Crowded("site".into(), "a".into(), 1)))),
-        ("message-answer-skewed", Message::Answer(answer(Verdict::Skewed("site".into(), "a".into(), 2)))),
-        ("message-answer-no-domain", Message::Answer(answer(Verdict::NoDomain("site".into())))),
-        ("message-answer-too-far", Message::Answer(answer(Verdict::TooFar("db".into(), Some(9_000), 5)))),
-        ("message-answer-unreachable", Message::Answer(answer(Verdict::Unreachable))),
-        ("message-answer-dark", Message::Answer(answer(Verdict::Dark(Some(1_800_000_000_000))))),
-        ("message-answer-cordoned", Message::Answer(answer(Verdict::Cordoned))),
-        ("message-answer-quota", Message::Answer(answer(Verdict::Quota("tenant".into())))),
-        ("message-answer-power", Message::Answer(answer(Verdict::Power(5, 4)))),
-        ("message-answer-gone", Message::Answer(answer(Verdict::Gone))),
-        ("message-answer-cut-off", Message::Answer(answer(Verdict::CutOff))),
-        ("message-answer-draining", Message::Answer(answer(Verdict::Draining))),
-        ("message-record", Message::Record(&[4, 5, 6])),
-        ("message-rumour", Message::Rumour(&[0, 2, 1, 2, 3, 4, 5, 6])),
-        ("message-ask", Message::Ask(&[0, 2, 1, 2, 3, 4, 5, 6])),
-        ("message-lease-request", Message::LeaseRequest(lease_request())),
-        ("message-lease-answer", Message::LeaseAnswer(lease_response(None))),
-        ("message-lease-lent", Message::LeaseAnswer(LeaseAnswer { ballot: Some(7), ..lease_response(None) })),
+        ("message-membership", Datagram::Membership(&[1, 2, 3])),
+        ("message-between", Datagram::Between(&[1, 2, 3])),
+        ("message-offer", Datagram::Offer(offer())),
+        ("message-offer-lot", Datagram::Offer(Offer { count: Some(16), ..offer() })),
+        ("message-answer-fits", Datagram::Answer(answer(Verdict::Fits))),
+        ("message-answer-label", Datagram::Answer(answer(Verdict::Label("tier=edge".into())))),
+        ("message-answer-cpu", Datagram::Answer(answer(Verdict::Cpu(5, 4)))),
+        ("message-answer-memory", Datagram::Answer(answer(Verdict::Memory(5, 4)))),
+        ("message-answer-instances", Datagram::Answer(answer(Verdict::Instances))),
+        ("message-answer-backing-off", Datagram::Answer(answer(Verdict::BackingOff))),
+        ("message-answer-stale", Datagram::Answer(answer(Verdict::StaleView))),
+        ("message-answer-unknown", Datagram::Answer(answer(Verdict::Unknown))),
+        ("message-answer-release", Datagram::Answer(answer(Verdict::Release("revoked".into())))),
+        ("message-answer-leaving", Datagram::Answer(answer(Verdict::Leaving))),
+        ("message-answer-accelerator", Datagram::Answer(answer(Verdict::Accelerator(5, 4)))),
+        ("message-answer-capability", Datagram::Answer(answer(Verdict::Capability("wasi:sockets".into())))),
+        ("message-answer-apart", Datagram::Answer(answer(Verdict::Apart("cache".into())))),
+        ("message-answer-crowded", Datagram::Answer(answer(Verdict::Crowded("site".into(), "a".into(), 1)))),
+        ("message-answer-skewed", Datagram::Answer(answer(Verdict::Skewed("site".into(), "a".into(), 2)))),
+        ("message-answer-no-domain", Datagram::Answer(answer(Verdict::NoDomain("site".into())))),
+        ("message-answer-too-far", Datagram::Answer(answer(Verdict::TooFar("db".into(), Some(9_000), 5)))),
+        ("message-answer-unreachable", Datagram::Answer(answer(Verdict::Unreachable))),
+        ("message-answer-dark", Datagram::Answer(answer(Verdict::Dark(Some(1_800_000_000_000))))),
+        ("message-answer-cordoned", Datagram::Answer(answer(Verdict::Cordoned))),
+        ("message-answer-quota", Datagram::Answer(answer(Verdict::Quota("tenant".into())))),
+        ("message-answer-power", Datagram::Answer(answer(Verdict::Power(5, 4)))),
+        ("message-answer-gone", Datagram::Answer(answer(Verdict::Gone))),
+        ("message-answer-cut-off", Datagram::Answer(answer(Verdict::CutOff))),
+        ("message-answer-draining", Datagram::Answer(answer(Verdict::Draining))),
+        ("message-record", Datagram::Record(&[4, 5, 6])),
+        ("message-rumour", Datagram::Rumour(&[0, 2, 1, 2, 3, 4, 5, 6])),
+        ("message-ask", Datagram::Ask(&[0, 2, 1, 2, 3, 4, 5, 6])),
+        ("message-lease-request", Datagram::LeaseRequest(lease_request())),
+        ("message-lease-answer", Datagram::LeaseAnswer(lease_response(None))),
+        (
+            "message-lease-lent",
+            Datagram::LeaseAnswer(LeaseAnswer { ballot: Some(7), ..lease_response(None) }),
+        ),
         (
             "message-lease-followed",
-            Message::LeaseAnswer(LeaseAnswer {
+            Datagram::LeaseAnswer(LeaseAnswer {
                 ballot: Some(7),
                 change: Some(change()),
                 ..lease_response(None)
@@ -119,19 +123,19 @@ fn datagrams_keep_their_encoding() {
         ),
         (
             "message-lease-refused",
-            Message::LeaseAnswer(lease_response(Some(Refusal { highest: 8, wait_ms: 9_000 }))),
+            Datagram::LeaseAnswer(lease_response(Some(Refusal { highest: 8, wait_ms: 9_000 }))),
         ),
     ];
     for (name, message) in cases {
         let golden = pinned!(name, &message.encode());
-        assert_eq!(Message::decode(&golden), Ok(message.clone()));
-        let is_map = matches!(message, Message::LeaseRequest(_) | Message::LeaseAnswer(_));
-        if is_map || matches!(message, Message::Offer(_) | Message::Answer(_)) {
-            assert_eq!(Message::decode(&with_unknown_key(&golden, 3)), Ok(message));
+        assert_eq!(Datagram::decode(&golden), Ok(message.clone()));
+        let is_map = matches!(message, Datagram::LeaseRequest(_) | Datagram::LeaseAnswer(_));
+        if is_map || matches!(message, Datagram::Offer(_) | Datagram::Answer(_)) {
+            assert_eq!(Datagram::decode(&with_unknown_key(&golden, 3)), Ok(message));
         }
     }
     assert!(
-        Message::decode(&[0x82, 0x18, 99, 0xa0]).is_err(),
+        Datagram::decode(&[0x82, 0x18, 99, 0xa0]).is_err(),
         "a message kind from a newer version is rejected"
     );
 }
@@ -521,7 +525,7 @@ fn config() -> NodeConfig {
 
 /// Returns the first data that a node persists: its own entry and its release entries.
 fn first_writes(node: &mut Node) -> (Vec<u8>, Vec<Vec<u8>>) {
-    while let Some(output) = node.poll_output() {
+    while let Some(output) = node.poll() {
         let Output::Persist { writes, .. } = output else { continue };
         let own = writes.iter().find_map(|write| match write {
             Write::PutSelf { value } => Some(value.clone()),

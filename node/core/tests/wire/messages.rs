@@ -3,12 +3,12 @@
 
 use crate::with_unknown_key;
 use orbweave_core::WorkloadSpec;
-use orbweave_core::entry::Entry;
-use orbweave_core::letter::Letter;
+use orbweave_core::entry::DatabaseEntry;
 use orbweave_core::messages::custody::{
     Answer, Custody, CustodyEntry, CustodyMessage, Offered, Reply, Share, Transfer,
 };
 use orbweave_core::messages::{MessageId, Topics};
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_golden::pinned;
 use orbweave_model::uses::{ContainerUse, DESTINATIONS_MAX, FILES_MAX, FileUse, StoreUse, Uses};
@@ -53,8 +53,8 @@ fn custody_messages_keep_their_encoding() {
         ("letter-custody-refused", answer(Reply::Refused)),
     ];
     for (golden, message) in cases {
-        let envelope = Letter::from(message);
-        assert_eq!(Letter::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
+        let envelope = PeerMessage::from(message);
+        assert_eq!(PeerMessage::decode(&pinned!(golden, &envelope.encode())), Ok(envelope));
     }
 }
 
@@ -79,7 +79,7 @@ fn persisted_custody_entries_keep_their_encoding() {
         ("entry-bundle", CustodyEntry::Bundle(vec![1, 2, 3].into())),
         ("entry-custody", CustodyEntry::Custody(custody)),
     ] {
-        let entry = Entry::Message(entry);
+        let entry = DatabaseEntry::Message(entry);
         assert_eq!(decode_open(golden, &pinned!(golden, &encode(&entry)), 10_000), Ok(entry));
     }
 }

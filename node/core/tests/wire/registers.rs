@@ -1,10 +1,10 @@
 //! Golden tests for the messages and persisted entries of replicated stores.
 
 use crate::with_unknown_key;
-use orbweave_core::entry::{Entry, StoreEntry};
+use orbweave_core::entry::{DatabaseEntry, StoreEntry};
 use orbweave_core::exclusive::Exclusive;
-use orbweave_core::letter::Letter;
 use orbweave_core::object::{ObjectChange, ObjectEntry, Upload, Version};
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_core::register::{
     Ballot, Content, ForwardedTask, Place, RegisterAct, RegisterBody, RegisterEntry, RegisterMessage,
     RegisterPiece, StoreVoters,
@@ -79,9 +79,9 @@ fn register_messages_keep_their_encoding() {
             RegisterBody::Forward(place(), ForwardedTask { mark: (5, 7), until: 1, acts: changes }),
         ),
     ] {
-        let envelope = Letter::Registers(vec![RegisterMessage { round: 4, body }]);
+        let envelope = PeerMessage::Registers(vec![RegisterMessage { round: 4, body }], None);
         let golden = pinned!(name, &envelope.encode());
-        assert_eq!(Letter::decode(&golden), Ok(envelope));
+        assert_eq!(PeerMessage::decode(&golden), Ok(envelope));
     }
 }
 
@@ -91,7 +91,7 @@ fn persisted_voter_entries_keep_their_encoding() {
         ("entry-register", StoreEntry::Register(entry())),
         ("entry-promised-ballot", StoreEntry::Promised("shop".parse().unwrap(), BALLOT.0)),
     ] {
-        let entry = Entry::Store(entry);
+        let entry = DatabaseEntry::Store(entry);
         let golden = pinned!(name, &encode(&entry));
         assert_eq!(decode_open("an entry", &golden, 10_000), Ok(entry));
     }

@@ -38,6 +38,7 @@ fn schedule() -> Schedule {
         origin: NodeId([3; 32]),
         coordinators: vec![NodeId([4; 32])],
         predecessors: vec![vec![NodeId([5; 32])]],
+        is_per_site: None,
     };
     let plan = Plan {
         cron: "30 2 * * *".into(),

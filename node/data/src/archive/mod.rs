@@ -1,4 +1,4 @@
-//! The backup file format of `orbweave store export`, as specified in `docs/BACKUP.md`.
+//! The backup file format of `orbweave store export`, as specified in `docs/operate/BACKUP.md`.
 
 mod read;
 mod summary;
@@ -7,7 +7,7 @@ mod tests;
 mod write;
 
 pub use read::Reader;
-pub use summary::{BackupSection, Summary, entry_quota_usage_bytes, object_quota_usage_bytes};
+pub use summary::{BackupSection, SECTIONS_MAX, Summary, entry_quota_usage_bytes, object_quota_usage_bytes};
 pub use write::Writer;
 
 /// Magic bytes at the start of a backup file, followed by the format version.

@@ -6,7 +6,7 @@ use orbweave_core::register::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use orbweave_model::{Hash, UploadId, Wall};
 
 /// Maximum number of stores and containers in one file.
-const SECTIONS_MAX: usize = 1_024;
+pub const SECTIONS_MAX: usize = 8_192;
 /// Maximum length of the name of a store, container or source workload.
 const NAME_BYTES_MAX: usize = 256;
 /// Overhead in bytes that is charged against a store's size limit for each entry, in addition to the key and

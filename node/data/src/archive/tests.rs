@@ -46,7 +46,7 @@ fn records_round_trip() {
     assert_eq!(reader.offset(), summary.sections[1].end_offset);
 }
 
-/// Builds the bytes as `docs/BACKUP.md` specifies them. Existing backups depend on this.
+/// Builds the bytes as `docs/operate/BACKUP.md` specifies them. Existing backups depend on this.
 #[test]
 fn the_format_matches_its_specification() {
     let mut expected = b"orbweave backup\n\0\0\0\x01".to_vec();

@@ -12,6 +12,7 @@ use orbweave_core::Node;
 use orbweave_core::durability::StoreError::{self, NotApplied, Refused};
 use orbweave_core::durability::UploadQuorum;
 use orbweave_core::object::{OBJECT_BYTES_MAX, ObjectChange, PIECE_BYTES, Version, full};
+use orbweave_model::uses::{MIRROR_AGE_KEY, MIRROR_SUFFIX, RESTORE_SUFFIX};
 use orbweave_model::{Hash, NodeId, UploadId, WorkloadName};
 use orbweave_providers::Parts;
 use orbweave_wasm::{Chunks, Container, Later, Names, Object, ObjectInfo};
@@ -57,6 +58,14 @@ impl MeshContainer {
     async fn current_location(&self) -> Result<ContainerLocation, StoreError> {
         let (workload, container) = (self.workload.clone(), self.name.clone());
         let locate = move |node: &Node| {
+            if let Some(container) = container.strip_suffix(MIRROR_SUFFIX).map(str::to_owned) {
+                // Without a mirror, the index refuses every request, with the reason.
+                let (since, voters) = node.mirror_location(&workload).unwrap_or_default();
+                let (place, quorum) =
+                    (Place { workload, container, since }, UploadQuorum { voters, learners: Vec::new() });
+                return Some(ContainerLocation { container_id: place, quorum, container_bytes_max: Some(0) });
+            }
+            let container = container.trim_end_matches(RESTORE_SUFFIX).to_owned();
             if let Some((container, since, voters)) = node.set_aside_container(&workload, &container) {
                 let (place, quorum) =
                     (Place { workload, container, since }, UploadQuorum { voters, learners: Vec::new() });
@@ -186,8 +195,21 @@ impl MeshContainer {
         upload.finish(version.hash).await
     }
 
+    fn is_mirror_age(&self, object: &str) -> bool {
+        object == MIRROR_AGE_KEY && self.name.ends_with(MIRROR_SUFFIX)
+    }
+
     /// Reads a byte range of an object. Returns `None` if the object does not exist.
     pub async fn read(&self, name: String, range: Range<u64>) -> Result<Option<Object>, StoreError> {
+        if self.is_mirror_age(&name) {
+            let age = self.index.mirror_age().await?;
+            let within = |at: u64| at.min(age.len() as u64) as usize;
+            let bytes = age.get(within(range.start)..within(range.end)).unwrap_or_default().to_vec();
+            return Ok(Some(Object {
+                size_bytes: bytes.len() as u64,
+                chunks: stream::iter([Ok(bytes.into())]).boxed(),
+            }));
+        }
         let Some(version) = self.index.get_entry(name).await?.current else { return Ok(None) };
         let range = range.start.min(version.size)..range.end.min(version.size);
         let size_bytes = range.end.saturating_sub(range.start);
@@ -250,6 +272,10 @@ impl Container for MeshContainer {
 
     fn info(&self, name: String) -> Later<Option<ObjectInfo>> {
         let index = self.index.clone();
+        if self.is_mirror_age(&name) {
+            let info = |age: Vec<u8>| ObjectInfo { size_bytes: age.len() as u64, written: SystemTime::now() };
+            return into_guest_future(async move { Ok(Some(info(index.mirror_age().await?))) });
+        }
         let info = |Version { size, written, .. }| ObjectInfo {
             size_bytes: size,
             written: SystemTime::UNIX_EPOCH + Duration::from_millis(written.0),

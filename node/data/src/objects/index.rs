@@ -5,6 +5,7 @@ use crate::keyvalue::{SharedStore, expect_done_outcome, unexpected_outcome_error
 use orbweave_core::durability::StoreError;
 use orbweave_core::object::{self, ObjectChange, ObjectEntry};
 use orbweave_core::register::{KEYS_AT_ONCE_MAX, StoreOperation, StoreOutcome};
+use orbweave_model::uses::MIRROR_AGE_KEY;
 use orbweave_model::{Hash, NodeId, UploadId, WorkloadName};
 use std::time::Duration;
 
@@ -59,6 +60,12 @@ impl Index {
         let values = self.0.get_values(names, INDEX_TIMEOUT).await?;
         let entries = values.into_iter().map(|value| ObjectEntry::decode(value.as_deref()));
         entries.collect::<Result<_, _>>().map_err(|e| StoreError::Refused(e.to_string()))
+    }
+
+    /// Returns the age of a mirror in seconds, as text.
+    pub async fn mirror_age(&self) -> Result<Vec<u8>, StoreError> {
+        let values = self.0.get_values(vec![MIRROR_AGE_KEY.to_owned()], INDEX_TIMEOUT).await;
+        values?.pop().flatten().ok_or_else(unexpected_outcome_error)
     }
 
     /// Returns the index entry of one object.

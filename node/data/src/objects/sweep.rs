@@ -43,6 +43,8 @@ enum ContainerRole {
     FutureOrPreviousVoter,
     /// The node was a voter of the container, but other voters have replaced it.
     ReplacedVoter,
+    /// The node has a mirror of the container, and is no voter.
+    Mirror,
     /// The container was deleted with its data.
     ContainerDeleted,
 }
@@ -59,7 +61,10 @@ struct ContainerState {
 /// yet, or if the container was set aside.
 fn container_state(node: &Node, place: &Place, wall: Wall) -> Option<ContainerState> {
     let report = node.container(&place.workload, &place.container)?;
-    let role = if report.since != Some(place.since) {
+    let is_held = report.since == Some(place.since) && node.holds_objects(&place.workload);
+    let role = if !is_held && node.has_mirror(&place.workload, place.since) {
+        ContainerRole::Mirror
+    } else if report.since != Some(place.since) {
         let is_reported =
             || node.set_aside_data_of(&place.workload).iter().any(|data| data.created_at == place.since);
         if node.has_set_aside(&place.workload, place.since) || is_reported() {
@@ -195,6 +200,7 @@ impl StoreDriver {
         let sweep = ContainerSweep { driver: self, container_id: place, state, index, started_at: started };
         let (current, missing) = match sweep.state.role {
             ContainerRole::ContainerDeleted => return self.files().remove_all(place.clone()).await,
+            ContainerRole::Mirror => return sweep.align_with_mirror().await,
             ContainerRole::Voter => sweep.copy_missing_objects().await?,
             ContainerRole::FutureOrPreviousVoter | ContainerRole::ReplacedVoter => (BTreeSet::new(), 0),
         };
@@ -248,6 +254,32 @@ impl ContainerSweep<'_> {
                 None => return Ok((current, missing)),
             }
         }
+    }
+
+    /// Copies the mirror's objects that were damaged, and deletes those that it no longer has.
+    async fn align_with_mirror(&self) -> Result<(), String> {
+        let (files, place, queried) = (self.driver.files(), self.container_id, self.container_id.clone());
+        let query = move |node: &Node| {
+            let sources = node.mirror_location(&queried.workload).unwrap_or_default().1;
+            Some((node.mirrored_objects(&queried.workload, queried.since, &queried.container)?, sources))
+        };
+        let Some(((objects, is_adding), sources)) = self.driver.query_node(query).await.flatten() else {
+            return Ok(());
+        };
+        let current: BTreeSet<UploadId> = objects.iter().map(|(_, version)| version.upload).collect();
+        for upload in
+            files.uploads(place).into_iter().filter(|upload| !is_adding && !current.contains(upload))
+        {
+            if files.unnamed_for(place, upload) >= self.state.report.read_time {
+                files.remove_upload_unless_protected(place.clone(), upload, self.started_at).await?;
+            }
+        }
+        for object in objects.into_iter().filter(|(_, version)| !files.has(place, version.upload)) {
+            if let FetchOutcome::Failed { .. } = self.driver.download_to_disk(place, object, &sources).await {
+                return Err("an object of the mirror is missing, and no node in reach has it".to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Deletes an upload from this node unless it is still needed.

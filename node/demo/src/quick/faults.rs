@@ -8,7 +8,7 @@ use crate::error::DemoError;
 use crate::fleet::{Fleet, POLL_INTERVAL};
 use crate::journal::EventJournal;
 use crate::timeline::{Timeline, now_ms};
-use orbweave_api::event::EventKind;
+use orbweave_api::event::NodeEventKind;
 use orbweave_api::types::{InstanceView, Phase, Status};
 use orbweave_ingress::in_flight_key;
 use orbweave_model::NodeId;
@@ -174,7 +174,7 @@ impl FaultInjector<'_> {
             self.journal.find_earliest(|e| e.kind == kind && e.about == Some(victim) && e.at_ms >= since_ms)
         };
         for (kind, word) in
-            [(EventKind::MemberSuspect, "suspected"), (EventKind::MemberDown, "declared down")]
+            [(NodeEventKind::MemberSuspect, "suspected"), (NodeEventKind::MemberDown, "declared down")]
         {
             if let Some(event) = first_event(kind) {
                 let (by, name) = (self.timeline.node_name(event.node), self.timeline.node_name(victim));

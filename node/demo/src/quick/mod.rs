@@ -18,7 +18,7 @@ use crate::assets::SATELLITE_IMAGE;
 use crate::signals::wait_for_interrupt;
 use bytes::Bytes;
 use load::{Load, REQUEST_COUNT_MIN};
-use orbweave_api::event::EventKind;
+use orbweave_api::event::NodeEventKind;
 use orbweave_api::types::{InstanceView, Phase};
 use orbweave_model::NodeId;
 use outcome::{Outcome, find_failed_requests, response_time_percentile_ms};
@@ -77,11 +77,8 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
     fleet.start(timeline).await?;
     timeline.print_line("all nodes see each other");
     let journal = Arc::new(EventJournal::default());
-    let _following: Vec<_> = fleet
-        .nodes
-        .iter()
-        .map(|n| journal.follow_node_events(n.client.clone(), Some(timeline.clone())))
-        .collect();
+    let _following: Vec<_> =
+        fleet.nodes.iter().map(|n| journal.follow_node_events(n, Some(timeline.clone()))).collect();
 
     let manifest = files::write_demo_files(fleet.root_dir())?.display().to_string();
     timeline.print_line("orbweave deploy -f sea-watch.yaml --wait   (three replicas)");
@@ -146,7 +143,7 @@ async fn run_script(fleet: &mut Fleet, timeline: &Arc<Timeline>) -> Result<Outco
         retried,
         detect_ms: journal
             .find_earliest(|e| {
-                e.kind == EventKind::MemberDown
+                e.kind == NodeEventKind::MemberDown
                     && e.about == Some(kill.faulted_node)
                     && e.at_ms >= kill.injected_at_ms
             })

@@ -134,8 +134,7 @@ async fn run_script(
     let founder_is_up = |fleet: &Fleet| drop(read_only_client(fleet).map(|client| node.set(client)));
     let launch = Launcher { fleet, board: &board, timeline }.run(founder_is_up).await?;
     let journal = Arc::new(EventJournal::default());
-    let _following: Vec<_> =
-        fleet.nodes.iter().map(|n| journal.follow_node_events(n.client.clone(), None)).collect();
+    let _following: Vec<_> = fleet.nodes.iter().map(|n| journal.follow_node_events(n, None)).collect();
     let _alert_watchers: Vec<_> = member_indices_in_tier(CLOUD_TIER)
         .filter_map(|cloud| fleet.nodes.get(cloud))
         .map(|cloud| alert_sink::follow_alerts(board.clone(), cloud.client.clone()))

@@ -18,7 +18,7 @@ use futures::stream;
 use http::header::CONTENT_TYPE;
 use orbweave_api::backend::Backend;
 use orbweave_api::error::ApiError;
-use orbweave_api::event::Event;
+use orbweave_api::event::NodeEvent;
 use orbweave_api::line::Skipped;
 use orbweave_api::types::Phase;
 use orbweave_model::Hash;
@@ -109,7 +109,7 @@ async fn poll_snapshots<B: Backend>(
     snapshots: Arc<watch::Sender<Arc<Snapshot>>>,
     stop: CancellationToken,
 ) {
-    let (_, mut events) = backend.events();
+    let (_, mut events) = backend.node_events();
     loop {
         let started = Instant::now();
         snapshots.send_replace(Arc::new(take_snapshot(&backend).await));
@@ -207,7 +207,7 @@ fn to_json_line(value: &impl Serialize) -> Bytes {
 /// The state of one client of the live stream.
 struct LiveStreamReader {
     snapshots: watch::Receiver<Arc<Snapshot>>,
-    events: broadcast::Receiver<Event>,
+    events: broadcast::Receiver<NodeEvent>,
     /// The fingerprint of each object as last sent to this reader.
     sent_fingerprints: BTreeMap<(&'static str, String), Hash>,
     shutdown_token: CancellationToken,
@@ -226,7 +226,7 @@ pub async fn stream_live_state<B: Backend>(
         ))
         .fix("close one of this node's dashboard tabs")
     })?;
-    let (last, events) = api.backend.events();
+    let (last, events) = api.backend.node_events();
     let reader = LiveStreamReader {
         snapshots: live.subscribe(&api.backend, &api.shutdown_token),
         events,
@@ -250,7 +250,7 @@ pub async fn stream_live_state<B: Backend>(
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 
-fn event_line(event: &Event) -> Bytes {
+fn event_line(event: &NodeEvent) -> Bytes {
     to_json_line(&json!({ "kind": "event", "value": event }))
 }
 

@@ -4,6 +4,7 @@
 //! Prometheus text format. Workload and node names appear as labels, with limited cardinality.
 
 mod prometheus;
+mod sites;
 mod stores;
 
 use super::shared::AdminStateExtractor;
@@ -161,6 +162,8 @@ pub async fn collect<B: Backend>(backend: &B) -> Metrics {
     snapshot.write_contact_metrics(&mut out);
     snapshot.write_counters(&mut out);
     stores::write_store_metrics(&groups, &mut out);
+    sites::write_site_metrics(&backend.sites().await, &mut out);
+    stores::write_copy_metrics(&backend.copy_reports().await, &mut out);
     if let Some(traffic) = backend.ingress_traffic() {
         let deployed = snapshot.workloads.iter().filter(|workload| !workload.deleted);
         let namespaces = deployed.map(|workload| (workload.name.as_str(), workload.namespace.as_str()));

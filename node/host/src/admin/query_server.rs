@@ -1,5 +1,6 @@
 //! Serves other members' [queries](crate::peers::query) by passing each to the module for its subject.
 
+use super::routes::backup;
 use super::routes::drain::{self, DrainQueries};
 use crate::clock::MeshClock;
 use crate::diagnostics;
@@ -15,6 +16,7 @@ use crate::queries::logs::stream_entries;
 use crate::queries::replicas::{self, ReplicaQueries};
 use crate::queries::zones::{self, ZoneQueries};
 use crate::queries::{ProviderQueries, migration, outages, plugins};
+use crate::spares::{AUDIT_QUERY, SpareTransfers, TICKETS_QUERY};
 use minicbor::Encode;
 use orbweave_api::log::LogEntry;
 use orbweave_ingress::frame;
@@ -46,6 +48,7 @@ pub struct QueryServer {
     pub zones: ZoneQueries,
     pub providers: ProviderQueries,
     pub drain_queries: DrainQueries,
+    pub spares: SpareTransfers,
 }
 
 /// Serves one query from a member.
@@ -74,6 +77,9 @@ async fn handle_request(
         timeout(QUERY_STEP_TIMEOUT, request).await??;
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
         return tickets.serve_query(peer, what, send, recv).await;
+    }
+    if matches!(what, AUDIT_QUERY | TICKETS_QUERY) {
+        return handle.spares.serve(what, send, recv).await;
     }
     if let (FORWARD_QUERY, Some(target)) = (what, node) {
         return forward::serve(&handle.zones, target, send, recv).await;
@@ -106,7 +112,7 @@ async fn handle_request(
             stream_entries(send, history, live, follow, |entry| entry.line.workload == workload, notice).await
         }
         2 => {
-            let (mut history, live) = handle.events.subscribe();
+            let (mut history, live) = handle.events.subscribe_with_restored();
             history
                 .retain(|event| event.workload.as_ref() == Some(&workload) && Some(event.at_ms) >= since_ms);
             stream_entries(
@@ -154,6 +160,7 @@ async fn handle_request(
             let report = handle.activity.local_report(what == HISTORY_QUERY).await;
             send_header_response(send, report, activity::RESPONSE_BYTES_MAX).await
         }
+        backup::SLOT_DATA_QUERY => backup::send_slot_data(&handle.spares.actor, send, workload).await,
         plugins::PLUGINS_QUERY => {
             let reports = plugins::local_reports(&handle.providers).await;
             send_header_response(send, reports, plugins::RESPONSE_BYTES_MAX).await

@@ -6,20 +6,18 @@ mod upload;
 use super::access::{self, AccessLevel, AdminTokens};
 use super::dashboard::{self, LoopbackListenerHandle};
 use super::live::{self, LiveStateStream};
-use super::metrics;
 use super::metrics_access::serve_to_other_machines;
 use super::routes::access::{AccessState, add_routes};
 use super::scope::{self, Grants};
 use super::sessions::RemoteAccess;
 use super::shared::{AdminState, AdminStateExtractor};
-use super::streams;
+use super::{metrics, streams};
 use axum::body::Body;
 use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
-use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Json, Router};
+use axum::{Extension, Json, Router, middleware};
 use bytes::Bytes;
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -30,7 +28,7 @@ use orbweave_api::types::{CallRequest, TicketRequest, TicketResponse};
 use orbweave_core::WorkloadSpec;
 use orbweave_dir::StateDir;
 use orbweave_input::manifest::quantity::{CALL_TIME_MAX, CALL_TIME_MIN, Span};
-use orbweave_model::{WorkloadName, limit, wire};
+use orbweave_model::{Selector, WorkloadName, limit, wire};
 use serde::Deserialize;
 use std::io;
 use std::net::SocketAddr;
@@ -320,10 +318,7 @@ async fn describe_workload<B: Backend>(
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let Query(QueryAllNodesParam { everywhere }) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let all = match everywhere {
-        true => api.backend.describe_everywhere(&name).await,
-        false => api.backend.describe(&name).await,
-    };
+    let all = api.backend.details(&name, everywhere).await;
     let mut all = all.ok_or_else(|| workload_not_found(&name))?;
     if matches!(access, Some(Extension(AccessLevel::ReadOnly))) {
         // The environment may contain passwords.
@@ -356,18 +351,21 @@ async fn explain_placement<B: Backend>(
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct AcrossZonesParam {
+struct StoreVotersQuery {
     across_zones: Option<bool>,
+    #[serde(default)]
+    requires: Selector,
 }
 
 async fn get_store_voters<B: Backend>(
     State(api): AdminStateExtractor<B>,
     name: Result<Path<WorkloadName>, PathRejection>,
-    query: Result<Query<AcrossZonesParam>, QueryRejection>,
+    query: Result<Query<StoreVotersQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Path(name) = name.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let voters = match query.map_err(|e| ApiError::bad_request(e.body_text()))?.across_zones {
-        Some(across_zones) => api.backend.select_initial_voters(&name, across_zones).await,
+    let Query(query) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
+    let voters = match query.across_zones {
+        Some(across_zones) => api.backend.select_initial_voters(&name, across_zones, query.requires).await,
         None => api.backend.store_voters(&name).await,
     };
     Ok(Json(voters).into_response())

@@ -7,7 +7,6 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use orbweave_api::backend::{Backend, Elsewhere, Source};
 use orbweave_api::error::ApiError;
-use orbweave_api::event::Event;
 use orbweave_api::line;
 use orbweave_api::log::LogEntry;
 use orbweave_model::WorkloadName;
@@ -91,18 +90,15 @@ pub(super) async fn stream_events<B: Backend>(
     query: Result<Query<StreamQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(params) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let (mut last, receiver) = api.backend.events();
     let elsewhere = params.fetch_remote_lines(&api.backend, Source::Events).await?;
-    let (follow, stop, max_lines) = (params.subscription(receiver), api.shutdown_token.clone(), params.last);
-    let keep =
-        move |event: &Event| params.workload.as_ref().is_none_or(|n| event.workload.as_ref() == Some(n));
-    last.retain(&keep);
-    truncate_to_newest_lines(&mut last, max_lines);
-    Ok(match elsewhere {
-        None => line::stream(last, follow, keep, stop),
-        Some(elsewhere) => {
-            let last = last.into_iter().map(|event| (event.at_ms, event)).collect();
-            line::merged(last, elsewhere, follow, keep, stop)
-        }
-    })
+    let StreamQuery { workload, last, follow: follows, mark: is_marked, .. } = params;
+    let stop = api.shutdown_token.clone();
+    Ok(api.backend.respond_with_events(line::EventQuery {
+        workload,
+        last,
+        follows,
+        is_marked,
+        elsewhere,
+        stop,
+    }))
 }

@@ -1,5 +1,7 @@
 //! Tests the server and the client together over a real socket, with a fake backend.
 
+#![expect(deprecated, reason = "the test backend implements only the released methods")]
+
 mod dashboard;
 mod openapi;
 

@@ -66,7 +66,8 @@ fn expiring_delegations(node: &Node, now: Wall) -> Vec<ExpiringDelegation> {
         let is_lost = |role: &Roles| {
             roles.contains(*role) && authority.may(&key, *role, now) && !authority.may(&key, *role, after)
         };
-        let lost = [Roles::ADMIT, Roles::PUBLISH, Roles::OPERATE].into_iter().filter(is_lost);
+        let lost =
+            [Roles::ADMIT, Roles::ADMIT_TO_ZONE, Roles::PUBLISH, Roles::OPERATE].into_iter().filter(is_lost);
         let roles = lost.reduce(|all, role| all | role).filter(|_| is_soon)?;
         Some(ExpiringDelegation { key, roles, expires_at: not_after })
     });

@@ -3,9 +3,11 @@
 
 pub(crate) mod access;
 pub mod contacts;
+pub(crate) mod copies;
 pub mod diagnosis;
 mod expiry;
 pub mod monitor;
+mod sites;
 mod trust;
 
 use crate::clock::{MeshClock, wall_now};
@@ -28,7 +30,7 @@ use expiry::ExpiringCredentials;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
 use orbweave_api::backend::RevocationStopReasons;
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::types::{NodeSettings, RouteConflict};
 use orbweave_api::voters::GroupView;
@@ -127,6 +129,8 @@ struct HealthFacts {
     program_findings: Vec<Finding>,
     access_findings: Vec<Finding>,
     integrity_findings: Vec<Finding>,
+    copy_findings: Vec<Finding>,
+    zone_findings: Vec<Finding>,
 }
 
 impl HealthFacts {
@@ -152,11 +156,14 @@ impl HealthFacts {
             has_scheduled_links: is_scheduled,
             expiring_credentials: expiry::collect_expiring_credentials(node, now),
             workload_stop_reasons: view::revocation_stop_reasons(node),
-            voter_groups: view::groups::monitored_voter_groups(node),
+            voter_groups: sites::without_absent_sites(node, view::groups::monitored_voter_groups(node)),
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
             access_findings: access::findings(node, now),
             integrity_findings: integrity::findings(node, now),
+            copy_findings: copies::findings(node, now),
+            zone_findings: [crate::doctor::zones::findings(node.absent_zones()), sites::findings(node, now)]
+                .concat(),
             program_findings: crate::doctor::programs::findings(&node.exiting_programs()),
             contact_findings: contacts::findings(node, &members),
             schedule_findings: crate::schedules::findings(node),
@@ -184,8 +191,10 @@ impl HealthFacts {
 /// Returns the peers that recently refused this node's connections, with their reasons.
 fn recent_connection_refusals(handle: &Diagnostics) -> BTreeMap<NodeId, String> {
     let since = wall_now() - CONNECTION_REFUSAL_TTL;
-    let refusals = handle.events.matching_events(|e| e.kind == EventKind::PeerRefused && e.at_ms >= since.0);
-    let by_peer = |event: Event| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
+    let refusals =
+        handle.events.matching_events(|e| e.kind == NodeEventKind::PeerRefused && e.at_ms >= since.0);
+    let by_peer =
+        |event: NodeEvent| Some((event.about?, event.cause?.strip_prefix(REFUSED_BY_PEER)?.to_owned()));
     // A node of another mesh refuses this one regardless of its key.
     refusals
         .into_iter()
@@ -269,7 +278,11 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     }
     found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
-    found.extend(facts.integrity_findings.iter().chain(&facts.schedule_findings).cloned());
+    found.extend(
+        facts.integrity_findings.iter().chain(&facts.schedule_findings).chain(&facts.copy_findings).cloned(),
+    );
+    found.extend(facts.zone_findings.iter().cloned());
+    found.extend(crate::backup::unfinished_restore_finding(folder));
     found.extend(
         orbweave_dir::StateDir::locate(Some(folder.clone()))
             .iter()
@@ -425,10 +438,10 @@ pub async fn monitor_problems(handle: Diagnostics) {
         }
         let degraded = handle.activity.degraded_workloads();
         for (name, evidence) in degraded.iter().filter(|(name, _)| !known_degraded.contains(name)) {
-            let mut event = Event::new(
+            let mut event = NodeEvent::new(
                 wall_now().0,
                 handle.actor.id(),
-                EventKind::Trouble,
+                NodeEventKind::Trouble,
                 format!("{name} is degraded"),
             );
             (event.workload, event.cause) = (Some(name.clone()), Some(evidence.to_string()));

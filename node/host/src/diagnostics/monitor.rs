@@ -7,7 +7,7 @@ use crate::inbox::ActorHandle;
 use crate::journal::{EventLog, GuestLogBuffer};
 use crate::queries::{ProviderQueries, outages};
 use crate::view;
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::types::{LogLine, LogStream};
 use orbweave_model::{InstanceId, NodeId};
 use std::sync::Arc;
@@ -38,11 +38,15 @@ pub async fn monitor_provider_outages(handle: ProviderQueries, events: EventLog,
 fn record_outage_change(node: NodeId, events: &EventLog, logs: &GuestLogBuffer, change: Change) {
     // Reuse existing event kinds, because the enum is part of the released API.
     let (kind, text, workload) = match change {
-        Change::Started(outage) => (EventKind::Trouble, providers::format_outage(&outage), outage.workload),
-        Change::Ended(outage) => (EventKind::LinkUp, providers::format_recovery(&outage), outage.workload),
+        Change::Started(outage) => {
+            (NodeEventKind::Trouble, providers::format_outage(&outage), outage.workload)
+        }
+        Change::Ended(outage) => {
+            (NodeEventKind::ProviderRecovered, providers::format_recovery(&outage), outage.workload)
+        }
     };
     let at_ms = wall_now().0;
-    let mut event = Event::new(at_ms, node, kind, text.clone());
+    let mut event = NodeEvent::new(at_ms, node, kind, text.clone());
     event.workload = Some(workload.clone());
     events.push_event(event);
     logs.push(

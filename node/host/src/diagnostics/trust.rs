@@ -41,14 +41,19 @@ fn advice_to_restore_admission_key(dead_holders: &[String]) -> String {
 fn delegation_finding(
     ExpiringDelegation { key, roles, expires_at: expires }: &ExpiringDelegation,
 ) -> Finding {
-    let certificates =
-        if roles.contains(Roles::ADMIT) { ", and so do the certificates that it issued" } else { "" };
+    let is_site_key = roles.contains(Roles::ADMIT_TO_ZONE);
+    let flags = if is_site_key { "admit --zone ZONE".to_owned() } else { roles.to_string() };
+    let certificates = if roles.contains(Roles::ADMIT) || is_site_key {
+        ", and so do the certificates that it issued"
+    } else {
+        ""
+    };
     let what =
         format!("the delegation of {roles} to key {} expires on {expires} UTC{certificates}", key.short());
     Finding::warning(
         "delegation",
         what,
-        format!("on the node with root.key: orbweave grant {key} --role {roles}"),
+        format!("on the node with root.key: orbweave grant {key} --role {flags}"),
     )
 }
 

@@ -6,8 +6,8 @@ use orbweave_trust::{Certificate, CertificateError};
 
 const REJOIN_ADVICE: &str = "create a ticket with `orbweave ticket create` on a member, then here, with the node's previous name: \
      orbweave join TICKET --name NAME -d";
-const CERTIFICATE_RENEWAL_ADVICE: &str = "start the node that holds admission.key (`orbweave up -d` there): this node then gets a new \
-     certificate automatically";
+const CERTIFICATE_RENEWAL_ADVICE: &str = "start the node that holds admission.key (`orbweave up -d` there), or restore the link to it: \
+     this node then gets a new certificate automatically. Until then it works only with the nodes of its own zone";
 
 /// Reports a duplicate identity: another process, which started earlier, uses this node's key. Only a running
 /// node can detect this. Before startup, a duplicate on the same machine shows up only as a port that is in

@@ -22,6 +22,7 @@ pub(crate) mod store_events;
 pub mod stores;
 #[doc(hidden)]
 pub mod telemetry;
+pub(crate) mod zones;
 
 use orbweave_api::finding::{Finding, Level, format_names};
 use std::cmp::Reverse;

@@ -6,7 +6,7 @@
 
 use super::format_names;
 use super::stores::{self, describe_group_data};
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::advice::matching_voter_names;
 use orbweave_api::voters::{GroupView, Health, NEARLY_FULL_PERCENT, VoterView};
@@ -47,19 +47,25 @@ struct ReportedGroupState {
 }
 
 /// The kind, text and cause of an event, without its time and originating node.
-type EventContent = (EventKind, String, Option<String>);
+type EventContent = (NodeEventKind, String, Option<String>);
 
 fn voter_ids(voters: &[VoterView]) -> BTreeSet<NodeId> {
     voters.iter().map(|voter| voter.id).collect()
 }
 
 fn finding_to_event(finding: Finding) -> EventContent {
-    (EventKind::Trouble, finding.what, finding.fix)
+    (NodeEventKind::Trouble, finding.what, finding.fix)
 }
 
 impl StoreEventTracker {
     /// Returns the events that have occurred since the previous call.
-    pub fn update(&mut self, groups: &[GroupView], node: NodeId, at_ms: u64, uptime: Duration) -> Vec<Event> {
+    pub fn update(
+        &mut self,
+        groups: &[GroupView],
+        node: NodeId,
+        at_ms: u64,
+        uptime: Duration,
+    ) -> Vec<NodeEvent> {
         let mut previous = std::mem::take(&mut self.state_by_workload);
         let mut events = Vec::new();
         for group in groups {
@@ -70,10 +76,10 @@ impl StoreEventTracker {
                 .into_iter()
                 .chain(reported.detect_health_change(group, uptime));
             events.extend(changes.chain(reported.detect_new_store_problems(group)).map(
-                |(kind, text, cause)| Event {
-                    workload: Some(group.workload.clone()),
-                    cause,
-                    ..Event::new(at_ms, node, kind, text)
+                |(kind, text, cause)| {
+                    let mut event = NodeEvent::new(at_ms, node, kind, text);
+                    (event.workload, event.cause) = (Some(group.workload.clone()), cause);
+                    event
                 },
             ));
             self.state_by_workload.insert(group.workload.clone(), reported);
@@ -116,7 +122,7 @@ impl ReportedGroupState {
                 return None;
             }
         };
-        Some((EventKind::HandedOver, text, None))
+        Some((NodeEventKind::VotersChanged, text, None))
     }
 
     fn detect_health_change(&mut self, group: &GroupView, uptime: Duration) -> Option<EventContent> {
@@ -133,7 +139,7 @@ impl ReportedGroupState {
         if group.health != Health::Healthy {
             return stores::check_copies(group).map(finding_to_event);
         }
-        let kind = if has_moved { EventKind::HandedOver } else { EventKind::MemberUp };
+        let kind = if has_moved { NodeEventKind::VotersChanged } else { NodeEventKind::CopiesRestored };
         Some((kind, format!("{} has all {} copies", describe_group_data(group), group.copies), None))
     }
 
@@ -182,7 +188,7 @@ mod tests {
         assert_eq!(events(&[(8, &alone), (10, &healthy), (2, &alone), (10, &healthy)]), [""; 0]);
         let lasting = events(&[(20, &alone), (5, &healthy)]);
         assert!(lasting[0].starts_with("10 trouble the data of ledger has no quorum"), "{lasting:?}");
-        assert_eq!(lasting[1..], ["22 member-up the data of ledger has all 3 copies"]);
+        assert_eq!(lasting[1..], ["22 copies-restored the data of ledger has all 3 copies"]);
     }
 
     #[test]
@@ -195,9 +201,9 @@ mod tests {
             events(&[(12, &degraded), (2, &moving(10)), (2, &moving(80)), (5, &healed)]),
             [
                 "10 trouble the data of ledger has 2 of 3 copies (c is unreachable)",
-                "12 handed-over the data of ledger is moving to a, b and d",
-                "16 handed-over the data of ledger has moved to a, b and d",
-                "18 handed-over the data of ledger has all 3 copies",
+                "12 voters-changed the data of ledger is moving to a, b and d",
+                "16 voters-changed the data of ledger has moved to a, b and d",
+                "18 voters-changed the data of ledger has all 3 copies",
             ]
         );
     }

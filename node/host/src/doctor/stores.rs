@@ -47,8 +47,12 @@ pub fn findings(groups: &[GroupView]) -> Vec<Finding> {
 pub fn voter_group_findings(group: &GroupView) -> Vec<Finding> {
     let full = group.stores.iter().filter(|store| store.is_nearly_full() && !group.deleted);
     let full = full.map(|store| nearly_full_finding(group, store));
-    let mut found: Vec<Finding> =
-        check_copies(group).into_iter().chain(lost_objects_finding(group)).chain(full).collect();
+    let mut found: Vec<Finding> = check_copies(group)
+        .into_iter()
+        .chain(lost_objects_finding(group))
+        .chain(stray_finding(group))
+        .chain(full)
+        .collect();
     found.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     found
 }
@@ -80,7 +84,14 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
         // Otherwise the set would be growing, or have an obstacle.
         (None, None) if group.health == Health::Unreplicated => (
             ", as chosen with `voters --to`".to_owned(),
-            format!("for three copies: orbweave voters {} --replace", group.name),
+            match &group.home.zones[..] {
+                [] => format!("for three copies: orbweave voters {} --replace", group.name),
+                zones => format!(
+                    "for three copies, once zone {} has three nodes: orbweave voters {} --replace",
+                    zones.join(" or "),
+                    group.name
+                ),
+            },
         ),
         (None, None) => (String::new(), advice_to_wait_for_copying(group)),
     };
@@ -133,6 +144,22 @@ pub(crate) fn check_copies(group: &GroupView) -> Option<Finding> {
             }
         }
     }
+}
+
+/// Reports voters that are away from the data's home, unless the voters are changing.
+fn stray_finding(group: &GroupView) -> Option<Finding> {
+    let strays = matching_voter_names(&group.voters, |voter| group.home.stray_voters.contains(&voter.id));
+    if strays.is_empty() || group.change.is_some() {
+        return None;
+    }
+    let what = format!(
+        "{} has copies on {}, away from its zone or without a trusted label that it requires",
+        describe_group_data(group),
+        format_names(&strays)
+    );
+    let fix = group.advice_for_small_home();
+    let fix = fix.unwrap_or_else(|| format!("move them: orbweave voters {} --home", group.name));
+    Some(Finding::warning("store-stray", what, fix))
 }
 
 fn advice_to_wait_for_copying(group: &GroupView) -> String {
@@ -234,6 +261,7 @@ pub(crate) mod tests {
             lost_objects: 0,
             can_delete_data: true,
             set_aside: Vec::new(),
+            home: Default::default(),
         }
     }
 

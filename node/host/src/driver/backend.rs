@@ -10,22 +10,25 @@ use bytes::Bytes;
 use futures::TryFutureExt;
 use orbweave_api::backend::{Backend, Elsewhere, Pieces, RevocationStopReasons, Source};
 use orbweave_api::error::ApiError;
-use orbweave_api::event::Event;
+use orbweave_api::event::NodeEvent;
 use orbweave_api::finding::Finding;
 use orbweave_api::job::JobView;
 use orbweave_api::log::LogEntry;
 use orbweave_api::message::QueueView;
 use orbweave_api::paths::Paths;
 use orbweave_api::secret::{SecretView, SetSecret};
+use orbweave_api::sites::Sites;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_api::types::{
-    CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, RouteConflict, Status, Why,
-    WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+    CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaView, RouteConflict, Status, Why,
+    WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use orbweave_api::uses::MigrationView;
 use orbweave_api::voters::GroupView;
 use orbweave_core::WorkloadSpec;
-use orbweave_model::{Hash, NodeId, WorkloadName, limit};
+use orbweave_core::copies::{CopyReport, Ledger};
+use orbweave_core::interface::Input;
+use orbweave_model::{Hash, NodeId, Selector, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use std::time::Duration;
 use tokio::sync::broadcast;
@@ -144,12 +147,22 @@ impl Backend for NodeHandle {
         self.ask(queues::queue_views).await.unwrap_or_default()
     }
 
-    async fn describe(&self, workload: &WorkloadName) -> Option<Describe> {
+    #[expect(deprecated, reason = "a released method")]
+    async fn describe(&self, workload: &WorkloadName) -> Option<orbweave_api::types::Describe> {
+        self.details(workload, false).await.map(Into::into)
+    }
+
+    #[expect(deprecated, reason = "a released method")]
+    async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<orbweave_api::types::Describe> {
+        self.details(workload, true).await.map(Into::into)
+    }
+
+    async fn details(&self, workload: &WorkloadName, everywhere: bool) -> Option<WorkloadDetails> {
         let name = workload.clone();
         let mut described = self
             .ask(move |node| {
                 let report = node.workload(&name)?;
-                Some(Describe {
+                Some(WorkloadDetails {
                     workload: view::workload_view(node, &report, &view::route_table(node).conflicts()),
                     requires: report.spec.requires.clone(),
                     need: report.spec.need,
@@ -172,13 +185,11 @@ impl Backend for NodeHandle {
             .await??;
         described.functions = self.functions(workload);
         replicas::add_local_failure_details(&self.0.replica_queries, &mut described.instances);
-        let events = self.events_that(|e| e.workload.as_ref() == Some(workload));
+        let events = self.0.events.matching_events(|e| e.workload.as_ref() == Some(workload));
         described.events = events.into_iter().rev().take(DESCRIBE_COMMAND_EVENTS_MAX).rev().collect();
-        Some(described)
-    }
-
-    async fn describe_everywhere(&self, workload: &WorkloadName) -> Option<Describe> {
-        let mut described = self.describe(workload).await?;
+        if !everywhere {
+            return Some(described);
+        }
         let functions = replicas::fetch_replica_details_from_nodes(
             &self.0.replica_queries,
             Some(workload),
@@ -196,9 +207,24 @@ impl Backend for NodeHandle {
         self.ask(move |node| node.choose_store_voters(&name)).await.unwrap_or_default()
     }
 
-    async fn select_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+    async fn select_initial_voters(
+        &self,
+        workload: &WorkloadName,
+        across_zones: bool,
+        requires: Selector,
+    ) -> Vec<NodeId> {
         let name = workload.clone();
-        self.ask(move |node| node.choose_initial_voters(&name, across_zones)).await.unwrap_or_default()
+        self.ask(move |node| node.choose_initial_voters(&name, across_zones, &requires))
+            .await
+            .unwrap_or_default()
+    }
+
+    async fn copy_reports(&self) -> Vec<CopyReport> {
+        crate::diagnostics::copies::reports(&self.0.secrets).await
+    }
+
+    async fn sites(&self) -> Sites {
+        self.ask(view::sites::all).await.unwrap_or_default()
     }
 
     async fn voter_groups(&self) -> Vec<GroupView> {
@@ -249,6 +275,7 @@ impl Backend for NodeHandle {
         if Record::peek_kind(&record) == Some(RecordKind::JOB) {
             self.0.actor.submit_record(record).await?;
             self.0.diagnostics.audit.append(&self.gate().authority().load(), opened.into_iter().collect());
+            self.0.actor.send_input(Input::LedgerChanged { ledger: Ledger::Audit }).await;
             return Ok(());
         }
         let _guard = self.0.submission_lock.lock().await;
@@ -296,8 +323,17 @@ impl Backend for NodeHandle {
         self.0.logs.subscribe(workload)
     }
 
-    fn events(&self) -> (Vec<Event>, broadcast::Receiver<Event>) {
-        self.0.events.subscribe()
+    #[expect(deprecated, reason = "a released method")]
+    fn events(&self) -> (Vec<orbweave_api::event::Event>, broadcast::Receiver<orbweave_api::event::Event>) {
+        orbweave_api::backend::convert_stream(self.node_events())
+    }
+
+    fn node_events(&self) -> (Vec<NodeEvent>, broadcast::Receiver<NodeEvent>) {
+        self.0.events.subscribe_with_restored()
+    }
+
+    fn respond_with_events(&self, query: orbweave_api::line::EventQuery) -> axum::response::Response {
+        query.respond(self.node_events())
     }
 
     async fn elsewhere(&self, what: Source, workload: &WorkloadName, follow: bool) -> Elsewhere {

@@ -5,11 +5,10 @@ use crate::inbox::Inbox;
 use crate::ingress::IngressHandle;
 use crate::peers::gate::NodeGate;
 use crate::queries::zones::Beyond;
-use orbweave_api::event::Event;
 use orbweave_api::finding::Finding;
 use orbweave_api::log::LogEntry;
 use orbweave_api::types::NodeSettings;
-use orbweave_core::{Node, event};
+use orbweave_core::Node;
 use orbweave_data::Files;
 use orbweave_ingress::health::HealthState;
 use orbweave_ingress::{RouteTable, Traffic};
@@ -133,19 +132,9 @@ impl NodeHandle {
         self.0.link_emulation_fault.set(why);
     }
 
-    /// Records an event of the node and notifies subscribers.
-    pub fn record(&self, event: event::Event) {
-        self.0.events.record_core_event(event);
-    }
-
     /// Records that this node refused a peer, or that a peer refused this node.
     pub fn peer_refused(&self, peer: Option<NodeId>, reason: String) {
         self.0.events.record_peer_refused(peer, reason);
-    }
-
-    /// Returns the retained events that match the predicate, oldest first.
-    pub fn events_that(&self, predicate: impl Fn(&Event) -> bool) -> Vec<Event> {
-        self.0.events.matching_events(predicate)
     }
 
     /// Records a `trouble` event for a new problem with this node.

@@ -5,6 +5,7 @@
 //! timeout. Slow operations run in separate tasks, which deliver their results as inputs.
 
 mod backend;
+mod compat;
 mod handle;
 mod options;
 mod parts;
@@ -36,6 +37,7 @@ use crate::diagnostics::{self, monitor};
 use crate::executor::{compiling, reclaim};
 use crate::inbox::ActorHandle;
 use crate::ingress::{self, Front};
+use crate::journal::Archive;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, node_record_addresses};
 use crate::state_dir::admission_grants::AdmissionGrants;
@@ -45,6 +47,7 @@ use crate::view::uses;
 use crate::{disk, peers, secrets};
 use futures::future::BoxFuture;
 use orbweave_api::types::NodeSettings;
+use orbweave_core::interface::Input;
 use orbweave_core::{NodeConfig, StartError, WireVersion};
 use orbweave_data::{Files, ProviderSwapPeerLookup, StoreDriver};
 use orbweave_dir::{KeyFile, StateDir, StateDirError, random_bytes};
@@ -216,6 +219,7 @@ async fn run_node(
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
         (policy, dir.secrets(), folders.clone());
     provider_options.plugins = plugins.clone();
+    provider_options.proxy = Some(orbweave_providers::ProxySettings::from_env());
     let has_files = scratch_bytes != Some(0);
     provider_options.files =
         has_files.then(|| FileSpace::new(dir.files(), scratch_bytes.unwrap_or(u64::MAX)));
@@ -245,7 +249,12 @@ async fn run_node(
         admission: read_admission_key(&dir)?,
         seed: random_bytes().map_err(DriverError::Random)?,
         zone: options.zone.clone(),
-        labels: uses::advertised_labels(&options.labels, has_files, folders.keys(), plugins.keys()),
+        labels: uses::advertised_labels(
+            (&options.labels, &options.zone),
+            has_files,
+            folders.keys(),
+            plugins.keys(),
+        ),
         capacity: options.capacity,
         // The network layer discovers the remaining addresses once it runs.
         addresses: Some(ports.mesh).into_iter().filter(|at| !at.ip().is_unspecified()).collect(),
@@ -294,20 +303,19 @@ async fn run_node(
     net.set_advertised_addresses(network.own_addresses().addresses());
     let advertised = net.watch_addresses().borrow().clone();
     let now = Now { mono: clock.now(), wall: wall_now() };
-    node.set_addresses(
-        now,
-        node_record_addresses(
-            &network.options.advertised_addresses,
-            network.options.fallback_port,
-            &advertised,
-        ),
+    let addresses = node_record_addresses(
+        &network.options.advertised_addresses,
+        network.options.fallback_port,
+        &advertised,
     );
+    node.handle_input(now, Input::Addresses { addresses });
     let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
     let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files);
     provider_options.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();
     let parts = Arc::new(NodeParts::new(Resources {
+        dir: dir.clone(),
         mesh_name,
         ports,
         certificates: front.https.as_ref().map(|(_, tls)| tls.certificates()),
@@ -328,11 +336,12 @@ async fn run_node(
         keyring,
         providers,
     }));
+    let archive = Archive::open(&dir.journal(), parts.events.clone(), parts.logs.clone());
     let handle = NodeHandle(Arc::clone(&parts));
     gate.serve_streams_for(handle.clone());
     // A peer that is known only by name is dialled once the name is resolved.
     for peer in options.peers.into_iter().filter(|peer| !peer.addresses.is_empty()) {
-        let input = orbweave_core::Input::Found { peer: peer.node, addresses: peer.addresses };
+        let input = orbweave_core::interface::Input::Found { peer: peer.node, addresses: peer.addresses };
         parts.actor.send_input(input).await;
     }
     let writer = Writer::spawn(storage, store_file);
@@ -351,6 +360,7 @@ async fn run_node(
         parts.logs.clone(),
     ));
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
+    tokio::spawn(crate::keys::watch_held_keys(parts.actor.clone(), dir));
     tokio::spawn(stores.clone().run_scrubber());
     tokio::spawn(stores.run_sweeper());
     tokio::spawn(parts.diagnostics.policies.clone().monitor(parts.actor.clone()));
@@ -365,14 +375,15 @@ async fn run_node(
         let fault = parts.diagnostics.contacts_file_fault.clone();
         tokio::spawn(contacts.watch_for_changes(parts.actor.clone(), fault));
     }
-    let stop_telemetry = CancellationToken::new();
-    let telemetry = tokio::spawn(telemetry::run(handle.clone(), stop_telemetry.clone()));
-    let stop_telemetry = stop_telemetry.drop_guard();
+    let stop_exports = CancellationToken::new();
+    let telemetry = tokio::spawn(telemetry::run(handle.clone(), stop_exports.clone()));
+    let archive = tokio::spawn(archive.save_until(stop_exports.clone()));
+    let stop_exports = stop_exports.drop_guard();
     let _ = ready.send(handle);
     let result = actor.run(receivers, events).await;
     let _ = ingress.await;
-    drop(stop_telemetry);
-    let _ = tokio::join!(net.shutdown(), port_mapping, telemetry);
+    drop(stop_exports);
+    let _ = tokio::join!(net.shutdown(), port_mapping, telemetry, archive);
     Ok(result?)
 }
 

@@ -25,8 +25,10 @@ use crate::queries::logs::LogQueries;
 use crate::queries::replicas::ReplicaQueries;
 use crate::queries::zones::ZoneQueries;
 use crate::secrets::{Keyring, SecretsHandle};
+use crate::spares::SpareTransfers;
 use orbweave_api::types::{NodeSettings, Ports};
 use orbweave_data::StoreDriver;
+use orbweave_dir::StateDir;
 use orbweave_ingress::Traffic;
 use orbweave_ingress::tls::Certificates;
 use orbweave_net::Net;
@@ -42,6 +44,7 @@ const RETAINED_LOG_BYTES_MAX: usize = 32 << 20;
 
 /// The resources that are opened at startup, from which [`NodeParts`] are built.
 pub struct Resources {
+    pub dir: StateDir,
     pub actor: ActorHandle,
     pub net: Net,
     pub authorizer: Arc<NodeGate>,
@@ -172,6 +175,7 @@ impl NodeParts {
                 net: net.clone(),
                 secrets: secrets.clone(),
                 zones: zones.clone(),
+                dir: resources.dir,
             },
             logs: Arc::new(GuestLogBuffer::new(RETAINED_LOG_BYTES_MAX)),
             mesh_name: resources.mesh_name,
@@ -212,17 +216,29 @@ impl NodeParts {
             events: self.events.clone(),
             clock: self.clock.clone(),
             disk_fault: self.disk_fault.clone(),
-            audit: Arc::clone(&self.diagnostics.audit),
+            spares: self.spare_transfers(),
         }
     }
 
+    fn spare_transfers(&self) -> SpareTransfers {
+        let (gate, audit) = (Arc::clone(&self.authorizer), Arc::clone(&self.diagnostics.audit));
+        SpareTransfers { actor: self.actor.clone(), net: self.net.clone(), gate, audit }
+    }
+
     pub fn remote_access(&self) -> (RemoteAccess, AccessState) {
-        let Diagnostics { network, clock, policies, audit, .. } = self.diagnostics.clone();
+        let Diagnostics { network, clock, policies, .. } = self.diagnostics.clone();
         let (gate, zones) = (Arc::clone(&self.authorizer), self.zone_queries.clone());
         let grants = Grants { authority: Arc::clone(gate.authority()), clock: clock.clone() };
         (
             RemoteAccess { grants, gate: Arc::clone(&gate), zones },
-            AccessState { network, gate, clock, policies, audit },
+            AccessState {
+                network,
+                gate,
+                clock,
+                policies,
+                spares: self.spare_transfers(),
+                drain: self.drain_queries.clone(),
+            },
         )
     }
 
@@ -256,7 +272,6 @@ impl NodeParts {
         BlobMaintenanceContext {
             actor: self.actor.clone(),
             net: self.net.clone(),
-            routes: self.routes.clone(),
             blob_dir: self.authorizer.large_files(),
         }
     }
@@ -273,6 +288,7 @@ impl NodeParts {
             zones: self.zone_queries.clone(),
             providers: self.provider_queries.clone(),
             drain_queries: self.drain_queries.clone(),
+            spares: self.spare_transfers(),
         }
     }
 }

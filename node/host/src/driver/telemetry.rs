@@ -3,13 +3,13 @@
 use super::NodeHandle;
 use super::parts::NodeParts;
 use crate::admin::metrics;
-use crate::inbox::Report;
 use crate::secrets::Keyring;
 use crate::view;
 use futures::FutureExt;
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::types::RolloutState;
 use orbweave_core::Node;
+use orbweave_core::interface::Input;
 use orbweave_providers::NodeProviders;
 use orbweave_telemetry::{Config, Contact, Severity, Signal, Sink, Telemetry};
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ async fn sample(parts: &NodeParts) {
         telemetry.end_interval(now_s, parts.clock.corrected_wall_time().0 / 60_000);
         let reports = parts.local_replicas.take_serving_reports();
         if !reports.is_empty() {
-            let _ = parts.actor.report_sender().send(Report::Serving(reports)).await;
+            let _ = parts.actor.report_sender().send(Input::Served { reports }).await;
         }
         now_s = (ticks.tick().await - started).as_secs_f64().round() as u64;
     }
@@ -124,8 +124,8 @@ async fn export_metrics(handle: &NodeHandle, sink: &Sink) {
 }
 
 async fn export_events(parts: &NodeParts, sink: &Sink) {
-    let export = |event: Event| {
-        use EventKind::{DiskFailed, Failed, FetchFailed, MemberDown, RolledBack, Trouble, ZoneLost};
+    let export = |event: NodeEvent| {
+        use NodeEventKind::{DiskFailed, Failed, FetchFailed, MemberDown, RolledBack, Trouble, ZoneLost};
         let is_problem = matches!(
             event.kind,
             DiskFailed | Failed | FetchFailed | MemberDown | RolledBack | Trouble | ZoneLost

@@ -17,8 +17,8 @@ use files::ReturnedFiles;
 use folder::InputFolder;
 use futures::StreamExt;
 use input::TaskInput;
-use orbweave_core::Input;
 use orbweave_core::contacts::Transfer;
+use orbweave_core::interface::Input;
 use orbweave_core::io::{LotInput, LotOutput, RunLot};
 use orbweave_core::job::pack::{Inputs, TaskOutput};
 use orbweave_core::job::ticket::{OUTPUTS_BYTES_MAX, Pack};
@@ -97,7 +97,7 @@ impl BatchExecutor {
             let _guard = guard;
             let (job, number) = (lot.job.clone(), lot.lot);
             let outcome = run_batch(&runtime, &handle, &ready, lot, input_folder, check).await;
-            handle.actor.send_input(Input::Lot { job, lot: number, outcome }).await;
+            handle.actor.send_input(Input::BatchFinished { job, lot: number, outcome }).await;
         });
         self.running_batches.insert(key, task.abort_handle());
     }
@@ -233,7 +233,7 @@ async fn load_program(
         concurrent: orbweave_wasm::limit::INSTANCES_MAX,
     };
     let mut bindings = HostBindings::default();
-    bindings.providers = handle.providers.grant_job(batch.job.as_str(), &batch.uses);
+    bindings.providers = handle.providers.grant_checked_job(batch.job.as_str(), &batch.uses);
     let telemetry = handle.telemetry.workload();
     telemetry.observe_bindings(&mut bindings);
     bindings.providers.otel = Some(Arc::new(GuestExporter::new(Arc::clone(telemetry), false, drop)));

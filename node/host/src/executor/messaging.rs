@@ -4,7 +4,7 @@ use crate::inbox::{ActorHandle, Message as ActorMessage, Publisher};
 use crate::ingress::LocalReplicaRegistry;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::messages::{
     BODY_BYTES_MAX, Delivery, MessageId, Publication, PublishError, Topic, TopicError, Urgency as Class,
     inbox,

@@ -1,48 +1,45 @@
-//! Background tasks that delete unused blobs and compiled components, and fetch the blobs that this node lacks.
+//! Background tasks that delete unused blobs and compiled components, and fetch damaged blobs again.
 //! The core decides which blobs are live.
 
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
-use crate::ingress::SharedRouteTable;
 use orbweave_core::Node;
 use orbweave_model::{Backoff, Hash, NodeId};
 use orbweave_net::Net;
 use orbweave_wasm::Runtime;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// Default time for which unreferenced blobs and compiled components stay on disk. `--reclaim-after`
 /// overrides it.
 pub const UNUSED_BLOB_RETENTION_DEFAULT: Duration = Duration::from_secs(3_600);
 /// Minimum and maximum interval between garbage collections.
 const GC_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
-/// Minimum and maximum interval between checks for missing blobs.
-const MISSING_BLOB_CHECK_INTERVAL_RANGE: (Duration, Duration) =
-    (Duration::from_secs(1), Duration::from_secs(5));
+const DAMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Initial and maximum delay before retrying a failed blob fetch. The delay doubles after each failure. If no
 /// node in the zone has the blob, the retries continue forever.
 const FETCH_RETRY_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(600) };
 
-/// The handles that the background tasks use to delete unused blobs and to fetch missing blobs.
+/// The handles that the background tasks use to delete unused blobs and to replace damaged ones.
 pub struct BlobMaintenanceContext {
     pub actor: ActorHandle,
     pub net: Net,
-    pub routes: SharedRouteTable,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,
 }
 
-/// Starts the background tasks that delete unused blobs and fetch missing blobs. The tasks stop with the
+/// Starts the background tasks that delete unused blobs and replace damaged ones. The tasks stop with the
 /// node.
 pub fn spawn_blob_maintenance(handle: BlobMaintenanceContext, runtime: Arc<Runtime>, grace: Duration) {
     tokio::spawn(async move {
         tokio::select! {
             _ = collect_garbage(&handle, runtime, grace) => {}
-            _ = fetch_missing_blobs(&handle) => {}
+            _ = replace_damaged_blobs(&handle) => {}
             () = handle.actor.wait_until_stopped() => {}
         }
     });
@@ -75,64 +72,46 @@ struct FetchRetry {
     delay: Duration,
 }
 
-/// Fetches missing blobs one at a time: this node's spare copies of components, and replacements for damaged
-/// blobs.
-async fn fetch_missing_blobs(handle: &BlobMaintenanceContext) -> Option<()> {
-    let mut changes = handle.routes.subscribe();
-    let mut retries: BTreeMap<Hash, FetchRetry> = BTreeMap::new();
-    let (mut spares, mut providers) = (BTreeMap::new(), Vec::new());
-    let mut present: BTreeSet<Hash> = BTreeSet::new();
-    changes.mark_changed();
+/// Fetches replacements for damaged blobs, one at a time.
+async fn replace_damaged_blobs(handle: &BlobMaintenanceContext) {
+    let (mut retries, mut known_peers) = (BTreeMap::<Hash, FetchRetry>::new(), Vec::new());
     loop {
-        // Routes change with workloads and members, and periodically.
-        let wait = if retries.is_empty() { MISSING_BLOB_CHECK_INTERVAL_RANGE.1 } else { Duration::ZERO };
-        if timeout(wait, changes.changed()).await.is_ok() {
-            let current: Vec<NodeId>;
-            (spares, current) = handle
-                .actor
-                .query_node(|node| (node.spare_component_copies(), node.spare_component_sources()))
-                .await?;
-            if current.iter().any(|node| !providers.contains(node)) {
-                retries.clear();
-            }
-            providers = current;
-        }
-        let damaged = handle.net.damaged_blobs().await;
-        let mut wanted = damaged.clone();
-        wanted.extend(&spares);
-        present.retain(|hash| wanted.contains_key(hash) && !damaged.contains_key(hash));
-        wanted.retain(|hash, _| !present.contains(hash));
-        retries.retain(|hash, _| wanted.contains_key(hash));
-        for (hash, size) in wanted {
+        sleep(DAMAGE_CHECK_INTERVAL).await;
+        let (damaged, peers) = (handle.net.damaged_blobs().await, handle.net.peers());
+        retries.retain(|hash, _| {
+            damaged.contains_key(hash) && peers.iter().all(|peer| known_peers.contains(peer))
+        });
+        for (hash, size) in damaged {
             if retries.get(&hash).is_some_and(|retry| Instant::now() < retry.retry_at) {
                 continue;
             }
-            // A damaged blob may have come from another zone.
-            let from = if damaged.contains_key(&hash) { handle.net.peers() } else { providers.clone() };
-            let failed_before = retries.remove(&hash);
-            if let Err(error) = fetch_blob_if_missing(handle, hash, size, &from).await {
-                tracing::debug!(error, "cannot fetch blob {}", hash.short());
-                let delay = failed_before.map_or(FETCH_RETRY_BACKOFF.initial_delay, |retry| {
+            if let Err(error) =
+                fetch_blob_if_missing((&handle.net, &handle.blob_dir), hash, size, &peers).await
+            {
+                tracing::debug!(%error, "cannot fetch blob {}", hash.short());
+                let delay = retries.get(&hash).map_or(FETCH_RETRY_BACKOFF.initial_delay, |retry| {
                     FETCH_RETRY_BACKOFF.next_delay(retry.delay)
                 });
                 retries.insert(hash, FetchRetry { retry_at: Instant::now() + delay, delay });
-            } else {
-                present.insert(hash);
             }
         }
-        sleep(MISSING_BLOB_CHECK_INTERVAL_RANGE.0).await;
+        known_peers = peers;
     }
 }
 
-async fn fetch_blob_if_missing(
-    handle: &BlobMaintenanceContext,
+/// Stores a blob from the first of `providers` that has it, unless it is stored already.
+pub async fn fetch_blob_if_missing(
+    (net, blob_dir): (&Net, &Path),
     hash: Hash,
     size: u64,
     providers: &[NodeId],
-) -> Result<(), String> {
-    if handle.net.has_blob(hash).await.map_err(|e| e.to_string())? {
+) -> io::Result<()> {
+    if net.has_blob(hash).await.map_err(io::Error::other)? {
         return Ok(());
     }
-    check_free_space(&handle.blob_dir, size)?;
-    handle.net.fetch_blob(hash, size, providers).await.map_err(|e| e.to_string())
+    if providers.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "no node is linked that could have it"));
+    }
+    check_free_space(blob_dir, size).map_err(|error| io::Error::other(error.to_string()))?;
+    net.fetch_blob(hash, size, providers).await.map_err(io::Error::other)
 }

@@ -159,14 +159,6 @@ fn next_link_timeout(
 }
 
 fn addresses_to_dial(node: &Node, peers: &BTreeSet<NodeId>) -> Vec<PeerAddress> {
-    // Peers refuse an expired certificate. The core renews it first, and then dials.
-    let now = node.corrected(crate::clock::wall_now());
-    if node
-        .member_certificates()
-        .any(|certificate| certificate.node == node.id() && certificate.expires <= now)
-    {
-        return Vec::new();
-    }
     let members = node.members().into_iter().filter(|member| peers.contains(&member.node));
     let peers =
         members.map(|member| PeerAddress { node: member.node, addresses: member.info.socket_addresses() });

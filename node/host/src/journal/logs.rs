@@ -11,6 +11,8 @@ use tokio::sync::broadcast;
 /// Maximum number of log lines queued for a subscriber. A subscriber that falls further behind misses lines,
 /// and is notified of the gap.
 const SUBSCRIBER_LAG_MAX: usize = 4_096;
+/// The IDs of restored long lines start here, because each process numbers its own from the beginning.
+const FIRST_RESTORED_LINE_ID: u64 = 1 << 52;
 
 /// A bounded buffer of guest log lines, which also passes new lines to subscribers.
 pub struct GuestLogBuffer {
@@ -56,6 +58,31 @@ impl GuestLogBuffer {
         }
         // Send under the lock, so that a new subscriber receives every line exactly once.
         let _ = self.sender.send(entry);
+    }
+
+    /// Appends the entries of earlier processes, and returns the next sequence number.
+    pub(super) fn restore(&self, entries: Vec<LogEntry>) -> u64 {
+        let (mut ids, count) = (BTreeMap::new(), entries.len() as u64);
+        for (index, mut entry) in (0..).zip(entries) {
+            if let Some(old) = entry.piece_of {
+                entry.piece_of = Some(*ids.entry(old).or_insert(FIRST_RESTORED_LINE_ID + index));
+                if !entry.continues {
+                    ids.remove(&old);
+                }
+            }
+            self.push(entry);
+        }
+        count
+    }
+
+    /// Returns the retained entries from a sequence number on, and the next number.
+    pub(super) fn entries_from(&self, first: u64) -> (Vec<LogEntry>, u64) {
+        let retained = self.retained_logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let logs = retained.by_workload.values();
+        let mut entries: Vec<_> =
+            logs.flat_map(|log| log.entries.iter().rev().take_while(|(at, _)| *at >= first)).collect();
+        entries.sort_unstable_by_key(|(at, _)| *at);
+        (entries.into_iter().map(|(_, entry)| entry.clone()).collect(), retained.next_sequence_number)
     }
 
     /// Returns the retained log lines of one workload or of all workloads, oldest first, and a receiver for

@@ -1,9 +1,11 @@
-//! In-memory records of a running node: events, guest logs and current faults.
+//! The records of a running node: events, guest logs and current faults.
 
+mod archive;
 mod events;
 mod history;
 mod logs;
 
+pub use archive::Archive;
 pub use events::EventLog;
 pub use logs::{GuestLogBuffer, create_node_log_entry};
 

@@ -4,11 +4,12 @@
 use super::network::OTHER_MESH_REFUSAL_PREFIX;
 use super::tickets::TicketService;
 use crate::clock::{MeshClock, wall_now};
-use crate::inbox::{ActorHandle, Message, Report};
+use crate::inbox::{ActorHandle, Message};
 use crate::state_dir::admission_grants::AdmissionGrants;
 use arc_swap::ArcSwap;
 use orbweave_api::handshake::{Hello, JoinRequest, JoinResponse, TRY_AGAIN_SUFFIX};
-use orbweave_core::Input;
+use orbweave_core::ZoneMembers;
+use orbweave_core::interface::Input;
 use orbweave_dir::{KeyFile, StateDir};
 use orbweave_model::limit::MEMBERS_MAX;
 use orbweave_model::{Hash, MeshId, NodeId, PublicKey, Wall};
@@ -35,6 +36,8 @@ pub struct NodeGate {
     fetchable_components: ArcSwap<BTreeSet<Hash>>,
     /// The hashes of the job blobs that members may fetch from this node.
     fetchable_job_blobs: Mutex<BTreeSet<Hash>>,
+    /// The peers whose certificates are accepted after their expiry.
+    zone_members: ArcSwap<ZoneMembers>,
     /// Peers that have presented a valid certificate since the node started.
     authenticated_peers: Mutex<BTreeSet<NodeId>>,
     node_handles: OnceLock<AuthorizerHandles>,
@@ -71,6 +74,7 @@ impl NodeGate {
             authority: Arc::new(ArcSwap::from_pointee(authority)),
             fetchable_components: ArcSwap::default(),
             fetchable_job_blobs: Mutex::default(),
+            zone_members: ArcSwap::default(),
             node_handles: OnceLock::new(),
             grants_file_lock: Arc::default(),
         })
@@ -157,6 +161,10 @@ impl NodeGate {
         self.fetchable_components.store(Arc::new(components));
     }
 
+    pub(crate) fn set_zone_members(&self, members: ZoneMembers) {
+        self.zone_members.store(Arc::new(members));
+    }
+
     /// Returns whether a key has the `operate` role, or had the role until its delegation expired.
     pub fn was_operator(&self, key: &PublicKey) -> bool {
         self.authority.load().was_entrusted(key, Roles::OPERATE)
@@ -227,9 +235,13 @@ impl Gate for NodeGate {
         if let Some(peer_time) = hello.now {
             self.record_peer_time(peer, peer_time, &hello.certificate, &authority);
         }
-        let certificate =
-            Certificate::verify(&hello.certificate, &authority, self.corrected_wall_time(), &Strict)
-                .map_err(|e| e.to_string())?;
+        let verify = if self.zone_members.load().contains(peer) {
+            Certificate::verify_for_renewal
+        } else {
+            Certificate::verify
+        };
+        let certificate = verify(&hello.certificate, &authority, self.corrected_wall_time(), &Strict)
+            .map_err(|e| e.to_string())?;
         if certificate.node != peer {
             return Err("the peer presented a certificate that belongs to another node".to_owned());
         }
@@ -260,7 +272,7 @@ impl Gate for NodeGate {
     fn handle_peer_alive_without_link(&self, peer: NodeId) {
         if let Some(attachment) = self.node_handles.get() {
             // The network layer repeats this, so a full inbox may drop it.
-            let _ = attachment.actor.report_sender().try_send(Report::PeerSeenIndirectly(peer));
+            let _ = attachment.actor.report_sender().try_send(Input::PeerSeenIndirectly { peer });
         }
     }
 
@@ -307,7 +319,7 @@ impl NodeGate {
             .map_or_else(wall_now, |attachment| attachment.clock.wall_time_reported_to_peers())
     }
 
-    fn corrected_wall_time(&self) -> Wall {
+    pub fn corrected_wall_time(&self) -> Wall {
         self.node_handles.get().map_or_else(wall_now, |attachment| attachment.clock.corrected_wall_time())
     }
 }

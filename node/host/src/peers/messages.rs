@@ -3,7 +3,7 @@
 
 use super::peer_limits::PeerSemaphores;
 use crate::inbox::{Inbox, Message};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_model::{NodeId, limit};
 use orbweave_net::{Net, RecvStream, StreamKind};
 use std::time::Duration;
@@ -56,6 +56,6 @@ pub async fn receive(inbox: Inbox, from: NodeId, mut recv: RecvStream) {
     if let Ok(Ok(bytes)) =
         tokio::time::timeout(TRANSFER_TIMEOUT, recv.read_to_end(limit::LETTER_BYTES_MAX)).await
     {
-        let _ = inbox.send(Message::Input(Input::Letter { from, bytes })).await;
+        let _ = inbox.send(Message::Input(Input::Message { from, bytes })).await;
     }
 }

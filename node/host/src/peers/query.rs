@@ -5,8 +5,10 @@ use minicbor::{Decode, Encode};
 use orbweave_ingress::frame;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::{Net, RecvStream, StreamKind};
+use orbweave_trust::ledger::LEDGER_BYTES_MAX;
 use std::io;
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
 
 /// Timeout for each step of a query between members: sending the request, reading a line, or sending the
 /// history.
@@ -14,6 +16,8 @@ pub const QUERY_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum encoded size of a query from another member.
 pub const REQUEST_BYTES_MAX: usize = 1024;
+/// Maximum size of the message and of the response of a [`call`].
+pub const CALL_BYTES_MAX: usize = LEDGER_BYTES_MAX + 1_024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
@@ -38,6 +42,8 @@ pub struct Request {
     /// - 20: the health of the node's plugins
     /// - 21, 22: the activity of the node's workloads, without and with their history
     /// - 23: a query to pass on towards `node`, in a second frame
+    /// - 24, 25: a page of the audit log, and the tickets, for [spare copies](crate::spares)
+    /// - 26: this voter's data of this exclusive workload
     #[n(0)]
     pub kind: u8,
     #[n(1)]
@@ -70,6 +76,37 @@ pub async fn send_request(net: &Net, node: NodeId, request: &Request) -> io::Res
     send.write_all(&head.ok_or_else(|| io::Error::other("the request is too long"))?).await?;
     send.finish()?;
     Ok(recv)
+}
+
+/// Sends a message and reads the response. Returns `None` if the peer's version does not know the query.
+pub async fn call<T: for<'b> Decode<'b, ()>>(
+    net: &Net,
+    peer: NodeId,
+    kind: u8,
+    message: &impl Encode<()>,
+) -> io::Result<Option<T>> {
+    let request = Request {
+        kind,
+        workload: "all".parse().map_err(io::Error::other)?,
+        follow: false,
+        node: None,
+        since_ms: None,
+    };
+    let frames = [frame::head_bytes(&request, REQUEST_BYTES_MAX), frame::head_bytes(message, CALL_BYTES_MAX)];
+    let (mut send, mut recv) = net.open(peer, StreamKind::Admin).await.map_err(io::Error::other)?;
+    for bytes in frames {
+        // An older version stops the stream after the first frame. Its response shows that.
+        let _ = send.write_all(&bytes.ok_or_else(|| io::Error::other("the message is too long"))?).await;
+    }
+    let _ = send.finish();
+    let mut length = [0; 4];
+    AsyncReadExt::read_exact(&mut recv, &mut length).await?;
+    // The marker of an aborted body, with which a node refuses a query.
+    if length == [u8::MAX; 4] {
+        return Ok(None);
+    }
+    let mut response = AsyncReadExt::chain(&length[..], recv);
+    frame::read_head("a response about tickets", &mut response, CALL_BYTES_MAX).await.map(Some)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Reconciliation streams. Each stream carries length-prefixed frames and has its own task.
 
 use crate::inbox::{Inbox, Message};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_core::io::SyncId;
 use orbweave_model::{NodeId, limit};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};

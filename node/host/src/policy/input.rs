@@ -1,8 +1,9 @@
-//! Builds the `input` document of policies. `docs/POLICIES.md` lists its fields.
+//! Builds the `input` document of policies. `docs/secure/POLICIES.md` lists its fields.
 
 use orbweave_core::job::ticket::{JobOptions, JobSpec};
 use orbweave_core::schedules::Schedule;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_model::uses::SharedStoreName;
 use orbweave_model::uses::{ContainerUse, Destination, StoreUse, Uses};
 use orbweave_model::{Resources, Selector, limit, wire};
 use orbweave_state::record::{Record, RecordKind};
@@ -13,7 +14,8 @@ use serde_json::{Map, Value, json};
 pub fn of_record(authority: &Authority, record: &Record) -> Option<Value> {
     let (name, body) = (&record.id().key, record.body());
     match record.id().kind {
-        RecordKind::WORKLOAD => of_service(authority, name, &WorkloadSpec::decode(body).ok()?, body),
+        RecordKind::WORKLOAD => of_service(authority, name, &WorkloadSpec::decode(body).ok()?, body)
+            .or_else(|| of_mirrored_store(authority, name, body)),
         RecordKind::JOB => {
             let spec = JobSpec::of(record).ok().filter(|spec| !spec.cancelled)?;
             Some(of_job(authority, name, &spec, body))
@@ -28,18 +30,38 @@ pub fn of_record(authority: &Authority, record: &Record) -> Option<Value> {
     }
 }
 
+/// Returns the input for a shared store whose data is copied to other zones.
+fn of_mirrored_store(authority: &Authority, name: &str, body: &[u8]) -> Option<Value> {
+    let store = SharedStoreName::from_owner_workload(&name.parse().ok()?)?;
+    let labels = WorkloadOptions::decode_lenient(body).uses?.mirror_to?;
+    let namespace = authority.access().namespaces().owner(name);
+    Some(
+        json!({ "kind": "Store", "name": name, "namespace": namespace, "store": store.name(), "mirrorTo": labels }),
+    )
+}
+
 /// Returns the input for a service with replicas. Its options are read from the record's `body`.
 pub fn of_service(authority: &Authority, name: &str, spec: &WorkloadSpec, body: &[u8]) -> Option<Value> {
-    if spec.deleted || spec.replicas == 0 {
-        return None;
-    }
     let options = WorkloadOptions::decode_lenient(body);
     let (uses, topics) = (options.uses.unwrap_or_default(), options.topics.unwrap_or_default());
+    let (replicas, is_exclusive) = match &uses.per_site {
+        Some(template) => (template.replicas, template.lease_ms.is_some()),
+        None => (spec.replicas, spec.exclusive.is_some()),
+    };
+    if spec.deleted || replicas == 0 {
+        return None;
+    }
     let mut input = common_fields(authority, (name, &spec.release), (&spec.need, &spec.requires), &uses);
     let is_internal = uses.is_route_internal == Some(true);
     input["kind"] = json!("Service");
-    input["exclusive"] = json!(spec.exclusive.is_some());
-    input["replicas"] = json!(spec.replicas);
+    input["exclusive"] = json!(is_exclusive);
+    input["replicas"] = json!(replicas);
+    if uses.per_site.is_some() || uses.site.is_some() {
+        input["perSite"] = json!(true);
+    }
+    if let Some(labels) = &uses.mirror_to {
+        input["mirrorTo"] = json!(labels);
+    }
     input["limits"] = json!({ "callTimeMs": spec.call_time_ms, "concurrency": spec.concurrency });
     input["env"] = json!(spec.env.keys().collect::<Vec<_>>());
     input["links"] = spec.links.iter().flatten().map(|link| link.workload.as_str()).collect();

@@ -12,13 +12,13 @@ use minicbor::{Decode, Encode};
 use orbweave_api::ApiError;
 use orbweave_api::backend::Pieces;
 use orbweave_api::job::{JobState, JobView, LotView, ReceiptView};
+use orbweave_core::copies::FinishedJob;
 use orbweave_core::job::outcome::{Conclusion, JobReport, Receipt, concluded};
 use orbweave_core::job::ticket::JobSpec;
 use orbweave_core::schedules::open_ticket;
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, WorkloadName};
-use orbweave_net::Net;
-use orbweave_net::SendStream;
+use orbweave_net::{Net, SendStream};
 use orbweave_scheduler::rank;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, Strict};
@@ -36,6 +36,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of nodes to query when a job's coordinators are unknown.
 const QUERIED_NODES_MAX: usize = 256;
+/// Maximum number of nodes that are tried for a spare copy of an output.
+const SPARE_PROVIDERS_MAX: usize = 16;
 
 /// The handles needed to query job coordinators.
 #[derive(Clone)]
@@ -51,6 +53,9 @@ pub struct JobQueries {
 pub struct JobReports {
     #[n(0)]
     jobs: Vec<JobReport>,
+    /// Finished jobs that can be read without their coordinators.
+    #[n(1)]
+    copies: Option<Vec<FinishedJob>>,
 }
 
 /// Sends this node's reports on one job, or on all jobs, to the member that requested them.
@@ -59,21 +64,28 @@ pub async fn send_reports(
     send: &mut SendStream,
     job: Option<&WorkloadName>,
 ) -> io::Result<()> {
-    let mut reports = JobReports { jobs: local_reports(handle, job).await };
+    let mut reports = local_reports(handle, job).await;
     let head = loop {
         match frame::head_bytes(&reports, RESPONSE_BYTES_MAX) {
             Some(head) => break head,
             // Omit the oldest jobs. They can still be queried by name.
-            None => reports.jobs.truncate(reports.jobs.len() / 2),
+            None => {
+                reports.jobs.truncate(reports.jobs.len() / 2);
+                reports.copies.iter_mut().for_each(|copies| copies.truncate(copies.len() / 2));
+            }
         }
     };
     timeout(SEND_TIMEOUT, send.write_all(&head)).await??;
     send.finish()
 }
 
-async fn local_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<JobReport> {
+async fn local_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> JobReports {
     let job = job.cloned();
-    handle.actor.query_node(move |node| node.jobs(job.as_ref())).await.unwrap_or_default()
+    let read = move |node: &orbweave_core::Node| JobReports {
+        jobs: node.jobs(job.as_ref()),
+        copies: Some(node.finished_job_copies(job.as_ref())).filter(|copies| !copies.is_empty()),
+    };
+    handle.actor.query_node(read).await.unwrap_or_default()
 }
 
 /// A coordinator's report on a job, together with the job's verified ticket (its signed specification).
@@ -81,49 +93,76 @@ struct VerifiedReport {
     job_ticket: Record,
     spec: Arc<JobSpec>,
     report: JobReport,
+    /// Whether `report` is a copy of the final results, rather than the state of one coordinator.
+    is_copy: bool,
 }
 
-/// Verifies that an operator signed the job's ticket and that the report comes from one of the job's
-/// coordinators.
-fn verify_report(handle: &JobQueries, report: JobReport) -> Option<VerifiedReport> {
-    let ticket = open_ticket(&report.ticket, handle.actor.mesh_id(), &Strict).ok()?;
-    let spec = JobSpec::of(&ticket).ok().filter(|spec| spec.flaw().is_none())?;
-    let is_valid = ticket.id().kind == RecordKind::JOB
-        && orbweave_core::scope::is_author_trusted(&handle.authorizer.authority().load(), &ticket)
-        && spec.stewards.contains(&report.steward);
-    is_valid.then_some(VerifiedReport { job_ticket: ticket, spec, report })
+/// Returns the reports of one node whose ticket an operator has signed. A coordinator reports only for itself.
+fn verify_reports(
+    handle: &JobQueries,
+    node: NodeId,
+    JobReports { jobs, copies }: JobReports,
+) -> Vec<VerifiedReport> {
+    let mesh = handle.actor.mesh_id();
+    let own = jobs.into_iter().filter_map(|report| {
+        let job_ticket = open_ticket(&report.ticket, mesh, &Strict).ok()?;
+        let spec = JobSpec::of(&job_ticket).ok().filter(|spec| spec.flaw().is_none())?;
+        let is_valid = job_ticket.id().kind == RecordKind::JOB
+            && report.steward == node
+            && spec.stewards.contains(&node);
+        is_valid.then_some(VerifiedReport { job_ticket, spec, report, is_copy: false })
+    });
+    let copies = copies.into_iter().flatten().filter_map(|copy| {
+        let (job_ticket, spec) = copy.open(mesh, &Strict)?;
+        let report = JobReport {
+            steward: node,
+            ticket: copy.ticket,
+            lots: copy.batches,
+            running: Vec::new(),
+            waits: None,
+        };
+        Some(VerifiedReport { job_ticket, spec, report, is_copy: true })
+    });
+    let authority = handle.authorizer.authority().load();
+    own.chain(copies)
+        .filter(|of| orbweave_core::scope::is_author_trusted(&authority, &of.job_ticket))
+        .collect()
+}
+
+/// Returns the reports of coordinators, without the copies.
+fn coordinator_reports<'a>(verified: impl IntoIterator<Item = &'a VerifiedReport>) -> Vec<JobReport> {
+    verified.into_iter().filter(|entry| !entry.is_copy).map(|entry| entry.report.clone()).collect()
 }
 
 /// Collects the reports on one job from its coordinators, or on all jobs from all members.
 async fn collect_reports(handle: &JobQueries, job: Option<&WorkloadName>) -> Vec<VerifiedReport> {
-    let own = local_reports(handle, job).await;
-    let mut all: Vec<VerifiedReport> =
-        own.into_iter().filter_map(|report| verify_report(handle, report)).collect();
-    let targets: Vec<NodeId> = match all.first().filter(|_| job.is_some()) {
+    let mut all = verify_reports(handle, handle.actor.id(), local_reports(handle, job).await);
+    let alive = handle.actor.query_node(orbweave_core::Node::alive).await.unwrap_or_default();
+    let has_majority =
+        |spec: &JobSpec| spec.stewards.iter().filter(|node| alive.contains(node)).count() >= spec.majority();
+    let targets: Vec<NodeId> = match all.first().filter(|known| job.is_some() && has_majority(&known.spec)) {
         Some(known) => known.spec.stewards.clone(),
+        // Rank nodes as the job's submitter does when it chooses coordinators, so that those are queried first.
         None => {
-            let alive = handle.actor.query_node(orbweave_core::Node::alive).await.unwrap_or_default();
-            // Rank nodes as the job's submitter does when it chooses coordinators, so that those are queried
-            // first.
-            let name = job.map_or("", WorkloadName::as_str);
-            rank::placers(name, 0, alive.into_iter(), QUERIED_NODES_MAX)
+            rank::placers(job.map_or("", WorkloadName::as_str), 0, alive.iter().copied(), QUERIED_NODES_MAX)
         }
     };
     let mut known: BTreeSet<NodeId> = [handle.actor.id()].into();
     let query = |node: NodeId| async move {
-        let jobs = timeout(QUERY_TIMEOUT, query_job_reports(&handle.net, node, job)).await;
-        let mut jobs = jobs.ok().and_then(Result::ok).unwrap_or_default().jobs;
-        // A coordinator may report only for itself.
-        jobs.retain(|report| report.steward == node);
-        jobs
+        let reports = timeout(QUERY_TIMEOUT, query_job_reports(&handle.net, node, job)).await;
+        verify_reports(handle, node, reports.ok().and_then(Result::ok).unwrap_or_default())
     };
     let mut responses: FuturesUnordered<_> =
         targets.into_iter().filter(|node| known.insert(*node)).map(query).collect();
-    // Stop waiting for unresponsive nodes once a majority has reported the job's outcome.
-    while !(job.is_some() && are_all_batch_outcomes_known(&all))
+    // Stop waiting for unresponsive nodes once a majority has reported the job's outcome, or cannot.
+    let is_settled = |all: &[VerifiedReport]| {
+        are_all_batch_outcomes_known(all)
+            || all.iter().any(|entry| entry.is_copy && !has_majority(&entry.spec))
+    };
+    while !(job.is_some() && is_settled(&all))
         && let Some(reports) = responses.next().await
     {
-        all.extend(reports.into_iter().filter_map(|report| verify_report(handle, report)));
+        all.extend(reports);
         all.retain(|word| job.is_none_or(|job| word.job_ticket.id().key == job.as_str()));
         if job.is_some() {
             let stewards = all.iter().flat_map(|word| word.spec.stewards.iter().copied());
@@ -138,8 +177,7 @@ fn are_all_batch_outcomes_known(verified: &[VerifiedReport]) -> bool {
     let Some(first) = verified.first() else { return false };
     let identity = |entry: &VerifiedReport| entry.spec.identity(&entry.job_ticket.id().author);
     let same = verified.iter().filter(|entry| identity(entry) == identity(first));
-    let reports: Vec<JobReport> = same.map(|entry| entry.report.clone()).collect();
-    concluded(&first.spec, &reports).len() as u64 == u64::from(first.spec.lots())
+    concluded(&first.spec, &coordinator_reports(same)).len() as u64 == u64::from(first.spec.lots())
 }
 
 /// Returns the newest ticket (signed specification) of a job that any of its coordinators has.
@@ -182,6 +220,9 @@ pub async fn batch_output(handle: &JobQueries, job: &WorkloadName, lot: u32) -> 
         let is_scheduled = handle.actor.query_node(move |node| node.is_scheduled(worker)).await;
         let mut providers = Vec::from_iter((is_scheduled != Some(true)).then_some(worker));
         providers.extend(known.stewards);
+        // Any other member may have a spare copy, most likely the best-ranked ones.
+        let others: Vec<NodeId> = net.peers().into_iter().filter(|peer| !providers.contains(peer)).collect();
+        providers.extend(rank::placers(job.as_str(), 0, others.into_iter(), SPARE_PROVIDERS_MAX));
         let fetched = net.fetch_blob(hash, bytes, &providers).await;
         fetched.map_err(|e| ApiError::unavailable(e.to_string()))?;
     }
@@ -194,8 +235,14 @@ fn job_view(handle: &JobQueries, verified: Vec<VerifiedReport>, with_results: bo
     let (ticket, spec) = (newest.job_ticket.clone(), Arc::clone(&newest.spec));
     let name: WorkloadName = ticket.id().key.parse().ok()?;
     let first_ms = verified.iter().map(|entry| entry.job_ticket.hlc().wall.0).min()?;
-    let reports: Vec<JobReport> = verified.into_iter().map(|entry| entry.report).collect();
+    let reports = coordinator_reports(&verified);
     let mut ends = concluded(&spec, &reports);
+    // A copy, which one coordinator has signed, counts only where no majority has reported a result.
+    for batch in
+        verified.into_iter().find(|entry| entry.is_copy).into_iter().flat_map(|copy| copy.report.lots)
+    {
+        ends.entry(batch.lot).or_insert(batch.conclusion);
+    }
     ends.retain(|lot, _| *lot < spec.lots());
     // A job also counts as cancelled if none of the responding coordinators has the cancelling ticket.
     let is_cancelled = spec.cancelled || ends.values().any(|end| *end == Conclusion::Cancelled);

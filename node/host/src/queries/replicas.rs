@@ -10,7 +10,7 @@ use crate::peers::query;
 use crate::view;
 use futures::future::join_all;
 use minicbor::{Decode, Encode};
-use orbweave_api::event::{Event, EventKind};
+use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::types::{InstanceView, Phase};
 use orbweave_core::Node;
 use orbweave_ingress::{frame, without_backtrace};
@@ -193,7 +193,7 @@ fn is_pending(instance: &InstanceView) -> bool {
     matches!(instance.phase, Phase::Claimed | Phase::Fetching | Phase::Compiling | Phase::Starting)
 }
 
-fn slot_of_event(event: &Event) -> Option<(WorkloadName, u32)> {
+fn slot_of_event(event: &NodeEvent) -> Option<(WorkloadName, u32)> {
     event.workload.clone().zip(event.slot)
 }
 
@@ -216,11 +216,11 @@ impl SlotFailure {
 }
 
 /// Returns the last failure of each slot, given events in chronological order.
-fn last_failures(events: Vec<Event>) -> BTreeMap<(WorkloadName, u32), SlotFailure> {
+fn last_failures(events: Vec<NodeEvent>) -> BTreeMap<(WorkloadName, u32), SlotFailure> {
     let mut failures = BTreeMap::<_, SlotFailure>::new();
     for event in events {
         let Some(slot) = slot_of_event(&event) else { continue };
-        if matches!(event.kind, EventKind::Failed | EventKind::FetchFailed) {
+        if matches!(event.kind, NodeEventKind::Failed | NodeEventKind::FetchFailed) {
             let reason = event.cause.unwrap_or(event.text);
             failures.insert(slot, SlotFailure { failed_at_ms: event.at_ms, reason, is_latest_event: true });
         } else if let Some(failure) = failures.get_mut(&slot) {
@@ -268,8 +268,8 @@ mod tests {
         }
     }
 
-    fn event(at_ms: u64, kind: EventKind, cause: Option<&str>) -> Event {
-        let mut event = Event::new(at_ms, HOLDER, kind, "hello/0 failed");
+    fn event(at_ms: u64, kind: NodeEventKind, cause: Option<&str>) -> NodeEvent {
+        let mut event = NodeEvent::new(at_ms, HOLDER, kind, "hello/0 failed");
         (event.workload, event.slot) = ("hello".parse().ok(), Some(0));
         event.cause = cause.map(str::to_owned);
         event
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn failed_replica_shows_time_since_failure_and_reason() {
-        let after = |events: Vec<Event>, phase| {
+        let after = |events: Vec<NodeEvent>, phase| {
             let mut instance = instance(0, phase, 90_000);
             let all = last_failures(events);
             all.values().for_each(|failure| failure.apply_to(&mut instance, 100_000));
@@ -286,15 +286,16 @@ mod tests {
         let failed = || {
             event(
                 97_000,
-                EventKind::Failed,
+                NodeEventKind::Failed,
                 Some("it trapped; error while executing at wasm backtrace:\n  0: main"),
             )
         };
         assert_eq!(after(vec![failed()], Phase::Claimed), (Phase::Failed, 3_000, "it trapped".to_owned()));
-        let again = event(98_000, EventKind::FetchDone, None);
+        let again = event(98_000, NodeEventKind::FetchDone, None);
         assert_eq!(after(vec![failed(), again], Phase::Compiling), (Phase::Compiling, 3_000, String::new()));
         // The slot failed on this node earlier, was released, and was claimed again.
-        let mut before = vec![event(1_000, EventKind::Failed, None), event(10_000, EventKind::Claim, None)];
+        let mut before =
+            vec![event(1_000, NodeEventKind::Failed, None), event(10_000, NodeEventKind::Claim, None)];
         assert_eq!(after(before.clone(), Phase::Claimed), (Phase::Claimed, 90_000, String::new()));
         before.push(failed());
         assert_eq!(after(before, Phase::Claimed).0, Phase::Failed);

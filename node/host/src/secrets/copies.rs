@@ -7,8 +7,10 @@ use super::{retry_delay, sync_keyring};
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{StreamExt, stream};
-use orbweave_api::secret::{SecretAtRisk, SecretCopies};
+use minicbor::bytes::ByteVec;
+use orbweave_api::secret::SecretCopies;
 use orbweave_core::Node;
+use orbweave_core::copies::drain::SecretAtRisk;
 use orbweave_core::cordon::Service;
 use orbweave_core::secrets::copies::{
     CensusScope, EncryptedSecretCopy, SecretControlMessage, SecretCopyCensus, SecretInventory,
@@ -40,6 +42,9 @@ const SLOW_RECOUNT_INTERVAL: Duration = Duration::from_secs(600);
 /// Time for which a census (a count of the copies of each secret) stays cached if it found that copies are
 /// missing.
 const RECOUNT_INTERVAL_WHILE_COPIES_MISSING: Duration = Duration::from_secs(2);
+
+/// The scope of a census, and an operator's permission to export one value with it.
+type CensusQuery<'a> = (CensusScope, Option<&'a ByteVec>);
 
 /// The state on which a census (a count of the copies of each secret) depends. Any change to this state
 /// triggers a new census.
@@ -165,7 +170,7 @@ async fn send_copy(handle: &SecretsHandle, copy: EncryptedSecretCopy, is_sender:
     send_control_message(
         handle,
         next,
-        &SecretControlMessage { census_scope: None, copy_to_store: Some(copy) },
+        &SecretControlMessage { census_scope: None, copy_to_store: Some(copy), export_permission: None },
         1,
     )
     .await
@@ -194,9 +199,9 @@ pub(super) async fn handle_control_message(
     control: SecretControlMessage,
 ) -> Option<Vec<u8>> {
     match control {
-        SecretControlMessage { census_scope: Some(extent), .. } => {
-            Some(wire::encode(&collect_secret_inventories(handle, extent, false).await?))
-        }
+        SecretControlMessage { census_scope: Some(extent), export_permission, .. } => Some(wire::encode(
+            &collect_secret_inventories(handle, (extent, export_permission.as_ref()), false).await?,
+        )),
         SecretControlMessage { copy_to_store: Some(copy), .. } if copy.recipient == handle.actor.id() => {
             store_copy(handle, copy).await.map(|()| vec![1])
         }
@@ -231,9 +236,13 @@ async fn query_secret_inventories(
     handle: &SecretsHandle,
     peer: NodeId,
     zone: &str,
-    extent: CensusScope,
+    (extent, export): CensusQuery<'_>,
 ) -> Vec<SecretInventory> {
-    let control = SecretControlMessage { census_scope: Some(extent), copy_to_store: None };
+    let control = SecretControlMessage {
+        census_scope: Some(extent),
+        copy_to_store: None,
+        export_permission: export.cloned(),
+    };
     let response = timeout(
         QUERY_TIMEOUT * (extent as u32 + 1),
         send_control_message(handle, peer, &control, INVENTORY_RESPONSE_BYTES_MAX),
@@ -257,11 +266,11 @@ async fn query_inventories_via_any_gateway(
     handle: &SecretsHandle,
     gateways: Vec<NodeId>,
     zone: &str,
-    extent: CensusScope,
+    query: CensusQuery<'_>,
 ) -> Vec<SecretInventory> {
     let mut found = Vec::new();
     let mut queries: FuturesUnordered<_> =
-        gateways.into_iter().map(|gateway| query_secret_inventories(handle, gateway, zone, extent)).collect();
+        gateways.into_iter().map(|gateway| query_secret_inventories(handle, gateway, zone, query)).collect();
     while let Some(inventories) = queries.next().await {
         found.extend(inventories);
         if found.iter().any(|inventory| !inventory.is_assumed_for_legacy_node) {
@@ -275,7 +284,7 @@ async fn query_inventories_via_any_gateway(
 /// Only the node that starts a census may forward it to a gateway of its own zone.
 async fn collect_secret_inventories(
     handle: &SecretsHandle,
-    extent: CensusScope,
+    (extent, export): CensusQuery<'_>,
     is_initiator: bool,
 ) -> Option<Vec<SecretInventory>> {
     let (linked, saved) = (linked_peers(handle), handle.keyring.persisted_value_hashes());
@@ -289,10 +298,24 @@ async fn collect_secret_inventories(
         peers.remove(&node.id());
         (node.secrets().own_inventory(node.name(node.id()), saved), peers, zones)
     };
-    let (own, peers, zones) = handle.actor.query_node(read).await?;
+    let (mut own, peers, zones) = handle.actor.query_node(read).await?;
+    if let Some(permission) = export.cloned() {
+        let permitted = handle.actor.query_node(move |node| node.secrets().check_export(&permission)).await?;
+        let sealed =
+            permitted.and_then(|(name, hash, to)| handle.keyring.value(&name, hash)?.encrypt_for_node(to));
+        own.exported_value = sealed.map(Into::into);
+        if own.exported_value.is_some() {
+            return Some(vec![own]);
+        }
+    }
     let mut queries: Vec<BoxFuture<'_, Vec<SecretInventory>>> = Vec::new();
     for peer in peers {
-        queries.push(Box::pin(query_secret_inventories(handle, peer, &own.zone, CensusScope::Node)));
+        queries.push(Box::pin(query_secret_inventories(
+            handle,
+            peer,
+            &own.zone,
+            (CensusScope::Node, export),
+        )));
     }
     let mut is_any_unlinked = false;
     let remote = zones.iter().filter(|zone| !zone.own && zone.state != ZoneState::Lost);
@@ -303,7 +326,7 @@ async fn collect_secret_inventories(
             handle,
             gateways,
             &zone.name,
-            CensusScope::Zone,
+            (CensusScope::Zone, export),
         )));
     }
     let is_gateway = zones.iter().any(|zone| zone.gateways.contains(&handle.actor.id()));
@@ -312,7 +335,7 @@ async fn collect_secret_inventories(
             handle,
             linked_own_zone_gateways(handle, &zones),
             &own.zone,
-            CensusScope::Mesh,
+            (CensusScope::Mesh, export),
         )));
     }
     let others = join_all(queries).await;
@@ -326,7 +349,7 @@ async fn take_secret_copy_census(handle: &SecretsHandle) -> Option<Arc<SecretCop
         *handle.keyring.cached_census() = None;
         return Some(Arc::default());
     }
-    let inventories = collect_secret_inventories(handle, CensusScope::Mesh, true).await?;
+    let inventories = collect_secret_inventories(handle, (CensusScope::Mesh, None), true).await?;
     let census = Arc::new(
         handle.actor.query_node(move |node| node.secrets().build_census(inventories, &node.zones())).await?,
     );
@@ -425,17 +448,13 @@ async fn describe_copies(handle: &SecretsHandle, census: Option<Arc<SecretCopyCe
 /// exists yet.
 pub async fn secrets_at_risk(handle: &SecretsHandle, stopping: NodeId) -> Vec<SecretAtRisk> {
     let Some(census) = take_secret_copy_census(handle).await else { return Vec::new() };
-    let risks = move |node: &Node| {
-        let risks = node.secrets().stored_secrets().filter_map(|stored| {
-            let shortfall =
-                census.shortfall_if_stopped(stored.secret.hash?, stored.secret.origin, stopping)?;
-            Some(SecretAtRisk {
-                name: stored.name.to_owned(),
-                other_copies: shortfall.other_copy_count as u32,
-                waiting_helps: shortfall.is_another_copy_expected,
-            })
-        });
-        risks.collect()
-    };
+    let risks = move |node: &Node| node.secrets().at_risk(&census, stopping);
     handle.actor.query_node(risks).await.unwrap_or_default()
+}
+
+/// Returns the value that an operator's permission names, encrypted to the key in that permission.
+pub async fn export_secret(handle: &SecretsHandle, permission: Vec<u8>) -> Option<Vec<u8>> {
+    let inventories =
+        collect_secret_inventories(handle, (CensusScope::Mesh, Some(&permission.into())), true).await?;
+    inventories.into_iter().find_map(|inventory| inventory.exported_value).map(Into::into)
 }

@@ -36,7 +36,7 @@ enum IncomingSecretMessage {
 impl<'b> Decode<'b, ()> for IncomingSecretMessage {
     fn decode(decoder: &mut Decoder<'b>, _: &mut ()) -> Result<Self, decode::Error> {
         match decoder.probe().decode()? {
-            SecretControlMessage { census_scope: None, copy_to_store: None } => {
+            SecretControlMessage { census_scope: None, copy_to_store: None, .. } => {
                 decoder.decode().map(Self::Request)
             }
             _ => decoder.decode().map(Self::Control),

@@ -5,7 +5,9 @@ mod copies;
 mod exchange;
 mod keyring;
 
-pub use copies::{list_cached_secret_copies, list_secret_copies, recount_secret_copies, secrets_at_risk};
+pub use copies::{
+    export_secret, list_cached_secret_copies, list_secret_copies, recount_secret_copies, secrets_at_risk,
+};
 pub use exchange::serve;
 pub use keyring::Keyring;
 
@@ -16,8 +18,9 @@ use orbweave_api::ApiError;
 use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_core::Node;
 use orbweave_core::secrets::{Secret, StoredSecret};
+use orbweave_failure::Failure;
 use orbweave_model::uses::Uses;
-use orbweave_model::{Backoff, WorkloadName};
+use orbweave_model::{Backoff, Hash, Wall, WorkloadName};
 use orbweave_net::Net;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::Strict;
@@ -221,4 +224,15 @@ pub async fn list_secrets(handle: &SecretsHandle) -> Vec<SecretView> {
         secrets.names().into_iter().filter_map(view).collect()
     };
     handle.actor.query_node(list).await.unwrap_or_default()
+}
+
+impl Keyring {
+    /// Stores a value from a backup.
+    pub async fn restore(&self, name: String, signed_at: Wall, salted: Vec<u8>) -> Result<(), Failure> {
+        let failed = |why: String| Failure::new(format!("cannot restore the secret {name}: {why}"));
+        let value = SecretValue::new(name.clone(), signed_at, Hash::of(&salted), salted.into());
+        self.save(&value.ok_or_else(|| failed("its value is malformed".to_owned()))?)
+            .await
+            .map_err(|why| failed(why.to_string()))
+    }
 }

@@ -55,7 +55,7 @@ impl AdmissionGrants {
         let mut selected = Vec::new();
         for (statement, record) in &statements {
             if let TrustStatement::Delegate { key, roles, not_after } = statement
-                && roles.contains(Roles::ADMIT)
+                && (roles.contains(Roles::ADMIT) || roles.contains(Roles::ADMIT_TO_ZONE))
             {
                 keys.push(*key);
                 selected.push((Some(Reverse(*not_after)), *record));

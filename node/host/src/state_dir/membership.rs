@@ -48,16 +48,41 @@ fn check_granted_issuer(dir: &StateDir, mut authority: Authority) -> Option<Lack
             apply_trust_record(record, &mut authority);
         }
     }
-    let why = if authority.may(&issuer, Roles::ADMIT, now) {
+    let why = if authority.may_admit(&issuer, now) {
         return None;
     } else if authority.is_revoked(&issuer) {
         "was revoked"
-    } else if authority.was_entrusted(&issuer, Roles::ADMIT) {
+    } else if [Roles::ADMIT, Roles::ADMIT_TO_ZONE].iter().any(|role| authority.was_entrusted(&issuer, *role))
+    {
         "has an expired grant of the role `admit` (check this machine's clock)"
     } else {
         "has no valid grant of the role `admit` on this node"
     };
     Some(Lack::Certificate(format!("was issued by the key {}, which {why}", issuer.short())))
+}
+
+/// Fails if a site key has admitted this node to another zone than `zone`, whose nodes would all ignore it.
+#[doc(hidden)]
+pub fn check_zone(dir: &StateDir, zone: &str) -> Result<(), Failure> {
+    let (Ok(mut authority), Ok(certificate)) = (authority(dir)?, dir.read(&dir.certificate())) else {
+        return Ok(());
+    };
+    AdmissionGrants::load(dir).apply_to(&mut authority);
+    let now = Wall(words::now_ms());
+    let Ok(Certificate { issuer, .. }) =
+        Certificate::verify_for_renewal(&certificate, &authority, now, &Strict)
+    else {
+        return Ok(());
+    };
+    match authority.site_keys().find(|(key, ..)| **key == issuer) {
+        Some((_, site, _)) if !authority.admits_to_zone(&issuer, zone, now) => Err(Failure::new(format!(
+            "the key of the site {site} admitted this node, so it cannot be in the zone {zone}"
+        ))
+        .fix(format!(
+            "run `orbweave up -d --zone {site}`, or join with `--new-key` and a ticket of the whole mesh"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Returns this node's certificate from the database or the certificate file, for use after the genesis

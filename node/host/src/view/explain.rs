@@ -100,7 +100,7 @@ pub fn explain_placement_per_node(node: &Node, name: &WorkloadName) -> Vec<Verdi
 
 /// Returns the progress of a workload's latest rollout.
 pub fn rollout_view(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Option<RolloutView> {
-    let progress = node.progress(name)?;
+    let progress = super::sites::progress_of_sites(node, name).or_else(|| node.progress(name))?;
     let rollout = spec.rollout.as_ref()?;
     let state = match progress {
         Progress { failed: Some(_), .. } => RolloutState::RolledBack,

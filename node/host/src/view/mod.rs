@@ -6,6 +6,7 @@ pub mod contacts;
 pub mod explain;
 pub mod groups;
 pub mod queues;
+pub mod sites;
 pub mod sky;
 pub mod uses;
 pub mod zones;
@@ -126,10 +127,9 @@ pub fn find_route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Op
 pub fn workload_view(node: &Node, report: &WorkloadReport, conflicts: &[Conflict]) -> WorkloadView {
     let spec = &report.spec;
     let statement = report.release.as_ref().ok().map(Release::statement);
-    let slots = node.slots(&report.name);
-    let count = |predicate: &dyn Fn(&SlotReport) -> bool| {
-        let wanted = slots.iter().filter(|s| s.slot < spec.replicas && predicate(s));
-        wanted.map(|s| s.slot).collect::<BTreeSet<u32>>().len() as u32
+    let (replicas, running) = match node.uses_of(&report.name).is_some_and(|uses| uses.per_site.is_some()) {
+        true => sites::count_replicas_of_sites(node, &report.name),
+        false => count_replicas(node, report),
     };
     let conflicting =
         conflicts.iter().filter(|c| c.workloads.contains(&report.name)).flat_map(|c| &c.workloads);
@@ -139,10 +139,9 @@ pub fn workload_view(node: &Node, report: &WorkloadReport, conflicts: &[Conflict
         application: spec.part_of.as_ref().map(|part| part.application.clone()),
         generation: spec.generation,
         version: statement.map(|s| s.version.clone()).unwrap_or_default(),
-        // Report at least one desired replica, so that clients never wait for zero replicas.
-        replicas: if spec.is_on_each_node() { count(&|_| true).max(1) } else { spec.replicas },
+        replicas,
         on_each_node: spec.is_on_each_node(),
-        running: count(&is_replica_running),
+        running,
         deleted: spec.deleted,
         component: statement.map_or(Hash([0; 32]), |s| s.blake3),
         route: spec.route.as_ref().map(|route| RouteView {
@@ -157,6 +156,18 @@ pub fn workload_view(node: &Node, report: &WorkloadReport, conflicts: &[Conflict
             .filter(|rollout| rollout.state == RolloutState::RolledBack)
             .map(|rollout| rollout.previous),
     }
+}
+
+/// Returns the desired and the running replicas of a workload.
+fn count_replicas(node: &Node, WorkloadReport { name, spec, .. }: &WorkloadReport) -> (u32, u32) {
+    let slots = node.slots(name);
+    let count = |predicate: &dyn Fn(&SlotReport) -> bool| {
+        let wanted = slots.iter().filter(|s| s.slot < spec.replicas && predicate(s));
+        wanted.map(|s| s.slot).collect::<BTreeSet<u32>>().len() as u32
+    };
+    // Report at least one desired replica, so that clients never wait for zero replicas.
+    let replicas = if spec.is_on_each_node() { count(&|_| true).max(1) } else { spec.replicas };
+    (replicas, count(&is_replica_running))
 }
 
 /// Returns a view of every namespace that has a workload or a quota.
@@ -262,6 +273,7 @@ pub fn route_table(node: &Node) -> RouteTable {
     RouteTable::new(routes.into_iter().map(route_entry))
         .with_isolation(node.isolation().clone(), internal)
         .with_stripped_prefixes(prefixes)
+        .with_site_workloads(node.own_site_workloads())
         .with_down(node.down())
         .with_initial_sync_complete(node.has_caught_up())
 }

@@ -5,15 +5,15 @@ use orbweave_core::Node;
 use orbweave_model::isolation::ISOLATION_LABEL;
 use orbweave_model::uses::{
     ContainerUse, Destination, EXTENSIONS_LABEL, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER,
-    PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL,
+    PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL, SITE_LABEL,
 };
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// Returns the labels that this node advertises: the operator's labels plus internal ones. The internal
 /// labels indicate support for providers, guest files, named directories, shared stores, jobs that read a named
-/// directory, and plugins.
+/// directory, and plugins. The last one names the zone.
 pub fn advertised_labels<'f>(
-    labels: &Labels,
+    (labels, zone): (&Labels, &str),
     has_files: bool,
     dirs: impl Iterator<Item = &'f String>,
     plugins: impl Iterator<Item = &'f PluginInterface>,
@@ -29,14 +29,17 @@ pub fn advertised_labels<'f>(
         .chain([EXTENSIONS_LABEL.to_owned()])
         .chain(plugins.map(PluginInterface::label))
         .chain([ISOLATION_LABEL.to_owned()])
+        .map(|key| to_label((&key, "1")))
+        .chain([to_label((SITE_LABEL, zone))])
         .take(free_slots);
-    labels.iter().map(to_label).chain(provides.map(|key| to_label((&key, "1")))).collect()
+    labels.iter().filter(|(key, _)| *key != SITE_LABEL).map(to_label).chain(provides).collect()
 }
 
 /// Returns the labels that the operator set, without the internal ones.
 pub fn user_labels(labels: &Labels) -> Labels {
     let is_user_label = |key: &str| {
-        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL, EXTENSIONS_LABEL, ISOLATION_LABEL].contains(&key)
+        ![PROVIDES, HAS_FILES, SHARED_STORES_LABEL, EXTENSIONS_LABEL, ISOLATION_LABEL, SITE_LABEL]
+            .contains(&key)
             && !key.starts_with(HAS_FOLDER)
             && !key.starts_with(PLUGIN_LABEL_PREFIX)
     };

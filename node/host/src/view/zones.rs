@@ -6,7 +6,17 @@ use orbweave_model::NodeId;
 
 /// Returns a view of every zone, starting with the local zone.
 pub fn zone_views(node: &Node) -> Vec<ZoneView> {
-    node.zones().into_iter().map(|report| zone_view(node, report)).collect()
+    let absent = node.absent_zones().into_iter().map(|zone| ZoneView {
+        name: zone.name,
+        own: false,
+        state: ZoneState::Lost,
+        leaders: Vec::new(),
+        gateways: node_refs(node, &zone.gateways),
+        members: zone.node_count,
+        replicas: 0,
+        running: 0,
+    });
+    node.zones().into_iter().map(|report| zone_view(node, report)).chain(absent).collect()
 }
 
 fn zone_view(node: &Node, report: zone::ZoneReport) -> ZoneView {

@@ -1,13 +1,18 @@
 //! Checks that a component is compatible with its manifest.
 
+mod compat;
 mod deployed;
 
 pub use deployed::check_replacement;
 
+#[allow(deprecated)]
+pub use compat::{check, conditions, granted, idle_uses};
+
 use super::Component;
 use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
 use super::unmet::{self, Role};
-use crate::manifest::{ManifestFile, Messages, Uses};
+use crate::manifest::Messages;
+use crate::manifest::model::{ManifestFile, Uses};
 use orbweave_failure::Failure;
 use orbweave_model::uses::Uses as RecordedUses;
 use orbweave_model::{LabelError, Selector, WorkloadName};
@@ -23,7 +28,7 @@ const PUBLISH_INTERFACES: [&str; 2] = ["wasmcloud:messaging/consumer", "orbweave
 /// Set `is_exclusive` if the workload is already deployed as exclusive. The workload is then checked as
 /// exclusive regardless of the manifest. The user thus gets the mesh's error about changing that setting,
 /// instead of a confusing error about a missing store.
-pub fn check(
+pub fn check_service(
     component: &Component,
     file: &ManifestFile,
     manifest: &Path,
@@ -32,7 +37,7 @@ pub fn check(
     let (spec, interfaces) = (&file.manifest.spec, &component.interfaces);
     let (manifest, path) = (manifest.display(), file.component());
     let path = path.display();
-    let is_program = file.extensions().is_program;
+    let is_program = file.is_program;
     let http_field = match spec {
         spec if spec.route.is_some() => Some("spec.route"),
         spec => spec.health.as_ref().map(|_| "spec.health"),
@@ -44,13 +49,13 @@ pub fn check(
             if is_program { "remove that field: the program then runs as a service without it" } else { fix };
         return Err(Failure::new(format!("{manifest}: {field} is set for {path}, but {why}")).fix(fix));
     }
-    if !is_program && !file.extensions().args.is_empty() {
+    if !is_program && !file.manifest.spec.args.is_empty() {
         return Err(Failure::new(format!(
             "{manifest}: spec.args is set, but {path} is not a program: it must export only wasi:cli/run"
         ))
         .fix("pass the values in `env` or `uses.config` instead"));
     }
-    if is_program && file.extensions().reuse.limits().is_some() {
+    if is_program && file.manifest.spec.reuse.limits().is_some() {
         return Err(Failure::new(format!(
             "{manifest}: spec.reuse is set, but {path} is a program, which runs in a single instance"
         ))
@@ -74,7 +79,7 @@ pub fn check(
         ))
         .fix(format!("the component imports {}", interfaces.imports_in_words())));
     }
-    let plugins = file.extensions().uses.plugins.names();
+    let plugins = file.manifest.spec.uses.plugins.names();
     if let Some(import) = plugins.iter().find(|import| !interfaces.imports(import)) {
         return Err(Failure::new(format!(
             "{manifest}: spec.uses.plugins names {import}, which {path} does not import"
@@ -91,10 +96,10 @@ pub fn check(
         spec.links.iter().map(|link| &link.import.0).chain(plugins).map(String::as_str).collect();
     // Only exclusive work can be unfenced.
     let exclusive = is_exclusive || spec.partition.is_fenced() || spec.partition.unfenced;
-    let mut granted = granted(&spec.uses);
+    let mut granted = granted_capabilities(&spec.uses);
     granted.extend((!spec.messages.is_empty()).then_some(Lacking::Topics));
     let role = Role::Service { links: &links, exclusive };
-    let stubs = file.extensions().stub_unknown_imports;
+    let stubs = file.manifest.spec.stub_unknown_imports;
     check_imports(component, &file.manifest.metadata.name, role, &granted, stubs)
         .map_err(|failure| failure.about(format!("{manifest}: spec.component names {path}")))?;
     if exclusive && spec.uses.keyvalue.contains_key("default") {
@@ -104,8 +109,8 @@ pub fn check(
         ))
         .fix("remove the store `default`, or give it another name"));
     }
-    idle_uses(interfaces, &spec.uses)
-        .and_then(|()| conditions(&spec.uses, &spec.placement.requires).map(drop))
+    reject_idle_uses(interfaces, &spec.uses)
+        .and_then(|()| node_conditions(&spec.uses, &spec.placement.requires).map(drop))
         .map_err(|failure| failure.about(format!("{manifest}: spec.uses, and {path}")))?;
     match find_unusable_topics(interfaces, &spec.messages) {
         None => Ok(()),
@@ -135,11 +140,11 @@ fn check_imports(
 
 /// Returns the capabilities that a manifest's `uses` section grants, such as stores or configuration. Each
 /// capability is identified by its [`Lacking`] variant.
-pub fn granted(uses: &Uses) -> Vec<Lacking> {
-    granted_capabilities(&uses.as_agreed().unwrap_or_default())
+pub fn granted_capabilities(uses: &Uses) -> Vec<Lacking> {
+    capabilities_in_record(&uses.as_agreed().unwrap_or_default())
 }
 
-fn granted_capabilities(uses: &RecordedUses) -> Vec<Lacking> {
+fn capabilities_in_record(uses: &RecordedUses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
         (uses.stores.is_empty(), Lacking::Data),
@@ -150,7 +155,7 @@ fn granted_capabilities(uses: &RecordedUses) -> Vec<Lacking> {
 
 /// Returns the node selector `requires` with an added condition: the node must support the resources in
 /// `uses`. Fails if the selector would have too many conditions.
-pub fn conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
+pub fn node_conditions(uses: &Uses, requires: &Selector) -> Result<Selector, Failure> {
     uses.requires(requires).map_err(too_many_conditions)
 }
 
@@ -165,7 +170,7 @@ pub fn too_many_conditions(error: LabelError) -> Failure {
 
 /// Fails if the manifest grants a resource that the component cannot use, which indicates a mistake in the
 /// manifest or in the component.
-pub fn idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
+pub fn reject_idle_uses(interfaces: &Interfaces, uses: &Uses) -> Result<(), Failure> {
     for (name, secret) in &uses.secrets {
         if uses.config.contains_key(name) {
             return Err(Failure::new(format!("{name} is both in `uses.config` and a secret"))
@@ -250,16 +255,16 @@ mod tests {
         let interfaces = |import: &str| Interfaces { imports: vec![import.to_owned()], exports: Vec::new() };
         let uses = |text: &str| parse_yaml::<Uses>(text).unwrap();
         let http = uses("http: [a.example]");
-        assert!(idle_uses(&interfaces("wasi:http/outgoing-handler@0.2.0"), &http).is_ok());
-        assert!(idle_uses(&interfaces("wasi:http/client@0.3.0"), &http).is_ok());
-        let error = idle_uses(&interfaces("wasi:http/types@0.2.0"), &http).unwrap_err().to_string();
+        assert!(reject_idle_uses(&interfaces("wasi:http/outgoing-handler@0.2.0"), &http).is_ok());
+        assert!(reject_idle_uses(&interfaces("wasi:http/client@0.3.0"), &http).is_ok());
+        let error = reject_idle_uses(&interfaces("wasi:http/types@0.2.0"), &http).unwrap_err().to_string();
         assert!(
             error
                 .contains("`uses.http` is set, but the component does not import wasi:http/outgoing-handler"),
             "{error}"
         );
         let both = uses("{ config: { a: b }, keyvalue: { s: memory } }");
-        assert_eq!(granted(&both), [Lacking::Config, Lacking::Data]);
+        assert_eq!(granted_capabilities(&both), [Lacking::Config, Lacking::Data]);
     }
 
     #[test]

@@ -5,8 +5,9 @@ use super::draft::{Difference, Draft, Location, Service, manifest_path};
 use super::yaml::Yaml;
 use crate::component::unmet::{self, Role};
 use crate::component::{Component, fit};
+use crate::manifest::ManifestError;
 use crate::manifest::foreign::source::parse_converted;
-use crate::manifest::{ManifestError, ManifestFile};
+use crate::manifest::model::ManifestFile;
 use orbweave_failure::Failure;
 use orbweave_wasm::{Lacking, is_message_handler, unmet_imports};
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,7 +149,7 @@ impl<'a> Assembler<'a> {
 /// and leaving them out changes nothing for the component.
 fn can_use(component: &Component, file: &ManifestFile) -> bool {
     let (spec, interfaces) = (&file.manifest.spec, &component.interfaces);
-    fit::idle_uses(interfaces, &spec.uses).is_ok()
+    fit::reject_idle_uses(interfaces, &spec.uses).is_ok()
         && (spec.route.is_none() || interfaces.unroutable().is_none())
         && spec.links.iter().all(|link| interfaces.imports(&link.import.0))
         && (spec.messages.publish.is_empty() || interfaces.imports("wasmcloud:messaging/consumer"))
@@ -159,7 +160,7 @@ fn can_use(component: &Component, file: &ManifestFile) -> bool {
 fn describe_stubs(component: &Component, file: &ManifestFile) -> Result<Vec<String>, Failure> {
     let spec = &file.manifest.spec;
     let links: Vec<&str> = spec.links.iter().map(|link| link.import.0.as_str()).collect();
-    let mut granted = fit::granted(&spec.uses);
+    let mut granted = fit::granted_capabilities(&spec.uses);
     granted.extend((!spec.messages.is_empty()).then_some(Lacking::Topics));
     unmet::describe_stubs(component, Role::Service { links: &links, exclusive: false }, &granted)
 }

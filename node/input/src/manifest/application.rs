@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 /// A group of services that are deployed, updated and rolled back together.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Application {
     /// The version of the manifest format.
     pub api_version: ApiVersion,

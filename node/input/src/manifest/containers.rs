@@ -2,6 +2,7 @@
 
 use super::field;
 use super::quantity::Memory;
+use super::sharing::{MirrorTo, SharedName, SharedStoreUse, Sharing};
 use super::uses::{
     RESOURCE_NAME_PATTERN, deserialize_address, deserialize_secret_name, invalid_name_message,
 };
@@ -10,7 +11,7 @@ use orbweave_model::provider_url::S3Address;
 use orbweave_model::uses::{CONTAINERS_MAX, ContainerUse, is_plain_name};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -26,14 +27,18 @@ const CONTAINER_SYNTAX_HELP: &str =
 /// The backend of an object container.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
+#[non_exhaustive]
 pub enum ContainerSource {
     /// `mesh`: stored on the mesh's nodes and shared by all replicas. `{ mesh: 4Gi }` sets its size limit.
     #[schemars(schema_with = "mesh_container_schema")]
-    Mesh(Memory),
+    Mesh(Option<Memory>, Sharing),
     /// A directory on the node, which stores the container's objects.
     Folder(Folder),
     /// A bucket on an S3-compatible server.
     Bucket(Bucket),
+    /// A `mesh` container with `shared`, once the manifest has been read and its full name is known.
+    #[schemars(skip)]
+    Shared(SharedStoreUse),
 }
 
 /// A directory on the node that stores a container's objects.
@@ -72,7 +77,8 @@ impl ContainerSource {
     pub fn as_agreed(&self) -> ContainerUse {
         let mut used = ContainerUse::default();
         match self {
-            Self::Mesh(size) => used.mesh = Some(size.0),
+            Self::Mesh(size, _) => used.mesh = Some(size.map_or(CONTAINER_BYTES, |size| size.0)),
+            Self::Shared(store) => used.s3 = Some(store.name.to_url(store.is_mirror)),
             Self::Folder(Folder { folder }) => used.folder = Some(folder.clone()),
             Self::Bucket(Bucket { s3, region, secret }) => {
                 (used.s3, used.region, used.secret) = (Some(s3.clone()), region.clone(), secret.clone());
@@ -85,7 +91,7 @@ impl ContainerSource {
     pub fn folder(&self) -> Option<&str> {
         match self {
             Self::Folder(Folder { folder }) => Some(folder),
-            Self::Mesh(_) | Self::Bucket(_) => None,
+            Self::Mesh(..) | Self::Bucket(_) | Self::Shared(_) => None,
         }
     }
 }
@@ -104,9 +110,11 @@ struct ContainerFields {
     region: Option<String>,
     #[serde(default, deserialize_with = "deserialize_secret_name")]
     secret: Option<String>,
-    // Listed so that they get a specific error message: see `sharing`.
-    shared: Option<IgnoredAny>,
-    across_zones: Option<IgnoredAny>,
+    shared: Option<SharedName>,
+    across_zones: Option<bool>,
+    mirror: Option<SharedName>,
+    mirror_to: Option<MirrorTo>,
+    per_site: Option<bool>,
 }
 
 impl<'de> Deserialize<'de> for ContainerSource {
@@ -122,7 +130,7 @@ impl<'de> Deserialize<'de> for ContainerSource {
 
             fn visit_str<E: Error>(self, text: &str) -> Result<ContainerSource, E> {
                 match text {
-                    "mesh" => Ok(ContainerSource::Mesh(Memory(CONTAINER_BYTES))),
+                    "mesh" => Ok(ContainerSource::Mesh(None, Sharing::default())),
                     // Do not echo the text, which may be a URL with a password.
                     _ => Err(E::custom(CONTAINER_SYNTAX_HELP)),
                 }
@@ -130,29 +138,27 @@ impl<'de> Deserialize<'de> for ContainerSource {
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<ContainerSource, A::Error> {
                 let fields = ContainerFields::deserialize(serde::de::value::MapAccessDeserializer::new(map))?;
-                if fields.shared.is_some() || fields.across_zones.is_some() {
-                    return Err(A::Error::custom(field::SHARING_ONLY_FOR_SERVICES_MESSAGE));
-                }
-                match fields {
-                    ContainerFields {
-                        mesh: Some(size),
-                        folder: None,
-                        s3: None,
-                        region: None,
-                        secret: None,
-                        ..
-                    } => Ok(ContainerSource::Mesh(size)),
-                    ContainerFields {
-                        mesh: None,
-                        folder: Some(folder),
-                        s3: None,
-                        region: None,
-                        secret: None,
-                        ..
-                    } => Ok(ContainerSource::Folder(Folder { folder })),
-                    ContainerFields { mesh: None, folder: None, s3: Some(s3), region, secret, .. } => {
-                        Ok(ContainerSource::Bucket(Bucket { s3, region, secret }))
+                let ContainerFields {
+                    mesh,
+                    folder,
+                    s3,
+                    region,
+                    secret,
+                    shared,
+                    across_zones,
+                    mirror,
+                    mirror_to,
+                    per_site,
+                } = fields;
+                let sharing = Sharing { shared, across_zones, mirror, mirror_to, per_site };
+                sharing.validate(mesh.is_some()).map_err(A::Error::custom)?;
+                let has_bucket_options = region.is_some() || secret.is_some();
+                match (mesh.is_some() || sharing.is_stated(), folder, s3) {
+                    (true, None, None) if !has_bucket_options => Ok(ContainerSource::Mesh(mesh, sharing)),
+                    (false, Some(folder), None) if !has_bucket_options => {
+                        Ok(ContainerSource::Folder(Folder { folder }))
                     }
+                    (false, None, Some(s3)) => Ok(ContainerSource::Bucket(Bucket { s3, region, secret })),
                     _ => Err(A::Error::custom(CONTAINER_SYNTAX_HELP)),
                 }
             }
@@ -218,7 +224,7 @@ fn deserialize_region<'de, D: Deserializer<'de>>(d: D) -> Result<Option<String>,
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Uses, parse_yaml};
+    use super::super::{model::Uses, parse_yaml};
 
     #[test]
     fn container_can_be_in_the_mesh_a_directory_or_a_bucket() {

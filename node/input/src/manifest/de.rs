@@ -47,16 +47,9 @@ impl<'de> de::Deserializer<'de> for NodeDeserializer<'_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ManifestError> {
-        // The field must be a boolean, so YAML 1.1's `yes`, `no`, `on` and `off` are unambiguous.
-        let is_one_of = |words: [&str; 3]| {
-            self.0.scalar_text().is_some_and(|text| words.iter().any(|word| text.eq_ignore_ascii_case(word)))
-        };
-        if is_one_of(["true", "yes", "on"]) {
-            visitor.visit_bool(true)
-        } else if is_one_of(["false", "no", "off"]) {
-            visitor.visit_bool(false)
-        } else {
-            Err(self.type_error("true or false"))
+        match self.0.scalar_text().and_then(parse_bool) {
+            Some(value) => visitor.visit_bool(value),
+            None => Err(self.type_error("true or false")),
         }
     }
 
@@ -181,5 +174,14 @@ impl<'de> de::MapAccess<'de> for MapEntryAccess<'_> {
         };
         seed.deserialize(NodeDeserializer(node))
             .map_err(|e| e.with_position_of_yaml_node(node).with_field_prefix(&key.name, node.position))
+    }
+}
+
+/// Parses a field that may be a boolean. YAML 1.1's `yes`, `no`, `on` and `off` are unambiguous there.
+pub(super) fn parse_bool(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" => Some(true),
+        "false" | "no" | "off" => Some(false),
+        _ => None,
     }
 }

@@ -107,11 +107,9 @@ impl serde::de::Error for ManifestError {
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
-        let added = super::extensions::fields_beside(expected).iter().filter(|name| **name != field);
-        let known: Vec<&str> = expected.iter().chain(added).copied().collect();
         Self::new(format!("unknown field `{field}`")).help(suggest_known_name(
             field,
-            &known,
+            expected,
             "expected one of",
         ))
     }

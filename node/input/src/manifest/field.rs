@@ -399,11 +399,6 @@ pub(super) fn duration_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "string", "pattern": DURATION_PATTERN })
 }
 
-/// The error message for a `shared` or `acrossZones` field that is used anywhere other than in a service or
-/// application manifest.
-pub(super) const SHARING_ONLY_FOR_SERVICES_MESSAGE: &str =
-    "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
-
 /// Returns the JSON Schema of a `mesh` store or container.
 pub(super) fn mesh_backend_schema(has_ttl: bool) -> Schema {
     let mut properties = serde_json::json!({
@@ -413,7 +408,18 @@ pub(super) fn mesh_backend_schema(has_ttl: bool) -> Schema {
              shares it among the components.",
             "anyOf": [{ "const": true }, { "type": "string", "pattern": "^[a-z0-9]+(-[a-z0-9]+)*$" }]
         },
-        "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." }
+        "acrossZones": { "type": "boolean", "description": "Keeps the copies in different zones." },
+        "mirror": {
+            "description": "The name of a shared store, to read its mirror in this site. In an application, `true` \
+             names the store that another component shares.",
+            "anyOf": [{ "const": true }, { "type": "string" }]
+        },
+        "mirrorTo": {
+            "description": "Conditions on the labels of the nodes that keep a read-only mirror.",
+            "type": "array",
+            "items": { "type": "string" }
+        },
+        "perSite": { "type": "boolean", "description": "`false` shares one store among all sites." }
     });
     if has_ttl {
         properties["ttl"] = serde_json::json!({ "type": "string" });
@@ -421,7 +427,7 @@ pub(super) fn mesh_backend_schema(has_ttl: bool) -> Schema {
     json_schema!({ "anyOf": [{ "const": "mesh" }, {
         "type": "object",
         "properties": properties,
-        "anyOf": [{ "required": ["mesh"] }, { "required": ["shared"] }, { "required": ["acrossZones"] }],
+        "anyOf": (["mesh", "shared", "acrossZones", "mirror", "mirrorTo"].map(|name| serde_json::json!({ "required": [name] }))),
         "additionalProperties": false
     }] })
 }

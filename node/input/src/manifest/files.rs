@@ -104,7 +104,7 @@ pub(super) fn deserialize_files<'de, D: Deserializer<'de>>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Uses, parse_yaml};
+    use super::super::{model::Uses, parse_yaml};
     use super::*;
 
     #[test]

@@ -4,11 +4,9 @@
 //! The schemas cover only the canonical forms, so editors mark `replicas: ${N}` and `idempotent: yes` as
 //! errors.
 
-use super::jobs::Jobs;
-use super::{Application, Manifest};
+use super::model::{Application, Jobs, Manifest};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
-use serde_json::Value;
 
 /// The base URL of the published schemas.
 const SCHEMA_BASE_URL: &str = "https://orbweave.dev/schema";
@@ -35,19 +33,14 @@ pub fn schema_text(kind: SchemaOf) -> String {
 }
 
 fn render_schema<T: JsonSchema>(kind: &str) -> String {
-    let mut generator = SchemaSettings::draft2020_12().into_generator();
-    let extensions = match kind {
-        "jobs" => vec![("Job", super::jobs::JobExtensions::json_schema(&mut generator))],
-        _ => super::extensions::schemas(&mut generator).into(),
-    };
-    let mut schema = generator.into_root_schema_for::<T>();
-    for (name, extension) in extensions {
-        let properties = schema.pointer_mut(&format!("/$defs/{name}/properties"));
-        if let (Some(Value::Object(properties)), Some(Value::Object(added))) =
-            (properties, extension.get("properties"))
-        {
-            properties.extend(added.clone());
-        }
+    let mut schema = SchemaSettings::draft2020_12().into_generator().into_root_schema_for::<T>();
+    // Jobs share the type of `uses` with services, but refuse plugins.
+    for (parent, key) in [("/$defs", "PluginInterfaces"), ("/$defs/Uses/properties", "plugins")] {
+        let members = schema.pointer_mut(parent).and_then(|parent| parent.as_object_mut());
+        members
+            .filter(|_| kind == "jobs")
+            .into_iter()
+            .for_each(|members| members.retain(|name, _| name != key));
     }
     schema.insert("$id".to_owned(), format!("{SCHEMA_BASE_URL}/{kind}.v1alpha1.json").into());
     schema.insert("title".to_owned(), format!("Orbweave {kind}").into());

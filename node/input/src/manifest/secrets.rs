@@ -14,12 +14,12 @@ use std::fmt;
 pub(super) enum SecretSource {
     /// The name of the secret. `wasi:config` returns its value under this name.
     Value(#[schemars(regex(pattern = RESOURCE_NAME_PATTERN))] String),
-    /// A secret whose value is hidden from the component.
+    /// A secret whose value is hidden from the component, or differs by site.
     Placeholder(Placeholder),
 }
 
-/// A secret for which `wasi:config` returns a placeholder. The node replaces the placeholder with the value
-/// in one header of requests to the listed hosts.
+/// A secret with settings. With `hosts`, `wasi:config` returns a placeholder, which the node replaces with the
+/// value in one header of requests to those hosts.
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Placeholder {
@@ -27,15 +27,22 @@ pub(super) struct Placeholder {
     #[schemars(regex(pattern = RESOURCE_NAME_PATTERN))]
     name: String,
     /// The hosts to which the secret may be sent, in the same format as `http`.
-    #[serde(deserialize_with = "deserialize_named_destinations")]
-    #[schemars(with = "Vec<String>", length(min = 1, max = DESTINATIONS_MAX))]
-    hosts: Vec<Destination>,
+    #[serde(default, deserialize_with = "deserialize_hosts")]
+    #[schemars(with = "Option<Vec<String>>", length(min = 1, max = DESTINATIONS_MAX))]
+    hosts: Option<Vec<Destination>>,
+    /// Whether each site has its own value, set with `orbweave secret set NAME-at-ZONE`.
+    #[serde(default)]
+    per_site: bool,
     /// Whether the secret may also be sent without TLS.
     #[serde(default)]
     plain_http: bool,
     /// The header in which the placeholder is replaced [default: Authorization].
     #[serde(default)]
     header: Option<String>,
+}
+
+fn deserialize_hosts<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Vec<Destination>>, D::Error> {
+    deserialize_named_destinations(d).map(Some)
 }
 
 impl<'de> Deserialize<'de> for SecretSource {
@@ -76,13 +83,15 @@ pub(super) fn deserialize_secrets<'de, D: Deserializer<'de>>(
         let mut used = SecretUse::default();
         let name = match source {
             SecretSource::Value(name) => name,
-            SecretSource::Placeholder(Placeholder { hosts, .. }) if hosts.is_empty() => {
-                return Err(D::Error::custom(
-                    "`hosts` is empty: add a host, or write only the secret's name",
-                ));
-            }
-            SecretSource::Placeholder(Placeholder { name, hosts, plain_http, header }) => {
-                (used.hosts, used.plain_http, used.header) = (hosts, plain_http, header);
+            SecretSource::Placeholder(Placeholder { name, hosts, per_site, plain_http, header }) => {
+                let needs_hosts = hosts.is_some() || plain_http || header.is_some() || !per_site;
+                (used.hosts, used.plain_http, used.header) = (hosts.unwrap_or_default(), plain_http, header);
+                if needs_hosts && used.hosts.is_empty() {
+                    return Err(D::Error::custom(
+                        "`hosts` is empty: add a host, or write only the secret's name",
+                    ));
+                }
+                used.is_per_site = per_site.then_some(true);
                 name
             }
         };

@@ -1,19 +1,15 @@
-//! Handles the `shared` and `acrossZones` fields of stores and containers.
-//!
-//! The public manifest types lack these fields, so they are removed from the tree before it is deserialized,
-//! and stored in the [`ManifestFile`](super::ManifestFile).
+//! The fields that share, spread and mirror stores and containers.
 
-use super::containers::{Bucket, ContainerSource};
-use super::de;
+use super::containers::ContainerSource;
 use super::error::ManifestError;
-use super::quantity::Memory;
-use super::tree::{Place, YamlKey, YamlNode, YamlValue};
+use super::quantity::Span;
 use super::types::Manifest;
-use super::uses::{StoreServer, StoreSource};
-use orbweave_core::object::CONTAINER_BYTES;
-use orbweave_core::register::STORE_BYTES;
-use orbweave_model::WorkloadName;
+use super::uses::{StoreSource, Uses};
+use orbweave_model::isolation::SEPARATOR;
 use orbweave_model::uses::SharedStoreName;
+use orbweave_model::{Namespace, WorkloadName};
+use serde::de::{Deserialize, Deserializer, Error};
+use std::collections::BTreeSet;
 
 /// A reference from a service's manifest to a shared store, with the settings that the manifest specifies for
 /// the store.
@@ -30,180 +26,214 @@ pub struct SharedStoreUse {
     pub value_ttl_ms: Option<u64>,
     /// Whether the store's copies are kept in different zones, from the `acrossZones` field.
     pub spreads_across_zones: Option<bool>,
+    /// Whether the workload only reads a mirror of the store.
+    pub is_mirror: bool,
+    /// The labels of the nodes that keep a mirror, from the `mirrorTo` field.
+    pub mirror_to: Option<String>,
+    /// Whether each site has its own store of this name.
+    pub is_per_site: bool,
 }
 
-/// The `shared` and `acrossZones` settings of one service.
-#[derive(Debug, Default)]
-pub(super) struct SharingSettings {
-    pub shared_stores: Vec<SharedStoreUse>,
-    /// Whether any of the service's private stores has `acrossZones: true`.
-    pub private_stores_span_zones: bool,
+/// The fields of a `mesh` store or container that decide where its data is.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Sharing {
+    pub(super) shared: Option<SharedName>,
+    pub(super) across_zones: Option<bool>,
+    pub(super) mirror: Option<SharedName>,
+    pub(super) mirror_to: Option<MirrorTo>,
+    pub(super) per_site: Option<bool>,
 }
 
-/// The `shared` and `acrossZones` fields of one store or container, after they were extracted from the
-/// manifest's YAML tree.
-pub(super) struct ExtractedSharingFields {
-    /// The name of the component, if the manifest is an application.
-    component_name: Option<String>,
-    is_container: bool,
-    store_name: String,
-    shared_field: Option<YamlNode>,
-    across_zones_field: Option<YamlNode>,
-    has_explicit_size: bool,
-}
+/// The value of `mirrorTo`: conditions on node labels.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct MirrorTo(String);
 
-/// Removes the `shared` and `acrossZones` fields from a manifest tree. Their stores remain as ordinary `mesh`
-/// stores.
-pub(super) fn extract_sharing_fields(
-    tree: &mut YamlNode,
-    is_application: bool,
-) -> Vec<ExtractedSharingFields> {
-    let Some(spec) = tree.get_mut("spec") else { return Vec::new() };
-    if !is_application {
-        return extract_from_service(spec, None);
+impl<'de> Deserialize<'de> for MirrorTo {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        Ok(Self(super::field::deserialize_nonempty_selector(d)?.to_string()))
     }
-    let components = spec.get_mut("components").into_iter().flat_map(YamlNode::entries_mut);
-    components.flat_map(|(component, spec)| extract_from_service(spec, Some(component))).collect()
 }
 
-fn extract_from_service(spec: &mut YamlNode, component: Option<&str>) -> Vec<ExtractedSharingFields> {
-    let mut extracted = Vec::new();
-    for (kind, stores) in spec.get_mut("uses").into_iter().flat_map(YamlNode::entries_mut) {
-        let (is_container, default_size) = match kind {
-            "keyvalue" => (false, STORE_BYTES),
-            "blobstore" => (true, CONTAINER_BYTES),
-            _ => continue,
-        };
-        for (key, store) in stores.entries_mut() {
-            let (shared, across_zones) = (store.remove_key("shared"), store.remove_key("acrossZones"));
-            if shared.is_none() && across_zones.is_none() {
-                continue;
-            }
-            let (place, has_size) = (store.position, store.get("mesh").is_some());
-            if let (false, YamlValue::Map(fields)) = (has_size, &mut store.value) {
-                let value = YamlValue::Scalar(Memory(default_size).to_string(), true);
-                fields.push((
-                    YamlKey { position: place, name: "mesh".to_owned(), first_confusable_char: None },
-                    YamlNode { position: place, value, first_confusable_char: None },
-                ));
-            }
-            let (component, key) = (component.map(str::to_owned), key.to_owned());
-            extracted.push(ExtractedSharingFields {
-                component_name: component,
-                is_container,
-                store_name: key,
-                shared_field: shared,
-                across_zones_field: across_zones,
-                has_explicit_size: has_size,
-            });
+/// The value of `shared`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum SharedName {
+    /// `true`: the name is derived from those of the application and of the store.
+    OfApplication,
+    Given(String),
+}
+
+impl<'de> Deserialize<'de> for SharedName {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(d)?;
+        match super::de::parse_bool(&text) {
+            Some(true) => Ok(Self::OfApplication),
+            Some(false) => Err(D::Error::custom(
+                "must be a name or `true`: for a private store, write `mesh` and remove `shared`",
+            )),
+            None => Ok(Self::Given(text)),
         }
     }
-    extracted
 }
 
-/// Validates the `shared` and `acrossZones` fields that were extracted from one service. In the service's
-/// manifest, replaces the definition of each shared store with a reference to it.
-pub(super) fn apply_sharing_fields(
-    extracted: &[ExtractedSharingFields],
-    application: Option<&WorkloadName>,
-    manifest: &mut Manifest,
-) -> Result<SharingSettings, ManifestError> {
-    let mut sharing = SharingSettings::default();
-    let component = application.and_then(|application| {
-        manifest.metadata.name.as_str().strip_prefix(&format!("{application}-")).map(str::to_owned)
-    });
-    for extracted in extracted.iter().filter(|extracted| extracted.component_name == component) {
-        let across_zones = extracted.across_zones_field.as_ref().map(|node| {
-            de::deserialize_node::<bool>(node)
-                .map_err(|error| extracted.attach_error_position(error, "acrossZones", node.position))
-        });
-        let across_zones = across_zones.transpose()?;
-        let Some(node) = &extracted.shared_field else {
-            sharing.private_stores_span_zones |= across_zones == Some(true);
-            continue;
-        };
-        let name = resolve_shared_store_name(node, &extracted.store_name, application, manifest).map_err(
-            |error| {
-                extracted.attach_error_position(
-                    error.with_position_of_yaml_node(node),
-                    "shared",
-                    node.position,
-                )
-            },
-        )?;
-        let (uses, key, address) = (&mut manifest.spec.uses, extracted.store_name.clone(), name.to_string());
-        let (size, lifetime_ms) = if extracted.is_container {
-            let reference = ContainerSource::Bucket(Bucket { s3: address, region: None, secret: None });
-            (uses.blobstore.insert(key, reference).and_then(|stated| stated.as_agreed().mesh), None)
-        } else {
-            let reference =
-                StoreSource::Server(StoreServer { redis: Some(address), nats: None, secret: None });
-            let stated =
-                uses.keyvalue.insert(key, reference).map(|stated| stated.as_agreed()).unwrap_or_default();
-            (stated.bytes_max, stated.lifetime_ms)
-        };
-        let (is_container, bytes_max) =
-            (extracted.is_container, size.filter(|_| extracted.has_explicit_size));
-        sharing.shared_stores.push(SharedStoreUse {
-            name,
-            is_container,
-            bytes_max,
-            value_ttl_ms: lifetime_ms,
-            spreads_across_zones: across_zones,
-        });
+impl Sharing {
+    /// Returns whether any field is set.
+    pub fn is_stated(&self) -> bool {
+        *self != Self::default()
     }
-    Ok(sharing)
+
+    /// Returns whether the store is only referred to by its name.
+    pub(super) fn is_plain_reference(&self) -> bool {
+        (self.shared.is_some() || self.mirror.is_some())
+            && (self.across_zones.is_none() && self.mirror_to.is_none() && self.per_site.is_none())
+    }
+
+    /// Checks that the fields fit together. `has_limits` tells whether the store states a size or a `ttl`.
+    pub(super) fn validate(&self, has_limits: bool) -> Result<(), &'static str> {
+        if self.mirror.is_some() && (has_limits || self.shared.is_some() || !self.is_plain_reference()) {
+            return Err(
+                "`mirror` takes no other fields: the manifest that writes the store has its settings",
+            );
+        }
+        if self.per_site.is_some() && self.shared.is_none() {
+            return Err("`perSite` is for a store with `shared`: a private store is always with its service");
+        }
+        Ok(())
+    }
 }
 
-fn resolve_shared_store_name(
-    node: &YamlNode,
+impl Uses {
+    /// Returns the shared stores and containers.
+    pub fn shared_stores(&self) -> impl Iterator<Item = &SharedStoreUse> {
+        let stores = self.keyvalue.values().filter_map(|source| match source {
+            StoreSource::Shared(store) => Some(store),
+            _ => None,
+        });
+        stores.chain(self.blobstore.values().filter_map(|source| match source {
+            ContainerSource::Shared(store) => Some(store),
+            _ => None,
+        }))
+    }
+
+    fn private_stores(&self) -> impl Iterator<Item = &Sharing> {
+        let stores = self.keyvalue.values().filter_map(|source| match source {
+            StoreSource::Mesh(_, sharing) => Some(sharing),
+            _ => None,
+        });
+        stores.chain(self.blobstore.values().filter_map(|source| match source {
+            ContainerSource::Mesh(_, sharing) => Some(sharing),
+            _ => None,
+        }))
+    }
+
+    /// Returns whether any private store or container has `acrossZones: true`.
+    pub(super) fn spans_zones(&self) -> bool {
+        self.private_stores().any(|sharing| sharing.across_zones == Some(true))
+    }
+
+    /// Returns the values of `mirrorTo` of the private stores and containers.
+    pub(super) fn mirror_targets(&self) -> BTreeSet<&str> {
+        self.private_stores().filter_map(|sharing| Some(sharing.mirror_to.as_ref()?.0.as_str())).collect()
+    }
+}
+
+/// Resolves a service's shared stores, and checks its fields about sites. `locate` adds a field's position to an
+/// error, given the field's path below the service's `spec`.
+pub(super) fn resolve_shared_stores(
+    manifest: &mut Manifest,
+    application: Option<&WorkloadName>,
+    locate: impl Fn(ManifestError, &[&str]) -> ManifestError,
+) -> Result<(), ManifestError> {
+    let (namespace, spec) = (&manifest.metadata.namespace, &mut manifest.spec);
+    resolve_references(&mut spec.uses, (namespace, application, spec.per_site), &locate)?;
+    super::sites::validate(spec).map_err(|(error, field)| locate(*error, field))
+}
+
+/// Replaces each store that has `shared` or `mirror` with a reference by its full name.
+pub(super) fn resolve_references(
+    uses: &mut Uses,
+    (namespace, application, is_per_site): (&Namespace, Option<&WorkloadName>, bool),
+    locate: impl Fn(ManifestError, &[&str]) -> ManifestError,
+) -> Result<(), ManifestError> {
+    let resolve = |section: &str, key: &str, sharing: &Sharing, bytes_max, value_ttl_ms| {
+        let Some(shared) = sharing.shared.as_ref().or(sharing.mirror.as_ref()) else { return Ok(None) };
+        let is_mirror = sharing.mirror.is_some();
+        let name = full_name(shared, key, application, namespace).map_err(|error| {
+            locate(error, &["uses", section, key, if is_mirror { "mirror" } else { "shared" }])
+        })?;
+        if sharing.per_site == Some(true) && !is_per_site {
+            let error = ManifestError::new("only a service that runs in each site has stores in each site");
+            return Err(locate(
+                error.help("set `perSite: true` in `spec`"),
+                &["uses", section, key, "perSite"],
+            ));
+        }
+        Ok(Some(SharedStoreUse {
+            name,
+            is_container: section == "blobstore",
+            bytes_max,
+            value_ttl_ms,
+            spreads_across_zones: sharing.across_zones,
+            is_mirror,
+            mirror_to: sharing.mirror_to.as_ref().map(|labels| labels.0.clone()),
+            is_per_site: !is_mirror && sharing.per_site.unwrap_or(is_per_site),
+        }))
+    };
+    for (key, source) in &mut uses.keyvalue {
+        if let StoreSource::Mesh(store, sharing) = source
+            && let Some(shared) =
+                resolve("keyvalue", key, sharing, store.size.map(|size| size.0), store.ttl.map(Span::millis))?
+        {
+            *source = StoreSource::Shared(shared);
+        }
+    }
+    for (key, source) in &mut uses.blobstore {
+        if let ContainerSource::Mesh(size, sharing) = source
+            && let Some(shared) = resolve("blobstore", key, sharing, size.map(|size| size.0), None)?
+        {
+            *source = ContainerSource::Shared(shared);
+        }
+    }
+    Ok(())
+}
+
+fn full_name(
+    shared: &SharedName,
     key: &str,
     application: Option<&WorkloadName>,
-    manifest: &Manifest,
+    namespace: &Namespace,
 ) -> Result<SharedStoreName, ManifestError> {
-    let name = match (de::deserialize_node::<bool>(node), application) {
-        (Ok(true), Some(application)) => format!("{application}-{key}"),
-        (Ok(true), None) => {
+    let name = match (shared, application) {
+        (SharedName::OfApplication, Some(application)) => {
+            SharedStoreName::new(namespace, &format!("{application}-{key}"))
+        }
+        (SharedName::OfApplication, None) => {
             return Err(ManifestError::new(
                 "`true` shares a store within an application, but this is a service",
             )
             .help("give the store a name, as in `shared: orders`"));
         }
-        (Ok(false), _) => {
-            return Err(ManifestError::new("must be a name or `true`")
-                .help("for a private store, write `mesh` and remove `shared`"));
+        (SharedName::Given(name), _) => {
+            let foreign = name
+                .split_once(SEPARATOR)
+                .and_then(|(namespace, name)| Some((namespace.parse().ok()?, name)));
+            let (namespace, name) = foreign.unwrap_or((namespace.clone(), name));
+            SharedStoreName::new(&namespace, name)
         }
-        (Err(_), _) => de::deserialize_node::<String>(node)?,
     };
-    let foreign =
-        name.split_once(orbweave_model::isolation::SEPARATOR).filter(|_| node.scalar_text() == Some(&name));
-    let foreign = foreign.and_then(|(namespace, name)| Some((namespace.parse().ok()?, name)));
-    let (namespace, name) = foreign.unwrap_or((manifest.metadata.namespace.clone(), &name));
-    SharedStoreName::new(&namespace, name).map_err(|error| ManifestError::new(error.to_string()))
-}
-
-impl ExtractedSharingFields {
-    fn attach_error_position(&self, error: ManifestError, field: &str, place: Place) -> ManifestError {
-        let component = self
-            .component_name
-            .as_ref()
-            .map(|component| format!("components.{component}."))
-            .unwrap_or_default();
-        let kind = if self.is_container { "blobstore" } else { "keyvalue" };
-        error.with_field_prefix(&format!("spec.{component}uses.{kind}.{}.{field}", self.store_name), place)
-    }
+    name.map_err(|error| ManifestError::new(error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ManifestFile, parse_document, parse_workloads};
+    use super::super::file::{ManifestFile, parse_workloads};
+    use super::super::parse_document;
     use orbweave_model::NodeId;
     use orbweave_model::uses::SHARED_STORES_LABEL;
 
     fn read(kind: &str, spec: &str) -> Result<Vec<ManifestFile>, String> {
         let head = "apiVersion: orbweave.dev/v1alpha1\nmetadata: { name: shop, namespace: team }";
-        let mut tree = parse_document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
-        parse_workloads(&mut tree, None).map_err(|error| error.to_string())
+        let tree = parse_document(&format!("{head}\nkind: {kind}\nspec: {spec}\n")).unwrap();
+        parse_workloads(&tree, None).map_err(|error| error.to_string())
     }
 
     fn service(uses: &str) -> String {
@@ -217,7 +247,7 @@ mod tests {
         let worker = service("keyvalue: { a: { acrossZones: true } }");
         let files =
             read("Application", &format!("{{ components: {{ api: {api}, worker: {worker} }} }}")).unwrap();
-        let stated = files[0].shared_stores().iter();
+        let stated = files[0].manifest.spec.uses.shared_stores();
         let stated: Vec<_> =
             stated.map(|used| (used.name.to_string(), used.bytes_max, used.value_ttl_ms)).collect();
         let expected = [
@@ -227,7 +257,7 @@ mod tests {
         assert_eq!(stated, expected);
         let found = |file: &ManifestFile| {
             let (options, spec) =
-                (file.workload_options(), file.manifest.workload(1, Vec::new(), NodeId([1; 32])));
+                (file.workload_options(), file.workload_spec(1, Vec::new(), NodeId([1; 32])).unwrap());
             let (uses, needs_label) =
                 (options.uses.unwrap(), spec.requires.to_string().contains(SHARED_STORES_LABEL));
             (
@@ -245,6 +275,9 @@ mod tests {
     fn errors_name_the_field_and_the_fix() {
         for (store, expected) in [
             ("{ shared: true }", "spec.uses.keyvalue.s.shared: `true` shares a store within an application"),
+            ("{ mirror: a, mesh: 1Mi }", "`mirror` takes no other fields"),
+            ("{ perSite: false }", "for a store with `shared`"),
+            ("{ shared: a, perSite: true }", "spec.uses.keyvalue.s.perSite: only a service"),
             ("{ shared: false }", "remove `shared`"),
             ("{ shared: orders.other }", "not a valid name"),
             ("{ shared: [a] }", "spec.uses.keyvalue.s.shared: must be"),

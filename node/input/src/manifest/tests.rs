@@ -1,7 +1,10 @@
+use super::file::parse_workloads;
+use super::model::{Jobs, Manifest, ManifestFile};
 use super::*;
 use orbweave_core::workload::{Rollout, WorkloadSpec};
 use orbweave_model::{NodeId, WorkloadName, limit};
 use quantity::{Cpu, Memory, Span};
+use std::path::PathBuf;
 use std::time::Duration;
 
 mod partition;
@@ -39,7 +42,7 @@ fn error_with(line: &str, replacement: &str) -> String {
 
 /// Parses a service or application manifest into its application name and workloads.
 fn parse_any(text: &str) -> Result<(Option<WorkloadName>, Vec<Manifest>), ManifestError> {
-    let files = parse_workloads(&mut parse_document(text)?, None)?;
+    let files = parse_workloads(&parse_document(text)?, None)?;
     let application = files.first().and_then(|file| file.application.clone());
     Ok((application, files.into_iter().map(|file| file.manifest).collect()))
 }
@@ -99,7 +102,7 @@ fn unknown_field_is_rejected_with_a_suggestion() {
         error_with("  env:", "  colour: red\n  env:"),
         "manifest:13:3: spec: unknown field `colour`; expected one of: component, version, replicas, \
          placement, resources, limits, env, route, links, messages, uses, update, partition, health, allow, reuse, \
-         compose, stubUnknownImports, args"
+         compose, stubUnknownImports, args, perSite, sites"
     );
 }
 

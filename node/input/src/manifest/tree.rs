@@ -80,26 +80,6 @@ impl YamlNode {
         Some(entries.remove(index).1)
     }
 
-    /// Like [`Self::get`], but the value can be changed.
-    pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut YamlNode> {
-        self.entries_mut().find_map(|(key, node)| (key == name).then_some(node))
-    }
-
-    /// Returns the entries of this node, if it is a map.
-    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = (&str, &mut YamlNode)> {
-        let entries = if let YamlValue::Map(entries) = &mut self.value { &mut entries[..] } else { &mut [] };
-        entries.iter_mut().map(|(key, node)| (key.name.as_str(), node))
-    }
-
-    /// Moves the entries with the keys `names` out of this map, into a new one.
-    pub(super) fn split_off(&mut self, names: &[&str]) -> YamlNode {
-        let mut moved = Vec::new();
-        if let YamlValue::Map(entries) = &mut self.value {
-            moved.extend(entries.extract_if(.., |(key, _)| names.contains(&key.name.as_str())));
-        }
-        YamlNode { position: self.position, value: YamlValue::Map(moved), first_confusable_char: None }
-    }
-
     /// Returns the items of the list under the key `name`, or an empty slice if there is no such list.
     pub(super) fn list_under_key(&self, name: &str) -> &[YamlNode] {
         match self.get(name).map(|node| &node.value) {

@@ -1,13 +1,17 @@
 //! The types of a service manifest. The JSON Schema is generated from them and their doc comments.
 
+use super::allow::Allow;
+use super::composition::Composition;
 use super::field::{
     self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, deserialize_bounded_list,
 };
 use super::host::HostName;
 use super::messages::Messages;
 use super::partition::{self, Partition};
+use super::program::Arguments;
 use super::quantity::{Accelerator, Cpu, Memory, Power, Span};
 use super::replicas::Replicas;
+use super::reuse::Reuse;
 use super::uses::Uses;
 use orbweave_core::workload;
 use orbweave_model::{Namespace, NodeId, Resources, Selector, WorkloadName, limit};
@@ -23,6 +27,7 @@ use std::time::Duration;
 /// A service: a signed component that runs as one or more replicas and handles HTTP requests or calls.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Manifest {
     /// The version of the manifest format.
     pub api_version: ApiVersion,
@@ -116,6 +121,27 @@ pub struct ServiceSpec {
     #[serde(default, deserialize_with = "field::parsed_option")]
     #[schemars(with = "Option<String>", regex(pattern = "^/"), length(max = field::PATH_BYTES_MAX))]
     pub health: Option<PathPrefix>,
+    /// The permissions for workloads of other isolated namespaces.
+    #[serde(default, deserialize_with = "super::allow::deserialize_allow")]
+    pub allow: Allow,
+    /// Lets one instance handle several requests, one after another. By default each request has a new instance.
+    #[serde(default)]
+    pub reuse: Reuse,
+    /// Components that are plugged into this one, and run in the same instance.
+    #[serde(default)]
+    pub compose: Composition,
+    /// Whether imports that nothing serves are linked to stubs. Calling a stub fails with the import's name.
+    #[serde(default)]
+    pub stub_unknown_imports: bool,
+    /// The arguments of a program that runs as a service.
+    #[serde(default)]
+    pub args: Arguments,
+    /// Runs `replicas` in every zone that has a matching node, each zone with its own data.
+    #[serde(default)]
+    pub per_site: bool,
+    /// With `perSite`, the settings that differ, by zone.
+    #[serde(default)]
+    pub sites: BTreeMap<String, super::sites::Site>,
 }
 
 /// A link from an interface that the component imports to the workload that exports it.
@@ -334,6 +360,12 @@ pub struct Route {
     #[serde(default = "default_route_deadline", deserialize_with = "field::deserialize_call_timeout")]
     #[schemars(schema_with = "field::duration_schema")]
     pub deadline: Span,
+    /// Whether `path` is removed from a request's path before the component sees it.
+    #[serde(default)]
+    pub strip_prefix: bool,
+    /// Serve only other workloads, under a `.mesh` host, and no clients.
+    #[serde(default)]
+    pub internal: bool,
 }
 
 fn default_route_deadline() -> Span {
@@ -431,6 +463,9 @@ fn deserialize_route<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Route>, D
         Some(Route { host: None, path: None, .. }) => {
             Err(D::Error::custom("a route needs a `host`, a `path` or both"))
         }
+        Some(Route { path: None, strip_prefix: true, .. }) => Err(D::Error::custom(
+            "`stripPrefix` needs a `path` to remove: add `path`, or remove `stripPrefix`",
+        )),
         Some(Route { path: Some(path), .. }) => match path.first_parameter_segment() {
             None => Ok(route),
             Some((before, segment)) => Err(D::Error::custom(format!(

@@ -3,9 +3,11 @@
 use super::containers::{ContainerSource, deserialize_blobstore};
 use super::field::{self, EnvValue, parsed_list, parsed_option};
 use super::files::{FileSource, deserialize_files};
+use super::plugins::PluginInterfaces;
 use super::quantity::{Memory, Span};
 use super::secrets::{NO_SECRET_NAME, SecretSource, deserialize_secrets};
-use orbweave_core::register::STORE_BYTES_MAX;
+use super::sharing::{MirrorTo, SharedName, SharedStoreUse, Sharing};
+use orbweave_core::register::{STORE_BYTES, STORE_BYTES_MAX};
 use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
     CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, EXTENSIONS_LABEL, FILES_MAX, HAS_FILES,
@@ -15,7 +17,7 @@ use orbweave_model::uses::{
 use orbweave_model::{LabelError, Selector};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
-use serde::de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -32,6 +34,7 @@ pub(super) const RESOURCE_NAME_PATTERN: &str = r"^[A-Za-z0-9_-][A-Za-z0-9._-]*$"
 /// The external resources that a component may use. Everything else is unavailable or denied.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+#[non_exhaustive]
 pub struct Uses {
     /// The values that `wasi:config` returns. Every member of the mesh can read them.
     #[serde(deserialize_with = "deserialize_config")]
@@ -64,11 +67,14 @@ pub struct Uses {
     #[serde(deserialize_with = "deserialize_secrets")]
     #[schemars(with = "Vec<SecretSource>", length(max = SECRETS_MAX))]
     pub secrets: BTreeMap<String, SecretUse>,
+    /// The imported interfaces that a plugin serves. The service runs only on nodes that have these plugins.
+    pub plugins: PluginInterfaces,
 }
 
 /// The backend of a key-value store.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
+#[non_exhaustive]
 pub enum StoreSource {
     /// `memory`: stored in each node's memory, shared by the replicas on that node, and lost when the node
     /// stops.
@@ -76,9 +82,12 @@ pub enum StoreSource {
     Memory,
     /// `mesh`: stored on the mesh's nodes and shared by all replicas.
     #[schemars(schema_with = "mesh_store_schema")]
-    Mesh(MeshStore),
+    Mesh(MeshStore, Sharing),
     /// A store on an external Redis, Valkey or NATS server.
     Server(StoreServer),
+    /// A `mesh` store with `shared`, once the manifest has been read and its full name is known.
+    #[schemars(skip)]
+    Shared(SharedStoreUse),
 }
 
 /// Minimum `ttl` that a manifest may set for the values of a `mesh` store.
@@ -107,17 +116,19 @@ struct StoreFields {
     nats: Option<String>,
     #[serde(default, deserialize_with = "deserialize_secret_name")]
     secret: Option<String>,
-    // Listed so that they get a specific error message: see `sharing`.
-    shared: Option<IgnoredAny>,
-    across_zones: Option<IgnoredAny>,
+    shared: Option<SharedName>,
+    across_zones: Option<bool>,
+    mirror: Option<SharedName>,
+    mirror_to: Option<MirrorTo>,
+    per_site: Option<bool>,
 }
 
 impl StoreFields {
     fn into_source(self) -> Result<StoreSource, String> {
-        let Self { mesh, ttl, redis, nats, secret, shared: None, across_zones: None } = self else {
-            return Err(field::SHARING_ONLY_FOR_SERVICES_MESSAGE.to_owned());
-        };
-        match (mesh, &redis, &nats) {
+        let Self { mesh, ttl, redis, nats, secret, shared, across_zones, mirror, mirror_to, per_site } = self;
+        let sharing = Sharing { shared, across_zones, mirror, mirror_to, per_site };
+        sharing.validate(mesh.is_some() || ttl.is_some())?;
+        match (mesh.or(sharing.is_stated().then_some(Memory(STORE_BYTES))), &redis, &nats) {
             (Some(size), None, None) if size.0 > STORE_BYTES_MAX => {
                 Err(format!("the size of a `mesh` store must be at most {}", Memory(STORE_BYTES_MAX)))
             }
@@ -127,7 +138,7 @@ impl StoreFields {
             (Some(_), None, None) if ttl.is_some_and(|ttl| ttl.0 < TTL_MIN) => {
                 Err("`ttl` must be at least 1s: remove `ttl` if values should never expire".to_owned())
             }
-            (Some(_), None, None) => Ok(StoreSource::Mesh(MeshStore { size: mesh, ttl })),
+            (Some(_), None, None) => Ok(StoreSource::Mesh(MeshStore { size: mesh, ttl }, sharing)),
             (None, Some(_), None) | (None, None, Some(_)) if ttl.is_some() => {
                 Err("`ttl` is for `mesh` stores only, as in `{ mesh: 64Mi, ttl: 1h }`".to_owned())
             }
@@ -168,9 +179,9 @@ fn mesh_store_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl Uses {
-    /// Returns whether no resources are requested.
+    /// Returns whether no resources are requested, apart from plugins.
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        *self == Self { plugins: self.plugins.clone(), ..Self::default() }
     }
 
     /// Adds the node labels that the declared resources require to the node selector `conditions`. The labels
@@ -218,7 +229,9 @@ impl StoreSource {
         let mut used = StoreUse::default();
         match self {
             Self::Memory => {}
-            Self::Mesh(MeshStore { size, ttl }) => {
+            Self::Shared(store) => used.url = Some(store.name.to_url(store.is_mirror)),
+            Self::Mesh(MeshStore { size, ttl }, sharing) => {
+                let size = size.or(sharing.is_stated().then_some(Memory(STORE_BYTES)));
                 used.url = Some(MESH.to_owned());
                 (used.bytes_max, used.lifetime_ms) = (size.map(|size| size.0), ttl.map(Span::millis));
             }
@@ -244,7 +257,7 @@ impl<'de> Deserialize<'de> for StoreSource {
             fn visit_str<E: Error>(self, text: &str) -> Result<StoreSource, E> {
                 match text {
                     "memory" => Ok(StoreSource::Memory),
-                    "mesh" => Ok(StoreSource::Mesh(MeshStore::default())),
+                    "mesh" => Ok(StoreSource::Mesh(MeshStore::default(), Sharing::default())),
                     // Do not echo the text, which may be a URL with a password.
                     _ => Err(E::custom(
                         "write `mesh`, `memory`, or `{ redis: \"redis://cache.example.com:6379\" }`",
@@ -262,28 +275,36 @@ impl<'de> Deserialize<'de> for StoreSource {
     }
 }
 
-/// Deserializes the `uses` section of a job. Rejects `mesh` stores and containers: persistent data belongs to
-/// a workload name, and a job's name is used only once.
+/// Deserializes the `uses` section of a job. A job can open the shared stores of services, but has none of its own:
+/// persistent data belongs to a workload name, and a job's name is used only once.
 pub(super) fn deserialize_job_uses<'de, D: Deserializer<'de>>(d: D) -> Result<Uses, D::Error> {
     let uses = Uses::deserialize(d)?;
-    let is_mesh_container =
-        |(_, source): &(&String, &ContainerSource)| matches!(source, ContainerSource::Mesh(_));
-    if let Some((name, _)) = uses.blobstore.iter().find(is_mesh_container) {
+    if !uses.plugins.names().is_empty() {
+        return Err(D::Error::custom("jobs cannot use `plugins`: call a service that uses the plugin"));
+    }
+    if uses.secrets.values().any(|secret| secret.is_per_site.is_some()) {
+        return Err(D::Error::custom("a job's secrets cannot have `perSite`: name the secret of one site"));
+    }
+    let is_own_container = |(_, source): &(&String, &ContainerSource)| matches!(source, ContainerSource::Mesh(size, sharing) if size.is_some() || !sharing.is_plain_reference());
+    if let Some((name, _)) = uses.blobstore.iter().find(is_own_container) {
         return Err(D::Error::custom(format!(
-            "jobs cannot have a `mesh` container: specify a directory or a bucket for {name}, or let a \
-             service own the container"
+            "jobs cannot have a `mesh` container: specify a directory or a bucket for {name}, or open a \
+             service's container with only `{{ shared: NAME }}`"
         )));
     }
-    match uses.keyvalue.iter().find(|(_, source)| matches!(source, StoreSource::Mesh(_))) {
+    let is_own_store = |(_, source): &(&String, &StoreSource)| matches!(source, StoreSource::Mesh(store, sharing) if *store != MeshStore::default() || !sharing.is_plain_reference());
+    match uses.keyvalue.iter().find(is_own_store) {
         None => Ok(uses),
         Some((name, _)) => Err(D::Error::custom(format!(
-            "jobs cannot have a `mesh` store: write `{name}: memory`, specify a server, or let a service \
-             own the store"
+            "jobs cannot have a `mesh` store: write `{name}: memory`, specify a server, or open a service's \
+             store with only `{{ shared: NAME }}`"
         ))),
     }
 }
 
-fn deserialize_config<'de, D: Deserializer<'de>>(d: D) -> Result<BTreeMap<String, String>, D::Error> {
+pub(super) fn deserialize_config<'de, D: Deserializer<'de>>(
+    d: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
     let values = BTreeMap::<String, EnvValue>::deserialize(d)?;
     let bytes: usize = values.iter().map(|(name, value)| name.len() + value.0.len()).sum();
     if let Some(name) = values.keys().find(|name| !(1..=CONFIG_NAME_BYTES_MAX).contains(&name.len())) {

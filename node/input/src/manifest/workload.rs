@@ -1,22 +1,24 @@
 //! Converts a manifest into the workload specification that the mesh replicates.
 
 use super::replicas::Replicas;
-use super::types::{Link, Manifest, Near, Placement, Preference, Route as ManifestRoute, Spread, Update};
+use super::types::{
+    Link, Manifest, Near, Placement, Preference, Route as ManifestRoute, ServiceSpec, Spread, Update,
+};
 use orbweave_core::workload::{self, Rollout, Route, WorkloadOptions, WorkloadSpec};
 use orbweave_model::{Namespace, NodeId};
 use orbweave_scheduler::policy::{self, Policy, Target};
 
 impl Manifest {
     /// Builds the workload's specification. `release` identifies the component, and `origin` is the node to
-    /// which it was uploaded.
-    pub fn workload(&self, generation: u64, release: Vec<u8>, origin: NodeId) -> WorkloadSpec {
+    /// which it was uploaded. [`ManifestFile`](super::file::ManifestFile) adds what depends on the component.
+    pub(super) fn workload(&self, generation: u64, release: Vec<u8>, origin: NodeId) -> WorkloadSpec {
         let spec = &self.spec;
         WorkloadSpec {
             generation,
             deleted: false,
             release,
-            replicas: spec.replicas.slots(),
-            // `fit::check` has already rejected manifests with too many conditions.
+            replicas: if spec.per_site { 0 } else { spec.replicas.slots() },
+            // `fit::check_service` has already rejected manifests with too many conditions.
             requires: spec
                 .uses
                 .requires(&spec.placement.requires)
@@ -38,16 +40,35 @@ impl Manifest {
             links: (!spec.links.is_empty()).then(|| spec.links.iter().map(Link::to_spec).collect()),
             part_of: None,
             partition: spec.partition.to_partition_policy(),
-            exclusive: spec.partition.exclusive_settings(),
+            exclusive: spec.partition.exclusive_settings().filter(|_| !spec.per_site),
         }
     }
 
     /// Returns the workload options, which are stored in the workload's record alongside its specification.
-    pub fn options(&self) -> WorkloadOptions {
-        let mut options = WorkloadOptions::default();
-        options.topics = self.spec.messages.as_agreed();
-        options.uses = self.spec.uses.as_agreed();
+    pub(super) fn options(&self) -> WorkloadOptions {
+        let (spec, mut options) = (&self.spec, WorkloadOptions::default());
+        let mut uses = spec.uses.as_agreed().unwrap_or_default();
+        uses.permissions = spec.allow.permissions();
+        uses.is_route_internal = spec.has_internal_route().then_some(true);
+        uses.reuse = spec.reuse.limits();
+        uses.plugins = spec.uses.plugins.names().to_vec();
+        uses.stubs_unknown_imports = spec.stub_unknown_imports.then_some(true);
+        let path =
+            spec.route.as_ref().filter(|route| route.strip_prefix).and_then(|route| route.path.as_ref());
+        let prefix = path.map(|path| path.without_wildcard().trim_end_matches('/'));
+        uses.stripped_prefix = prefix.filter(|prefix| !prefix.is_empty()).map(str::to_owned);
+        uses.per_site = spec.template_settings();
+        uses.mirror_to = spec.uses.mirror_targets().pop_first().map(str::to_owned);
+        options.topics = spec.messages.as_agreed();
+        options.uses = (!uses.is_empty()).then_some(uses);
+        options.spread_voters_across_zones = spec.uses.spans_zones().then_some(true);
         options
+    }
+}
+
+impl ServiceSpec {
+    pub(super) fn has_internal_route(&self) -> bool {
+        self.route.as_ref().is_some_and(|route| route.internal)
     }
 }
 

@@ -1,6 +1,7 @@
 //! A pool of one workload's idle HTTP connections.
 
 use super::RequestTarget;
+use super::proxy::Forwarding;
 use crate::connect::{AbortOnDropTask, WorkloadEgress};
 use crate::limit;
 use crate::share::IdleConnectionPool;
@@ -13,6 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 /// A connection to one target, which serves one request at a time. Dropping it closes the connection.
 pub(super) struct PooledConnection {
     target: RequestTarget,
+    pub forwarding: Option<Forwarding>,
     pub request_sender: SendRequest<HttpBody>,
     /// The permit for the guest request that this connection is serving. It counts against the limit on
     /// parallel requests.
@@ -22,9 +24,15 @@ pub(super) struct PooledConnection {
 }
 
 impl PooledConnection {
-    pub fn new(target: RequestTarget, sender: SendRequest<HttpBody>, driver: AbortOnDropTask) -> Self {
+    pub fn new(
+        target: RequestTarget,
+        forwarding: Option<Forwarding>,
+        sender: SendRequest<HttpBody>,
+        driver: AbortOnDropTask,
+    ) -> Self {
         Self {
             target,
+            forwarding,
             request_sender: sender,
             request_permit: None,
             idle_since: Instant::now(),

@@ -103,6 +103,57 @@ async fn host_that_resolves_to_a_private_address_is_rejected_before_connecting()
     }
 }
 
+/// Starts tinyproxy with the login `user:secret`, and returns its port.
+async fn start_proxy(dir: &std::path::Path) -> (tokio::process::Child, u16) {
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let settings = format!("Port {port}\nListen 127.0.0.1\nBasicAuth user secret\nLogLevel Critical\n");
+    std::fs::write(dir.join("proxy.conf"), settings).unwrap();
+    let mut command = tokio::process::Command::new("tinyproxy");
+    let mut child =
+        command.arg("-d").arg("-c").arg(dir.join("proxy.conf")).kill_on_drop(true).spawn().unwrap();
+    while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+        assert!(child.try_wait().unwrap().is_none(), "tinyproxy has exited");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    (child, port)
+}
+
+#[orbweave_requires::requires("tinyproxy")]
+#[tokio::test]
+async fn a_proxy_is_asked_by_name_for_the_hosts_that_the_manifest_names() {
+    let (dir, plain, tls) = (tempfile::tempdir().unwrap(), Server::start().await, Server::start_tls().await);
+    let (_proxy, port) = start_proxy(dir.path()).await;
+    // Only the proxy can resolve `localhost`.
+    let behind_proxy = |login: &str| {
+        let settings =
+            orbweave_providers::ProxySettings::builder().all(format!("http://{login}@127.0.0.1:{port}"));
+        node_with(&[("near.test", "127.0.0.1")], &[LOOPBACK], |options| {
+            options.proxy = Some(settings.build())
+        })
+    };
+    let (node, recorder) = behind_proxy("user:secret");
+    let [far, secure, near] = [("localhost", plain.port), ("localhost", tls.port), ("near.test", plain.port)]
+        .map(|(host, port)| format!("{host}:{port}"));
+    let uses = http(&[far.clone(), secure.clone(), near.clone()]);
+    let providers = node.grant("shop", &uses);
+    for (host, direct_connections) in [(&far, 0), (&far, 0), (&near, 1)] {
+        let response = send(&providers, &format!("http://{host}/a?b"), LONG_TIMEOUT).await.unwrap();
+        assert!(body_text(response).await.starts_with("GET /a?b of "), "{host}");
+        assert_eq!(recorder.addresses().len(), direct_connections, "{host}");
+    }
+    // The tunnel reaches the server, whose certificate this node does not trust.
+    let failure = expect_failure(&providers, &format!("https://{secure}/")).await;
+    assert!(failure.why.as_ref().unwrap().starts_with("TLS") && tls.connections() == 1, "{failure:?}");
+
+    let connections = plain.connections();
+    let any = node.grant("any", &http(&[format!("*:{}", plain.port)]));
+    assert!(matches!(expect_failure(&any, &format!("http://{far}/")).await.code, HttpError::DnsError { .. }));
+    let (stranger, _) = behind_proxy("user:wrong");
+    let failure = expect_failure(&stranger.grant("shop", &uses), &format!("https://{secure}/")).await;
+    assert!(failure.why.as_ref().unwrap().contains("through this node's proxy"), "{failure:?}");
+    assert_eq!((plain.connections(), tls.connections()), (connections, 1));
+}
+
 #[tokio::test]
 async fn node_connection_limit_is_shared_by_all_protocols() {
     let server = Server::start().await;

@@ -1,4 +1,4 @@
-//! Restarts and upgrades nodes behind HAProxy, following `docs/SERVICE.md`. No request may fail.
+//! Restarts and upgrades nodes behind HAProxy, following `docs/operate/SERVICE.md`. No request may fail.
 
 use super::readiness;
 use crate::support::{

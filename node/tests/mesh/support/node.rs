@@ -3,7 +3,7 @@
 use super::{http_request, ports, secs, wait_for};
 use orbweave_model::NodeId;
 use orbweave_node::api::types::{InstanceView, Phase, Status, TicketRequest, TicketResponse};
-use orbweave_node::api::{Client, ClientError, event::Event};
+use orbweave_node::api::{Client, ClientError, event::NodeEvent};
 use orbweave_node::state_dir::StateDir;
 use serde::de::DeserializeOwned;
 use std::ffi::OsStr;
@@ -251,7 +251,7 @@ impl Node {
     }
 
     /// Returns the node's events, oldest first.
-    pub async fn events(&self) -> Vec<Event> {
+    pub async fn events(&self) -> Vec<NodeEvent> {
         let Ok(mut lines) = self.client.lines("/v1/events?follow=false").await else { return Vec::new() };
         let mut events = Vec::new();
         while let Ok(Some(orbweave_node::api::client::Item::Value(event))) = lines.next().await {

@@ -3,7 +3,7 @@
 use crate::support::{Mesh, Node, now_ms, secs, wait_for};
 use orbweave_model::{MeshId, NodeId, Wall};
 use orbweave_net::{BoxFuture, Gate, Net, NetConfig, PeerAddress};
-use orbweave_node::api::event::EventKind;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::handshake::Hello;
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::KeyFile;
@@ -71,14 +71,14 @@ impl Member {
     pub fn send(&self, record: &[u8]) {
         assert!(
             self.net
-                .send_datagram(self.peer, orbweave_core::message::Message::Record(record).encode().into())
+                .send_datagram(self.peer, orbweave_core::message::Datagram::Record(record).encode().into())
         );
     }
 
     /// Sends a record, and returns the reason for which the founder refuses it.
     pub async fn refusal(&self, founder: &Node, record: &[u8]) -> String {
         let refusals = async || {
-            founder.events().await.into_iter().filter(|event| event.kind == EventKind::RecordRefused)
+            founder.events().await.into_iter().filter(|event| event.kind == NodeEventKind::RecordRefused)
         };
         let before = refusals().await.count();
         self.send(record);

@@ -78,6 +78,7 @@ fn records(
         origin: node,
         coordinators: vec![node],
         predecessors: Vec::new(),
+        is_per_site: None,
     };
     let schedule = Schedule { name: name.parse().unwrap(), term, plan: None };
     let (key, not_after) = (orbweave_model::PublicKey([9; 32]), now + secs(600));

@@ -14,6 +14,7 @@ const COMMANDS: &str = "
     viewer doctor
     viewer nodes
     viewer zones
+    viewer sites
     viewer contacts
     viewer route n1 n2
     viewer plugin ls
@@ -69,6 +70,7 @@ const COMMANDS: &str = "
     admin store get @api /k
     admin store export @api backup
     admin store import @api backup --replace
+    admin store restore @api --yes => mirror
     admin audit
     admin invite guest --role deployer
     admin access rm guest
@@ -91,11 +93,11 @@ const COMMANDS: &str = "
     nobody revoke n2
     nobody revoke n2 --dry-run
     nobody support-bundle
+    nobody backup mesh.backup --key backup.key
     nobody down";
 
 /// The commands that need no node, and `ui`, which does not end and has its own test.
-const OTHERS: &str =
-    "init up join start demo new build dev inspect convert sign push schema completion man accept context ui";
+const OTHERS: &str = "init up join start restore demo new build dev inspect convert sign push schema completion man accept context ui";
 
 async fn prepare(mesh: &Mesh, namespace: &str, role: &str) -> User {
     let user = user(mesh, namespace, role).await;

@@ -122,7 +122,7 @@ async fn other_services_stay_responsive_next_to_endless_loops() {
     for ended in loops.await.unwrap() {
         assert_eq!(ended, Err(CallError::DeadlineExceeded));
     }
-    // The limit is loose because other tests run concurrently. See docs/PERFORMANCE.md for measurements.
+    // The limit is loose because other tests run concurrently. See docs/reference/PERFORMANCE.md for measurements.
     println!("p99 alone {baseline:?}, with eight endless loops {contended:?}");
     assert!(contended < Duration::from_millis(50), "{contended:?}");
 }

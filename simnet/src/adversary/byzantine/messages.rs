@@ -4,13 +4,13 @@
 use super::Liar;
 use crate::adversary::mutate::corrupt_bytes;
 use crate::cluster::Cluster;
-use orbweave_core::Output;
-use orbweave_core::entry::Entry;
-use orbweave_core::letter::Letter;
+use orbweave_core::entry::DatabaseEntry;
+use orbweave_core::interface::Output;
 use orbweave_core::messages::custody::{
     Answer, CustodyEntry, CustodyMessage, Offered, Reply, Share, Transfer,
 };
 use orbweave_core::messages::{MessageId, Publication};
+use orbweave_core::peer_message::PeerMessage;
 use orbweave_model::{Hash, limit, wire};
 
 /// Number of unsolicited responses that a Byzantine member puts in one forged custody message.
@@ -27,7 +27,7 @@ impl Liar {
         let bundles =
             cluster.hosts[host].disk.durable_entry_values().filter_map(read).filter_map(
                 |entry| match entry {
-                    Entry::Message(CustodyEntry::Bundle(bundle)) => Some(bundle),
+                    DatabaseEntry::Message(CustodyEntry::Bundle(bundle)) => Some(bundle),
                     _ => None,
                 },
             );
@@ -57,12 +57,12 @@ impl Liar {
             }
             _ => return self.flood_topic(cluster),
         };
-        let mut bytes = Letter::from(message).encode();
+        let mut bytes = PeerMessage::from(message).encode();
         if self.rng.chance(300_000) {
             corrupt_bytes(&mut self.rng, &mut bytes);
         }
         for to in self.linked_peers(cluster) {
-            cluster.inject_output(self.host_index, Output::Letter { to, bytes: bytes.clone() });
+            cluster.inject_output(self.host_index, Output::Message { to, bytes: bytes.clone() });
         }
     }
 

@@ -15,6 +15,7 @@ mod plot;
 mod read;
 mod shrinking;
 mod single_seed;
+mod sites;
 mod swarm;
 mod threads;
 mod wall_clock;
@@ -48,6 +49,10 @@ enum Command {
     Replay(ReplayArguments),
     /// Run many seeds, each with randomly generated faults
     Swarm(SwarmArguments),
+    /// Run many seeds with sites, long outages and mirrors
+    Sites(sites::SitesArguments),
+    /// Measure the traffic with which a mirror catches up
+    MirrorTraffic(sites::TrafficArguments),
     /// Print the scenario that a seed generates
     Draw(SeedArguments),
     /// Reduce a failing seed to a short scenario
@@ -216,6 +221,8 @@ fn main() -> ExitCode {
         }
         .and_then(|scenario| shrinking::run(a.seed, scenario)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
+        Command::Sites(a) => sites::run_swarm(&a),
+        Command::MirrorTraffic(a) => sites::measure_traffic(&a),
         Command::Plants(a) => plants::run(&a),
         Command::Jobs(a) => fleet::compare_schedulers(&a),
         Command::Planning(a) => fleet::measure_planning(&a),

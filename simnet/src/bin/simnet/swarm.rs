@@ -3,6 +3,7 @@
 use crate::generator::{ScenarioGenerator, ScenarioKind};
 use crate::{shrinking, threads, wall_clock};
 use indicatif::{ProgressBar, ProgressStyle};
+use orbweave_core::interface::Input;
 use orbweave_model::Branch;
 use orbweave_simnet::run::{Coverage, Recovery};
 use orbweave_simnet::{FaultOptions, Report, Run};
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Duration;
+use strum::VariantNames;
 
 /// Maximum number of failing seeds to shrink.
 const SHRUNK_SEEDS_MAX: usize = 3;
@@ -202,11 +204,19 @@ impl SwarmResults {
         }
     }
 
+    fn print_missing_inputs(&self) {
+        let is_missing =
+            |name: &&str| !self.seed_count_by_coverage_item.contains_key(&format!("input:{name}"));
+        let missing: Vec<&str> = Input::VARIANTS.iter().copied().filter(is_missing).collect();
+        println!("inputs that no node received: {}", missing.join(", "));
+    }
+
     fn print_summary(&mut self, count: u64, wall_s: f64) {
         for (item, seeds) in &self.seed_count_by_coverage_item {
             println!("{item:34} in {:5.1} % of the seeds", *seeds as f64 * 100.0 / count as f64);
         }
         self.print_untested_branches();
+        self.print_missing_inputs();
         let print_quantiles = |item: &str, all: &mut Vec<u64>, unit: &str| {
             all.sort_unstable();
             let at = |percent: usize| all.get(all.len() * percent / 100).or(all.last()).copied().unwrap_or(0);

@@ -8,6 +8,7 @@ use super::upload::size_of_upload;
 use super::{CONTAINER_NAME, PendingOperation, StorageClientStep, StoredItem, upload_id, upload_number};
 use crate::cluster::Cluster;
 use orbweave_core::durability::{FetchOutcome, ObjectFetch};
+use orbweave_core::interface::Input;
 use orbweave_core::object::{self, ObjectEntry, Verdict};
 use orbweave_core::register::{KEYS_AT_ONCE_MAX, StoreOperation};
 use orbweave_model::{NodeId, WorkloadName};
@@ -117,10 +118,7 @@ impl Cluster {
     }
 
     pub(super) fn report_object_fetch(&mut self, i: usize, id: u64, outcome: FetchOutcome) {
-        let now = self.hosts[i].now(self.time);
-        if let Some(node) = self.hosts[i].node.as_mut() {
-            node.on_object_fetched(now, id, outcome);
-        }
+        self.pass_input(i, Input::ObjectFetched { id, outcome });
         self.drain_outputs(i);
     }
 

@@ -12,8 +12,8 @@ use super::Cluster;
 use super::event::{HostEvent, StorageClientStep, StoreResult};
 use crate::history::{self, Call, RegisterOperation};
 use crate::schedule::StorageTestPlan;
-use orbweave_core::Input;
 use orbweave_core::durability::StoreError;
+use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::object::{self, ObjectChange, ObjectEntry};
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreRequest};
@@ -327,7 +327,7 @@ impl Cluster {
         pending: Option<PendingOperation>,
     ) {
         let (id, request) = self.prepare_store_request(store, operation, pending);
-        self.feed(i, Input::Store { id, request: Box::new(request) });
+        self.send_input(i, Input::Store { id, request: Box::new(request) });
     }
 
     /// Performs one operation on each workload that is deployed on the host, and schedules the next round.

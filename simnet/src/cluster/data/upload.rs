@@ -7,6 +7,7 @@ use super::{
 use crate::cluster::Cluster;
 use crate::history::RegisterOperation;
 use orbweave_core::durability::{StoreError, UploadQuorum};
+use orbweave_core::interface::Input;
 use orbweave_core::object::ObjectChange;
 use orbweave_core::register::StoreOperation;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName};
@@ -155,10 +156,7 @@ impl Cluster {
             finish,
             Some(PendingOperation::FinishUpload(number)),
         );
-        let now = self.hosts[i].now(self.time);
-        if let Some(node) = self.hosts[i].node.as_mut() {
-            node.finish_upload(now, id, request, holders);
-        }
+        self.pass_input(i, Input::FinishUpload { id, request: Box::new(request), holders });
         self.drain_outputs(i);
     }
 

@@ -3,11 +3,11 @@
 
 use super::{converged_cluster, finished_batches};
 use crate::{assert_no_violations, secs};
+use orbweave_core::interface::{Input, Output};
 use orbweave_core::job::message::JobMessage;
 use orbweave_core::job::ticket::JobSpec;
-use orbweave_core::letter::Letter;
-use orbweave_core::{Input, Output};
-use orbweave_simnet::check::{Checker, Observed};
+use orbweave_core::peer_message::PeerMessage;
+use orbweave_simnet::hooks::{Checker, Observed};
 use orbweave_simnet::{Cluster, check};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ impl Checker for BatchStartCounter {
     }
 
     fn observe(&mut self, _: &Cluster, _: usize, event: &Observed<'_>) -> Result<(), String> {
-        if let Observed::Output(Output::RunLot(run)) = event {
+        if let Observed::Output(Output::RunBatch(run)) = event {
             *self.0.borrow_mut().entry((run.job.to_string(), run.lot)).or_default() += 1;
         }
         Ok(())
@@ -39,7 +39,7 @@ impl Checker for BatchStartCounter {
 
 fn count_batch_starts(cluster: &mut Cluster) -> BatchStarts {
     let batch_starts = BatchStarts::default();
-    cluster.watched_also_by(Box::new(BatchStartCounter(Rc::clone(&batch_starts))));
+    cluster.add_checker(Box::new(BatchStartCounter(Rc::clone(&batch_starts))));
     batch_starts
 }
 
@@ -191,9 +191,9 @@ fn coordinators_with_conflicting_jobs_of_one_name_agree_on_one() {
             let mut spec = caller_spec(&cluster, 10 + coordinator as u64 + seed, &[0, 1, 2]);
             spec.stewards.rotate_left(seed as usize % 3);
             let ticket = cluster.world.job_ticket(NAME, &spec, cluster.wall());
-            let bytes = Letter::from(JobMessage::Take(ticket.into())).encode();
+            let bytes = PeerMessage::from(JobMessage::Take(ticket.into())).encode();
             let from = cluster.hosts[3].id;
-            cluster.feed(coordinator, Input::Letter { from, bytes });
+            cluster.send_input(coordinator, Input::Message { from, bytes });
         }
         cluster.run(Duration::from_millis(pseudo_random(seed, 3, 3_000)));
         let calls = submit_from_all(&mut cluster, seed, &[3, 4], &[0, 1, 2]);

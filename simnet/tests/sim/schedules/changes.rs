@@ -4,7 +4,7 @@ use super::{DAY, FORCED, Mesh, name};
 use crate::satellite_jobs::sky::{SAT, Sky, pass};
 use crate::secs;
 use orbweave_core::cordon::{Cordon, Service};
-use orbweave_core::schedules::{Change, Problem, Schedule, Term};
+use orbweave_core::schedules::{Problem, Schedule, ScheduleChange, Term};
 use orbweave_model::{Hlc, Wall};
 use orbweave_simnet::BEGIN;
 use orbweave_state::record::{Record, RecordKind};
@@ -12,7 +12,7 @@ use orbweave_trust::{Release, Strict};
 use std::time::Duration;
 
 impl Mesh {
-    fn set_service(&mut self, host: usize, service: Service) {
+    pub(super) fn set_service(&mut self, host: usize, service: Service) {
         let (world, wall) = (&self.cluster.world, self.cluster.wall());
         let (key, body) =
             (self.cluster.hosts[host].id.to_string(), Cordon { generation: wall.0, service }.encode());
@@ -56,6 +56,26 @@ fn a_tick_around_a_change_has_one_job() {
 }
 
 #[test]
+fn a_tick_has_a_job_if_a_coordinator_is_down_and_another_learns_of_a_change_late() {
+    // With a fourth node, the change also replaces the coordinator that is down.
+    for (count, late) in [(3, 0), (3, 1), (4, 0), (4, 1)] {
+        let mut mesh = Mesh::of(count, 13);
+        let coordinators = mesh.set(0);
+        mesh.run_to(1, 45);
+        mesh.cluster.kill(coordinators[2]);
+        mesh.run_to(1, 59);
+        mesh.cluster.run(Duration::from_millis(700));
+        mesh.cluster.partition(&[coordinators[late]]);
+        mesh.plan.job.task_ms += 1;
+        mesh.change(coordinators[1 - late], ScheduleChange::default()).unwrap();
+        mesh.run_to(2, 3);
+        mesh.cluster.heal();
+        mesh.run_to(3, 30);
+        mesh.assert_ran(1..=3);
+    }
+}
+
+#[test]
 fn a_tick_waits_for_the_component_of_a_change() {
     let mut mesh = Mesh::of(4, 10);
     mesh.plan.cron = "*/5 * * * *".into();
@@ -75,17 +95,16 @@ fn a_tick_waits_for_the_component_of_a_change() {
 }
 
 #[test]
-fn removed_coordinators_are_reported_until_the_advice_is_followed() {
+fn a_removed_coordinator_is_replaced_and_a_removed_majority_is_reported() {
     let mut mesh = Mesh::of(6, 11);
     let first = mesh.set(0);
     mesh.run_to(1, 10);
     mesh.remove_machine(first[0], first[2]);
     mesh.run_to(2, 10);
-    assert_eq!(
-        mesh.report(first[2]).problems,
-        [Problem::CoordinatorRemoved(mesh.cluster.hosts[first[0]].id)]
-    );
-    let second = mesh.set(first[2]);
+    let schedule = mesh.report(first[2]).schedule.unwrap();
+    let second: Vec<usize> =
+        schedule.term.coordinators.iter().map(|id| mesh.cluster.host_of(id).unwrap()).collect();
+    assert!(second.len() == 3 && !second.contains(&first[0]), "{second:?}");
     let survivor = second[2];
     assert_eq!(mesh.report(survivor).problems, []);
     mesh.run_to(3, 10);
@@ -93,7 +112,7 @@ fn removed_coordinators_are_reported_until_the_advice_is_followed() {
     mesh.run_to(4, 10);
     let removed = second[..2].iter().map(|host| mesh.cluster.hosts[*host].id).collect();
     assert_eq!(mesh.report(survivor).problems, [Problem::MajorityRemoved(removed)]);
-    assert!(mesh.change(survivor, Change::default()).is_err());
+    assert!(mesh.change(survivor, ScheduleChange::default()).is_err());
     assert_eq!(mesh.change(survivor, FORCED).unwrap().len(), 3);
     mesh.run_to(6, 30);
     mesh.assert_ran([1, 2, 3, 5, 6]);
@@ -114,6 +133,7 @@ fn a_satellite_learns_of_a_removal_at_its_next_contact() {
             origin,
             coordinators: vec![origin],
             predecessors: Vec::new(),
+            is_per_site: None,
         };
         let schedule = Schedule { name: name(), term, plan };
         let record = schedule.sign(&sky.cluster.world.operator, sky.cluster.world.mesh);

@@ -3,7 +3,6 @@
 use super::submit_trust_statement;
 use super::successors::{Action, RecordReplacer};
 use crate::args::RevokeArgs;
-use crate::args::trust::RevokeFlags;
 use crate::client::naming::find_node;
 use crate::output::{self, Format, cell, format_table};
 use crate::signing;
@@ -60,18 +59,13 @@ impl AffectedRecord {
 }
 
 /// Permanently revokes a key.
-pub async fn revoke(
-    client: &Client,
-    dir: &StateDir,
-    args: RevokeArgs,
-    flags: RevokeFlags,
-) -> Result<(), Failure> {
-    let roots = if flags.dry_run { Vec::new() } else { signing::load_root_keys(dir, &args.root_keys)? };
+pub async fn revoke(client: &Client, dir: &StateDir, args: RevokeArgs) -> Result<(), Failure> {
+    let roots = if args.dry_run { Vec::new() } else { signing::load_root_keys(dir, &args.root_keys)? };
     let roots: Vec<&SecretKey> = roots.iter().collect();
     let (key, node) = resolve_key_or_node(client, &args.subject).await?;
     let report = match fetch_key_report(client, key).await? {
         Some(report) => report,
-        None if flags.dry_run || flags.resign => {
+        None if args.dry_run || args.resign => {
             return Err(Failure::new(
                 "this node's version of Orbweave is too old to list the workloads and secrets that depend \
                  on a key",
@@ -86,16 +80,16 @@ pub async fn revoke(
             KeyReport::default()
         }
     };
-    let plan = |dependent| AffectedRecord::new(dependent, Action::for_dependent(dependent, flags.resign));
+    let plan = |dependent| AffectedRecord::new(dependent, Action::for_dependent(dependent, args.resign));
     let mut affected: Vec<AffectedRecord> = report.dependents.iter().map(plan).collect();
-    let mut signers = RecordReplacer::new(client, dir, &flags, &report, (key, &roots))?;
-    if !flags.dry_run {
+    let mut signers = RecordReplacer::new(client, dir, &args, &report, (key, &roots))?;
+    if !args.dry_run {
         check_root_keys(client, dir, &roots, key).await?;
         let mut restarting = Vec::new();
         for (dependent, affected) in report.dependents.iter().zip(&mut affected) {
             match signers.replace_record(dependent, affected.action).await {
                 Ok(generation) => restarting.extend(generation),
-                Err(failure) if flags.resign => {
+                Err(failure) if args.resign => {
                     return Err(Failure::new(format!(
                         "cannot sign {} again, so the key was not revoked: {}",
                         dependent.name,
@@ -108,21 +102,21 @@ pub async fn revoke(
                 Err(failure) => affected.error = Some(failure.message().to_owned()),
             }
         }
-        wait_until_workloads_restarted(client, &restarting, flags.timeout).await;
-        submit_trust_statement(client, &roots, &TrustStatement::Revoke { key }).await?;
+        wait_until_workloads_restarted(client, &restarting, args.timeout).await;
+        submit_trust_statement(client, &roots, &TrustStatement::Revoke { key }, None).await?;
         replace_remaining_records(client, key, &mut signers, &mut affected).await?;
     }
     let certified_nodes = &report.certified_nodes;
-    match flags.output.format {
+    match args.output.format {
         Format::Json => output::print_json(&RevocationOutcome {
             key,
-            revoked: !flags.dry_run,
+            revoked: !args.dry_run,
             affected: &affected,
             certified_nodes,
         })?,
         Format::Text => output::print(
             &(format_affected_records(&affected)
-                + &format_revocation_summary(key, node.as_ref(), &affected, &flags)),
+                + &format_revocation_summary(key, node.as_ref(), &affected, &args)),
         )?,
     }
     print_revocation_advice(key, &affected, certified_nodes);
@@ -258,10 +252,10 @@ fn format_revocation_summary(
     key: PublicKey,
     node: Option<&NodeView>,
     affected: &[AffectedRecord],
-    flags: &RevokeFlags,
+    args: &RevokeArgs,
 ) -> String {
     let name = node.map_or_else(|| key.short(), |node| node.name.clone());
-    match (flags.dry_run, node) {
+    match (args.dry_run, node) {
         (true, _) if affected.is_empty() => format!("Dry run: no workload or secret depends on {name}\n"),
         (true, _) => format!("Dry run: {name} was not revoked\n"),
         (false, Some(_)) => format!(

@@ -2,7 +2,7 @@
 //! record would take effect, or there would be no record at all.
 
 use super::submit_trust_statement;
-use crate::args::trust::RevokeFlags;
+use crate::args::trust::RevokeArgs;
 use crate::client::workloads::{
     fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
@@ -11,6 +11,7 @@ use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
 use orbweave_api::types::{RolloutState, Status};
+use orbweave_core::schedules::{Schedule, ScheduleChange};
 use orbweave_core::secrets::Secret;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::{StateDir, random_bytes};
@@ -56,6 +57,12 @@ impl Action {
     }
 }
 
+/// Returns whether a schedule runs on behalf of the key that set it before a restore.
+fn was_restored(dependent: &Dependent) -> bool {
+    let plan = Schedule::decode(&dependent.body).and_then(|schedule| schedule.plan);
+    plan.is_some_and(|plan| plan.job_options().author_before_restore.is_some())
+}
+
 /// The keys that sign replacements for the records that a revocation removes.
 pub struct RecordReplacer<'a> {
     client: &'a Client,
@@ -79,7 +86,7 @@ impl<'a> RecordReplacer<'a> {
     pub fn new(
         client: &'a Client,
         dir: &StateDir,
-        flags: &RevokeFlags,
+        args: &RevokeArgs,
         report: &KeyReport,
         (revoked, roots): (PublicKey, &'a [&'a SecretKey]),
     ) -> Result<Self, Failure> {
@@ -98,9 +105,9 @@ impl<'a> RecordReplacer<'a> {
                      FILE"
             )))
         };
-        let operator = signing::load_operator_key(dir, flags.operator_key.as_deref());
+        let operator = signing::load_operator_key(dir, args.operator_key.as_deref());
         let operator = valid(operator, &report.operators, Roles::OPERATE, "--operator-key");
-        let publisher = signing::load_publisher_key(dir, flags.key.as_deref());
+        let publisher = signing::load_publisher_key(dir, args.key.as_deref());
         let publisher = valid(publisher, &report.publishers, Roles::PUBLISH, "--key");
         let required =
             |key: Result<SecretKey, Failure>, is_needed| if is_needed { key.map(Some) } else { Ok(key.ok()) };
@@ -110,8 +117,8 @@ impl<'a> RecordReplacer<'a> {
             client,
             revoked_key: revoked,
             root_keys: roots,
-            operator_key: required(operator, flags.resign || flags.operator_key.is_some())?,
-            publisher_key: required(publisher, flags.resign && has_releases)?,
+            operator_key: required(operator, args.resign || args.operator_key.is_some())?,
+            publisher_key: required(publisher, args.resign && has_releases)?,
             admission_key: admission.filter(|key| report.admitters.contains(&key.public())),
             valid_publishers: report.publishers.clone(),
             new_release_timestamp: Wall(output::now_ms()),
@@ -140,6 +147,7 @@ impl<'a> RecordReplacer<'a> {
                     self.client,
                     &roots,
                     &TrustStatement::Delegate { key: key.public(), roles: role, not_after },
+                    None,
                 )
                 .await?;
                 key
@@ -163,6 +171,29 @@ impl<'a> RecordReplacer<'a> {
         let (kind, role, body) = match dependent.kind {
             // The revocation itself stops a schedule.
             DependentKind::Schedule if action == Action::Stop => return Ok(None),
+            DependentKind::Schedule if dependent.as_publisher || was_restored(dependent) => {
+                let Some(Schedule { name, plan: Some(mut plan), term }) = Schedule::decode(&dependent.body)
+                else {
+                    return Err(Failure::new("the node sent a schedule that cannot be read")
+                        .fix("set the schedule again"));
+                };
+                plan.set_author_before_restore(None);
+                if dependent.as_publisher {
+                    let publisher = self
+                        .publisher_key
+                        .as_ref()
+                        .ok_or_else(|| Failure::new("there is no publisher key").fix("pass --key FILE"))?;
+                    plan.job.release = self.re_sign_release(&plan.job.release, publisher)?.into();
+                }
+                crate::schedule::change(
+                    client,
+                    self.key_for_role(Roles::OPERATE).await?,
+                    (&name, ScheduleChange { is_per_site: term.is_template(), ..ScheduleChange::default() }),
+                    Some(plan),
+                )
+                .await?;
+                return Ok(None);
+            }
             DependentKind::Cordon | DependentKind::Schedule | DependentKind::DeletedSchedule => {
                 (RecordKind::CORDON, Roles::OPERATE, dependent.body.clone())
             }

@@ -5,6 +5,7 @@ use orbweave_api::types::{NodeState, NodeView, Service};
 use orbweave_core::job::ticket::STEWARDS_MAX;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::rank;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether a node may be a job coordinator.
 fn can_coordinate(node: &NodeView) -> bool {
@@ -44,16 +45,21 @@ pub(super) fn select_coordinators(
 /// Returns the names of the unreachable nodes among those that would coordinate a job with this name. Returns
 /// an empty list if enough of those nodes are reachable to determine whether the job exists.
 ///
-/// After a partition of more than 45 minutes, the records of the unreachable nodes have expired. The nodes
-/// are then not found, and the job runs again.
-pub(super) fn unreachable_coordinator_candidates(name: &WorkloadName, nodes: &[NodeView]) -> Vec<String> {
+/// `forgotten` are the nodes that have been unreachable for so long that `nodes` no longer lists them.
+pub(super) fn unreachable_coordinator_candidates(
+    name: &WorkloadName,
+    nodes: &[NodeView],
+    forgotten: &BTreeMap<NodeId, String>,
+) -> Vec<String> {
     // A node that has left or is cordoned may also be a coordinator.
-    let all = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);
-    let mut coordinators = rank::placers(name.as_str(), 0, all, STEWARDS_MAX);
+    let known = nodes.iter().filter(|node| !node.scheduled).map(|node| node.id);
+    let all: BTreeSet<NodeId> = known.chain(forgotten.keys().copied()).collect();
+    let mut coordinators = rank::placers(name.as_str(), 0, all.into_iter(), STEWARDS_MAX);
     if coordinators.len() == 2 {
         coordinators.truncate(1);
     }
-    let unreachable = unreachable_coordinators(&coordinators, nodes);
+    let mut unreachable = unreachable_coordinators(&coordinators, nodes);
+    unreachable.extend(coordinators.iter().filter_map(|node| forgotten.get(node).cloned()));
     if unreachable.len() * 2 >= coordinators.len() { unreachable } else { Vec::new() }
 }
 
@@ -87,7 +93,8 @@ mod tests {
             states.iter().enumerate().map(node).collect()
         };
         let unreachable_count = |states: &[NodeState]| {
-            unreachable_coordinator_candidates(&"nightly".parse().unwrap(), &nodes(states)).len()
+            unreachable_coordinator_candidates(&"nightly".parse().unwrap(), &nodes(states), &BTreeMap::new())
+                .len()
         };
         use NodeState::{Alive, Down, Left};
         assert_eq!(unreachable_count(&[Alive]), 0);
@@ -96,5 +103,8 @@ mod tests {
         assert_eq!(unreachable_count(&[Alive, Left, Left]), 2);
         // With two nodes there is one coordinator, which may be either node.
         assert_eq!(unreachable_count(&[Alive, Down]) + unreachable_count(&[Down, Alive]), 1);
+        let name = "nightly".parse().unwrap();
+        let forgotten = [8, 9].map(|n| (NodeId([n; 32]), format!("n{n}"))).into();
+        assert_eq!(unreachable_coordinator_candidates(&name, &nodes(&[Alive]), &forgotten).len(), 2);
     }
 }

@@ -28,7 +28,7 @@ const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
-    if args.name.store.is_none() && args.name.set_aside_id.is_none() {
+    if args.name.store.is_none() && args.name.set_aside_id.is_none() && args.name.access.is_none() {
         for shared in fetch_workload_options(client, &args.name.owner_workload)
             .await?
             .uses
@@ -38,95 +38,121 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
             output::warn(&format!("{} also uses {shared}, which must be exported separately", args.name));
         }
     }
-    if is_stdio_path(&args.file) {
-        if io::stdout().is_terminal() {
-            return Err(Failure::new("a backup is binary data, and standard output is a terminal")
-                .fix("name a file, or redirect the output"));
+    let is_backup = |existing| !matches!(Reader::open(existing), Err(ArchiveError::NotABackup));
+    let exported = write_backup_file(&args.file, is_backup, async |out| {
+        let source = SharedStoreName::format_workload_or_store_name(&args.name.owner_workload);
+        let bytes = stores.iter().map(|store| store.info.bytes).sum();
+        let mut export = Exporter::start(out, &args.file, (source, bytes), args.skip_unreadable)?;
+        let mut exported = Vec::new();
+        for store in &stores {
+            exported.push(export.export(store, store.info.name.clone()).await?);
         }
-        let exported = export_to_writer(&stores, &args, &mut io::stdout()).await?;
-        output::note(format_transfer_summary("Exported", &exported, args.output.format)?.trim_end());
-        return Ok(());
-    }
-    // A signal must not leave the temporary file behind.
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::new)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::new)?;
-    let stopped =
-        |code| Failure::new(format!("interrupted: {} was not written", args.file.display())).code(code);
-    let exported = tokio::select! {
-        exported = export_to_file(&stores, &args) => exported?,
-        _ = interrupt.recv() => return Err(stopped(130)),
-        _ = terminate.recv() => return Err(stopped(143)),
-    };
-    output::print(&format_transfer_summary("Exported", &exported, args.output.format)?)
+        export.write_record(&Record::End).map(|()| exported)
+    })
+    .await?;
+    print_summary(&args.file, &format_transfer_summary("Exported", &exported, args.output.format)?)
 }
 
-fn backup_write_error(file: &Path, error: io::Error) -> Failure {
+/// Prints the result of writing `file`, to standard error if the file is standard output.
+pub fn print_summary(file: &Path, summary: &str) -> Result<(), Failure> {
+    if is_stdio_path(file) {
+        output::note(summary.trim_end());
+        return Ok(());
+    }
+    output::print(summary)
+}
+
+pub fn backup_write_error(file: &Path, error: io::Error) -> Failure {
     let name = if is_stdio_path(file) { "standard output".into() } else { file.display().to_string() };
     Failure::new(format!("cannot write the backup to {name}: {error}"))
 }
 
-/// Exports the stores to a temporary file with mode 0600, and renames that file to the destination once it is
-/// complete and durable.
-async fn export_to_file(
-    stores: &[StoreClient<'_>],
-    args: &ExportArgs,
-) -> Result<Vec<TransferTotals>, Failure> {
-    let failed = |error| backup_write_error(&args.file, error);
-    if args.file.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
+/// Lets `write` fill standard output, or a temporary file with mode 0600, which is renamed to `path` once it is
+/// complete and durable. An existing file is replaced only if `is_backup` accepts it.
+pub async fn write_backup_file<T>(
+    path: &Path,
+    is_backup: impl FnOnce(File) -> bool,
+    write: impl AsyncFnOnce(&mut dyn Write) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    if is_stdio_path(path) {
+        if io::stdout().is_terminal() {
+            return Err(Failure::new("a backup is binary data, and standard output is a terminal")
+                .fix("name a file, or redirect the output"));
+        }
+        return write(&mut io::stdout()).await;
+    }
+    let failed = |error| backup_write_error(path, error);
+    if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return Err(failed(io::Error::other("the path is not a regular file"))
             .fix("name a file, or - for standard output"));
     }
-    if let Ok(existing) = File::open(&args.file)
-        && matches!(Reader::open(existing), Err(ArchiveError::NotABackup))
-    {
-        let failure = failed(io::Error::other("the file exists and is not a backup"));
-        return Err(failure.fix("choose another name, or delete the file first"));
+    if File::open(path).is_ok_and(|existing| !is_backup(existing)) {
+        let failure = failed(io::Error::other("the file exists and is not a backup of this kind"));
+        return Err(failure.fix("choose another name"));
     }
-    let dir = args.file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
+    // A signal must not leave the temporary file behind.
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::new)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::new)?;
+    let stopped = |code| Failure::new(format!("interrupted: {} was not written", path.display())).code(code);
+    let dir = path.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
     let mut file = tempfile::Builder::new().prefix(".orbweave-export-").tempfile_in(dir).map_err(failed)?;
-    let exported = export_to_writer(stores, args, file.as_file_mut()).await?;
+    let written = tokio::select! {
+        written = write(file.as_file_mut()) => written?,
+        _ = interrupt.recv() => return Err(stopped(130)),
+        _ = terminate.recv() => return Err(stopped(143)),
+    };
     file.as_file().sync_all().map_err(failed)?;
-    file.persist(&args.file).map_err(|e| failed(e.error))?;
+    file.persist(path).map_err(|e| failed(e.error))?;
     orbweave_platform::sync_dir(dir).map_err(failed)?;
-    Ok(exported)
+    Ok(written)
 }
 
-async fn export_to_writer(
-    stores: &[StoreClient<'_>],
-    args: &ExportArgs,
-    out: &mut dyn Write,
-) -> Result<Vec<TransferTotals>, Failure> {
-    let bar = new_progress_bar("exporting", stores.iter().map(|store| store.info.bytes).sum());
-    let writer = Writer::new(out).map_err(|e| backup_write_error(&args.file, e))?;
-    let mut export = Exporter { writer, progress_bar: bar, args };
-    let source = SharedStoreName::format_workload_or_store_name(&args.name.owner_workload);
-    export.write_record(&Record::Header { created_ms: output::now_ms(), workload_name: source })?;
-    let mut exported = Vec::new();
-    for store in stores {
-        export.progress_bar.set_message(store.to_string());
-        exported.push(match store.info.container {
-            true => export.export_container(store).await?,
-            false => export.export_store(store).await?,
-        });
-    }
-    export.write_record(&Record::End)?;
-    Ok(exported)
-}
-
-struct Exporter<'a> {
+/// Writes stores and containers as the sections of a backup file.
+pub struct Exporter<'a> {
     writer: Writer<'a>,
-    progress_bar: ProgressBar,
-    args: &'a ExportArgs,
+    pub progress_bar: ProgressBar,
+    file: &'a Path,
+    skips_unreadable: bool,
 }
 
-impl Exporter<'_> {
-    fn write_record(&mut self, record: &Record) -> Result<(), Failure> {
-        self.writer.write(record).map_err(|e| backup_write_error(&self.args.file, e))
+impl<'a> Exporter<'a> {
+    /// Writes the header for about `bytes` of data from `source`.
+    pub fn start(
+        out: &'a mut dyn Write,
+        file: &'a Path,
+        (source, bytes): (String, u64),
+        skips_unreadable: bool,
+    ) -> Result<Self, Failure> {
+        let writer = Writer::new(out).map_err(|e| backup_write_error(file, e))?;
+        let mut export =
+            Self { writer, progress_bar: new_progress_bar("exporting", bytes), file, skips_unreadable };
+        export.write_record(&Record::Header { created_ms: output::now_ms(), workload_name: source })?;
+        Ok(export)
+    }
+
+    pub fn write_record(&mut self, record: &Record) -> Result<(), Failure> {
+        self.writer.write(record).map_err(|e| backup_write_error(self.file, e))
+    }
+
+    /// Writes the contents of a store or container under the name `section`.
+    pub async fn export(
+        &mut self,
+        store: &StoreClient<'_>,
+        section: String,
+    ) -> Result<TransferTotals, Failure> {
+        self.progress_bar.set_message(store.to_string());
+        if store.info.container {
+            self.write_record(&Record::Container(section))?;
+            self.export_container(store).await
+        } else {
+            self.write_record(&Record::Store(section))?;
+            self.export_store(store).await
+        }
     }
 
     /// Advances the progress bar by `bytes`, and raises the bar's total if necessary. The total is only an
     /// estimate, because the stores change during the export.
-    fn advance_progress(&self, bytes: u64) {
+    pub fn advance_progress(&self, bytes: u64) {
         self.progress_bar.inc(bytes);
         if self.progress_bar.length() < Some(self.progress_bar.position()) {
             self.progress_bar.set_length(self.progress_bar.position());
@@ -134,7 +160,6 @@ impl Exporter<'_> {
     }
 
     async fn export_store(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
-        self.write_record(&Record::Store(store.info.name.clone()))?;
         let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
         loop {
             let (mut page, mut cost) = (store.fetch_entries(after.as_deref()).await?, 0);
@@ -153,10 +178,9 @@ impl Exporter<'_> {
     }
 
     async fn export_container(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
-        self.write_record(&Record::Container(store.info.name.clone()))?;
         let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
         let retry_for =
-            if self.args.skip_unreadable { SKIP_UNREADABLE_TIMEOUT } else { UNAVAILABLE_STORE_RETRY_TIMEOUT };
+            if self.skips_unreadable { SKIP_UNREADABLE_TIMEOUT } else { UNAVAILABLE_STORE_RETRY_TIMEOUT };
         loop {
             let page = store.fetch_keys(after.as_deref()).await?;
             // A large object is not requested ahead: its stalled stream would use up the link's window.
@@ -176,7 +200,7 @@ impl Exporter<'_> {
                     Ok(Some(chunks)) => chunks,
                     // It was deleted after it was listed.
                     Ok(None) => continue,
-                    Err(error) if is_unavailable(&error) && self.args.skip_unreadable => {
+                    Err(error) if is_unavailable(&error) && self.skips_unreadable => {
                         self.progress_bar.suspend(|| output::warn(unreadable(error).message()));
                         *total.skipped.get_or_insert(0) += 1;
                         continue;

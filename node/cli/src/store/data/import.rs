@@ -15,6 +15,8 @@ use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
+pub(crate) const RETRY_ADVICE: &str = "run the import again with --replace";
+
 /// Maximum number of keys in one batch of imported entries. A batch also ends once it has
 /// `BATCH_BYTES_TARGET` bytes.
 const BATCH_KEYS_MAX: usize = 250;
@@ -53,9 +55,7 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
         bar.set_message(store.to_string());
         import_section(section, store, args.replace, &bar).await.map_err(|failure| {
             let first = failure.way_out().map(|fix| format!("{fix}; then ")).unwrap_or_default();
-            failure
-                .about("the import is incomplete")
-                .fix(format!("{first}run the import again with --replace"))
+            failure.about("the import is incomplete").fix(format!("{first}{RETRY_ADVICE}"))
         })?;
         imported.push(TransferTotals::new(store, section.key_count, section.data_bytes));
     }
@@ -95,7 +95,7 @@ fn verify_backup(path: &Path) -> Result<Summary, Failure> {
                 failure.fix("import the backup with the release that exported it, or a later one")
             }
             ArchiveError::NotABackup => {
-                failure.fix("if the file is compressed or encrypted, unpack it first")
+                failure.fix("if the file is compressed or encrypted, unpack it first; a file of `backup` is for `orbweave restore`")
             }
             ArchiveError::Io(_) => failure,
         }
@@ -190,17 +190,17 @@ async fn is_store_empty(store: &StoreClient<'_>) -> Result<bool, Failure> {
 }
 
 /// A reader for the records in one section of a backup file. Each section holds one store or container.
-struct SectionReader {
+pub struct SectionReader {
     reader: Reader,
     end_offset: u64,
 }
 
 impl SectionReader {
-    fn new(section: &BackupSection) -> Self {
+    pub fn new(section: &BackupSection) -> Self {
         Self { reader: section.reader_at_first_key.clone(), end_offset: section.end_offset }
     }
 
-    fn next_record(&mut self) -> Result<Option<Record>, Failure> {
+    pub fn next_record(&mut self) -> Result<Option<Record>, Failure> {
         let record = (self.reader.offset() < self.end_offset).then(|| self.reader.read_record()).transpose();
         record
             .map_err(|error| Failure::new(format!("the backup file changed after it was verified: {error}")))
@@ -230,7 +230,7 @@ impl SectionReader {
     }
 }
 
-async fn import_section(
+pub async fn import_section(
     section: &BackupSection,
     store: &StoreClient<'_>,
     replace: bool,

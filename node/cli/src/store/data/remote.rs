@@ -2,17 +2,19 @@
 //! contents.
 
 use crate::args::store::StoreName;
+use crate::client::{get_json_if_supported, percent_encode};
 use crate::output;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use http::StatusCode;
 use orbweave_api::client::Pieces;
-use orbweave_api::store_data::{KeyPage, StoreInfo};
+use orbweave_api::store_data::{KeyPage, StoreAccess, StoreInfo};
 use orbweave_api::{Client, ClientError};
 use orbweave_data::Page;
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
-use std::fmt::{self, Write};
+use serde::de::IgnoredAny;
+use std::fmt;
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
@@ -20,9 +22,26 @@ use std::time::{Duration, Instant};
 pub const UNAVAILABLE_STORE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const UNAVAILABLE_STORE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// Returns all stores and containers of a workload, including old copies.
+pub async fn list_stores<'a>(
+    client: &'a Client,
+    owner: &WorkloadName,
+) -> Result<Vec<StoreClient<'a>>, Failure> {
+    let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{owner}")).await?;
+    let open =
+        |info| StoreClient { client, owner_workload: owner.clone(), set_aside_id: None, access: None, info };
+    Ok(stores.into_iter().map(open).collect())
+}
+
 impl StoreName {
     /// Returns the stores and containers that this name selects. Fails if there are none.
     pub async fn resolve<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
+        // An earlier release would read the store itself.
+        if self.access.is_some() && get_json_if_supported::<IgnoredAny>(client, "/v1/sites").await?.is_none()
+        {
+            return Err(Failure::new("this node runs an earlier release, which has no mirrors")
+                .fix("use an upgraded node"));
+        }
         let query = self.set_aside_id.map(|id| format!("?setAside={id}")).unwrap_or_default();
         let stores: Vec<StoreInfo> =
             client.get(&format!("/v1/store-data/{}{query}", self.owner_workload)).await?;
@@ -35,6 +54,7 @@ impl StoreName {
             client,
             owner_workload: self.owner_workload.clone(),
             set_aside_id: self.set_aside_id,
+            access: self.access,
             info,
         });
         let is_named = |store: &StoreClient| self.store.as_ref().is_none_or(|name| *name == store.info.name);
@@ -64,13 +84,21 @@ pub struct StoreClient<'a> {
     client: &'a Client,
     owner_workload: WorkloadName,
     set_aside_id: Option<u64>,
+    access: Option<StoreAccess>,
     pub info: StoreInfo,
+}
+
+impl StoreClient<'_> {
+    /// Returns a client that reads this zone's mirror of the store.
+    pub fn into_mirror(self) -> Self {
+        Self { access: Some(StoreAccess::Mirror), ..self }
+    }
 }
 
 impl fmt::Display for StoreClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (owner_workload, store) = (self.owner_workload.clone(), Some(self.info.name.clone()));
-        StoreName { owner_workload, set_aside_id: self.set_aside_id, store }.fmt(f)
+        StoreName { owner_workload, set_aside_id: self.set_aside_id, access: self.access, store }.fmt(f)
     }
 }
 
@@ -85,7 +113,7 @@ pub fn is_unavailable(error: &ClientError) -> bool {
 }
 
 /// Retries an idempotent request while the store is unavailable, for up to `time` after the first failure.
-async fn retry_while_unavailable<T>(
+pub async fn retry_while_unavailable<T>(
     time: Duration,
     request: impl AsyncFn() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
@@ -110,25 +138,18 @@ async fn retry_while_unavailable<T>(
     }
 }
 
-fn percent_encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() {
-            encoded.push(byte.into());
-        } else {
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
-}
-
 impl StoreClient<'_> {
     fn build_request_path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
         let (Self { owner_workload: owner, info, .. }, store) = (self, percent_encode(&self.info.name));
         let parameter =
             value.map(|value| format!("&{parameter}={}", percent_encode(value))).unwrap_or_default();
         let set_aside = self.set_aside_id.map(|id| format!("&setAside={id}")).unwrap_or_default();
+        let access = self.access.map_or("", |access| match access {
+            StoreAccess::Mirror => "&access=mirror",
+            StoreAccess::Restore => "&access=restore",
+        });
         format!(
-            "/v1/store-data/{owner}/{route}?store={store}&container={}{set_aside}{parameter}",
+            "/v1/store-data/{owner}/{route}?store={store}&container={}{set_aside}{access}{parameter}",
             info.container
         )
     }

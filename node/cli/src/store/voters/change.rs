@@ -1,7 +1,7 @@
-//! Changes a workload's voters: `voters --to`, `--replace` and `--wait`.
+//! Changes a workload's voters: `voters --to`, `--replace`, `--home` and `--wait`.
 
-use super::{VotersReport, is_eligible_voter, is_live, voter_ids};
-use crate::args::{VotersArgs, VotersFlags};
+use super::{VotersReport, fetch_initial_voters, is_eligible_voter, is_live, voter_ids};
+use crate::args::VotersArgs;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::naming::workload_not_found_error;
 use crate::client::nodes::find_node_in_any_zone;
@@ -18,7 +18,7 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::uses::SharedStoreName;
-use orbweave_model::{Hlc, NodeId, Wall, WorkloadName};
+use orbweave_model::{Hlc, NodeId, Selector, Wall, WorkloadName};
 use orbweave_scheduler::rank;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
@@ -35,12 +35,12 @@ const CHANGE_START_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn run(
     client: &Client,
     dir: &StateDir,
-    (args, flags): (&VotersArgs, &VotersFlags),
+    args: &VotersArgs,
     voters: VotersReport,
     nodes: &[NodeView],
 ) -> Result<VotersReport, Failure> {
     let (name, shown) = (&args.name, SharedStoreName::format_workload_or_store_name(&args.name));
-    let is_requested = args.replace || !args.to.is_empty();
+    let is_requested = args.replace || args.home || !args.to.is_empty();
     if is_requested && !is_true_for_majority(&voters.current_voters, is_live) {
         return Err(Failure::new(format!(
             "a majority of the voters of {shown} is unreachable, and choosing new voters needs a majority"
@@ -50,12 +50,15 @@ pub(super) async fn run(
              {shown}"
         )));
     }
+    let requires = fetch_spec(client, name).await?.map(|spec| spec.requires).unwrap_or_default();
     let target = match args.replace {
-        true => choose_replacement_voters(client, name, &voters, nodes).await?,
-        false if is_requested => resolve_target_voters(client, &args.to, &voters).await?,
+        true => choose_replacement_voters(client, (name, &requires), &voters, nodes).await?,
+        false if args.home => voters_at_home(client, &voters).await?,
+        false if is_requested => resolve_target_voters(client, &args.to, &requires, &voters).await?,
         false => voters.sets.voters.clone(),
     };
-    if !args.to.is_empty() && target.len() < TARGET_COPY_COUNT {
+    let is_chosen = !args.to.is_empty() || (args.home && !is_same_set(&target, &voters.sets.voters));
+    if is_chosen && target.len() < TARGET_COPY_COUNT {
         output::warn(&format!(
             "with fewer than {TARGET_COPY_COUNT} voters, the loss of one voter stops {shown}. The voter set stays this \
              small until you run `orbweave voters {shown} --replace`"
@@ -70,7 +73,14 @@ pub(super) async fn run(
                 return Err(Failure::new(format!(
                     "node {name} is missing, and no spare node can take over its role for {shown}"
                 ))
-                .fix(format!("add a node to the mesh, uncordon a node, or start {name} again")));
+                .fix(
+                    match voters.group.as_ref().map(|group| group.home.describe_suitable_nodes()) {
+                        Some(suitable) if !suitable.is_empty() => {
+                            format!("add a node{suitable}, or start {name} again")
+                        }
+                        _ => format!("add a node to the mesh, uncordon a node, or start {name} again"),
+                    },
+                ));
             }
             output::note(&format!(
                 "the voters of {shown} are unchanged: either no voter needs replacing, or no spare node is \
@@ -83,7 +93,7 @@ pub(super) async fn run(
     };
     let hint = || format!("the change continues: see `orbweave voters {shown}`");
     run_until_interrupted(
-        request_voter_change_and_wait(client, name, (&target, operator.as_ref()), flags, voters),
+        request_voter_change_and_wait(client, name, (&target, operator.as_ref()), args, voters),
         hint,
     )
     .await
@@ -95,12 +105,12 @@ async fn request_voter_change_and_wait(
     client: &Client,
     name: &WorkloadName,
     (target, operator): (&[NodeId], Option<&SecretKey>),
-    flags: &VotersFlags,
+    args: &VotersArgs,
     mut voters: VotersReport,
 ) -> Result<VotersReport, Failure> {
     let (shown, timeout) = (
         SharedStoreName::format_workload_or_store_name(name),
-        if flags.wait { flags.timeout.0 } else { CHANGE_START_TIMEOUT },
+        if args.wait { args.timeout.0 } else { CHANGE_START_TIMEOUT },
     );
     let (started, mut progress, mut requested_after) = (Instant::now(), Progress::new(), None);
     loop {
@@ -109,7 +119,7 @@ async fn request_voter_change_and_wait(
         let is_started = operator.is_none() || is_same_set(target, &voters.sets.voters);
         // The mesh may already have started to grow a requested set of fewer than three voters.
         let is_superseded = requested_after.is_some() && is_same_set(target, &voters.sets.before);
-        if is_superseded || (is_started && (is_settled || !flags.wait)) {
+        if is_superseded || (is_started && (is_settled || !args.wait)) {
             return Ok(voters);
         }
         if let Some(operator) = operator.filter(|_| !is_started && requested_after != Some(set)) {
@@ -179,10 +189,30 @@ fn required_voter_zone(voters: &VotersReport) -> Option<&str> {
     voters.current_voters.iter().find_map(|voter| voter.zone.as_deref()).filter(|_| is_exclusive(voters))
 }
 
+/// Returns the zones from which a missing voter is replaced. Empty if any zone will do.
+fn home_zones(voters: &VotersReport) -> &[String] {
+    voters.group.as_ref().map_or(&[], |group| &group.home.zones)
+}
+
+/// Returns the target voter set for `--home`.
+async fn voters_at_home(client: &Client, voters: &VotersReport) -> Result<Vec<NodeId>, Failure> {
+    let too_old =
+        || Failure::new("this node runs an earlier release, which lacks --home").fix("use an upgraded node");
+    let group = voters.group.as_ref().ok_or_else(too_old)?;
+    let fields: serde_json::Value = client.get(&format!("/v1/stores/{}", group.workload)).await?;
+    fields.get("home").ok_or_else(too_old)?;
+    match group.advice_for_small_home() {
+        _ if group.home.stray_voters.is_empty() => Ok(voters.sets.voters.clone()),
+        Some(fix) => Err(Failure::new(format!("{} would lose copies at its home", group.name)).fix(fix)),
+        None => Ok(group.home.voters_at_home.clone()),
+    }
+}
+
 /// Resolves and validates the nodes of `--to`.
 async fn resolve_target_voters(
     client: &Client,
     names: &[String],
+    requires: &Selector,
     voters: &VotersReport,
 ) -> Result<Vec<NodeId>, Failure> {
     let mut target = Vec::new();
@@ -199,6 +229,13 @@ async fn resolve_target_voters(
                 _ => ("is out of service", format!("orbweave uncordon {}", node.name)),
             };
             return Err(Failure::new(format!("{} cannot vote: it {why}", node.name)).fix(fix));
+        }
+        if !requires.matches_trusted(&node.labels) {
+            return Err(Failure::new(format!(
+                "{} lacks a trusted label that the workload requires",
+                node.name
+            ))
+            .fix(format!("choose nodes that match {requires}")));
         }
         if let Some(zone) = required_voter_zone(voters).filter(|zone| *zone != node.zone) {
             let why = format!(
@@ -218,7 +255,7 @@ async fn resolve_target_voters(
 /// Returns the target voter set for `--replace`.
 async fn choose_replacement_voters(
     client: &Client,
-    name: &WorkloadName,
+    (name, requires): (&WorkloadName, &Selector),
     voters: &VotersReport,
     nodes: &[NodeView],
 ) -> Result<Vec<NodeId>, Failure> {
@@ -230,10 +267,13 @@ async fn choose_replacement_voters(
     let mut preferred: Vec<NodeId> = Vec::new();
     if !is_exclusive(voters) {
         // The node's own choice spreads voters by labels, so that no site has a majority.
-        preferred = client.get(&format!("/v1/workloads/{name}/store-voters?acrossZones=false")).await?;
+        preferred = fetch_initial_voters(client, name, false, requires).await?;
     }
     let fits = |node: &&NodeView| {
-        is_eligible_voter(node) && required_voter_zone(voters).is_none_or(|zone| zone == node.zone)
+        is_eligible_voter(node)
+            && required_voter_zone(voters).is_none_or(|zone| zone == node.zone)
+            && (home_zones(voters).is_empty() || home_zones(voters).contains(&node.zone))
+            && requires.matches_trusted(&node.labels)
     };
     let eligible: Vec<(NodeId, &str)> =
         nodes.iter().filter(fits).map(|node| (node.id, &*node.zone)).collect();

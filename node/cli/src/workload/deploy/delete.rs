@@ -7,7 +7,7 @@ use crate::client::naming::{fetch_application_workloads, workload_not_found_erro
 use crate::client::workloads::{
     fetch_spec, fetch_workload_details, fetch_workload_options, submit_workload_with_options,
 };
-use crate::workload::{manifests, provider};
+use crate::workload::{manifests, provider, sites};
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::{Status, WorkloadView};
@@ -16,7 +16,7 @@ use orbweave_core::workload::{PartOf, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::uses::SharedStoreName;
-use orbweave_model::{Namespace, WorkloadName};
+use orbweave_model::{Namespace, Selector, WorkloadName};
 use orbweave_trust::SecretKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -110,14 +110,20 @@ async fn resolve_application_or_kept_data(
     let mut targets = fetch_application_workloads(client, &name).await?;
     if with_data {
         let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+        let mut of_sites = Vec::new();
         let has_parts = !targets.is_empty();
         for workload in all.into_iter().filter(|workload| workload.deleted) {
             let is_named =
                 workload.application.as_ref() == Some(&name) || (workload.name == name && !has_parts);
             if is_named && fetch_workload_options(client, &workload.name).await?.drops_stores != Some(true) {
                 targets.push(workload.name);
+            } else if is_named {
+                // An earlier command was interrupted, or had not heard of a site.
+                let left = sites::fetch_site_workloads(client, &workload.name).await?;
+                of_sites.extend(left.into_iter().filter(|of| of.created).map(|of| of.workload));
             }
         }
+        targets.extend(of_sites);
     }
     if targets.is_empty() { Err(workload_not_found_error(client, &name).await) } else { Ok(targets) }
 }
@@ -180,7 +186,8 @@ async fn check_store_deletable(
 async fn has_stored_data(client: &Client, name: &WorkloadName) -> Result<bool, Failure> {
     let options = fetch_workload_options(client, name).await?;
     let is_exclusive = fetch_spec(client, name).await?.is_some_and(|spec| spec.exclusive.is_some());
-    Ok((options.stores.is_some() || is_exclusive) && options.drops_stores != Some(true))
+    Ok((options.stores.is_some() || is_exclusive || sites::has_data_in_sites(&options))
+        && options.drops_stores != Some(true))
 }
 
 /// Waits until exclusive work that was deleted with its data has stopped, before other work takes its name.
@@ -234,10 +241,13 @@ pub async fn delete_workload(
         part_of: current.part_of.map(|part| PartOf { generation: DELETED_APPLICATION_GENERATION, ..part }),
         // The next deploy of this name uses the same voters.
         exclusive: current.exclusive,
+        // Kept data stays where it belongs.
+        requires: if with_data { Selector::default() } else { current.requires },
         ..WorkloadSpec::deletion(current.generation + 1)
     };
     let mut options = WorkloadOptions::default();
     let before = fetch_workload_options(client, name).await?;
+    let is_template = sites::template_of(&before).is_some();
     if let Some(uses) = before.uses.filter(|_| !with_data) {
         provider::ensure_no_copy_in_progress(name, &uses)?;
         options.uses = Some(uses.into_storage_kept_after_deletion()).filter(|uses| !uses.is_empty());
@@ -245,7 +255,13 @@ pub async fn delete_workload(
     options.stores = before.stores;
     options.spread_voters_across_zones = before.spread_voters_across_zones.filter(|_| !with_data);
     options.drops_stores = with_data.then_some(true);
-    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await.map(drop)
+    submit_workload_with_options(client, operator, status.mesh, name, (&spec, &options)).await?;
+    if with_data && is_template {
+        for of_site in sites::fetch_site_workloads(client, name).await?.iter().filter(|of| of.created) {
+            Box::pin(delete_workload(client, operator, &of_site.workload, true)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the workload's name belongs to another namespace, because deploying would take over that name and

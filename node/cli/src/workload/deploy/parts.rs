@@ -9,11 +9,10 @@ use orbweave_api::trust::KeyReport;
 use orbweave_api::types::{Status, WorkloadView};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_failure::Failure;
-use orbweave_input::component::Component;
 use orbweave_input::component::compose::{Part, Role};
 use orbweave_input::component::registry::PlainHttp;
-use orbweave_input::component::source;
-use orbweave_input::manifest::ManifestFile;
+use orbweave_input::component::{Component, source};
+use orbweave_input::manifest::model::ManifestFile;
 use orbweave_model::{Hash, MeshId, PublicKey, Wall, WorkloadName};
 use orbweave_trust::{Release, ReleaseError, SecretKey, Strict};
 use std::path::Path;
@@ -124,7 +123,7 @@ impl Publishers {
 
 /// Returns whether a manifest lists any parts.
 pub(super) fn has_parts(file: &ManifestFile) -> bool {
-    let compose = &file.extensions().compose;
+    let compose = &file.manifest.spec.compose;
     !compose.middleware.is_empty() || !compose.dependencies.is_empty()
 }
 
@@ -138,7 +137,7 @@ pub(super) async fn compose(
     plain_http: &PlainHttp,
 ) -> Result<Component, Failure> {
     let publishers = Publishers::fetch(client).await?;
-    let (manifest, compose) = (&file.manifest, &file.extensions().compose);
+    let (manifest, compose) = (&file.manifest, &file.manifest.spec.compose);
     if let Some(release) = main_release {
         let signed = main.clone().with_files(&manifest.spec.uses.files, file.folder())?;
         publishers.read_verified(

@@ -3,7 +3,7 @@
 use crate::{output, signing};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_failure::Failure;
-use orbweave_input::manifest::ManifestFile;
+use orbweave_input::manifest::model::ManifestFile;
 use orbweave_model::{Hash, PublicKey, Wall, limit};
 use orbweave_trust::{Release, Strict};
 use std::path::Path;

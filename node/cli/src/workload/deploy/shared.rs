@@ -6,6 +6,7 @@ use crate::client::workloads::{fetch_spec, fetch_workload_options};
 use crate::output;
 use crate::store::voters;
 use crate::workload::changes::Change;
+use crate::workload::sites;
 use crate::workload::uses::{format_container_provider, format_store_provider};
 use orbweave_api::Client;
 use orbweave_api::types::WorkloadView;
@@ -15,8 +16,8 @@ use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::SharedStoreUse;
 use orbweave_input::words;
-use orbweave_model::WorkloadName;
-use orbweave_model::uses::{MESH, SHARED_STORE_ENTRY_NAME, SharedStoreName};
+use orbweave_model::uses::{MESH, PerSite, SHARED_STORE_ENTRY_NAME, SharedStoreName};
+use orbweave_model::{Selector, WorkloadName};
 use std::collections::BTreeSet;
 
 /// A prepared update of a shared store's settings. The mesh represents each shared store as a workload
@@ -55,7 +56,7 @@ impl SharedStoreRecord {
     }
 }
 
-fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 3] {
+fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 5] {
     let uses = options.uses.as_ref();
     [
         (
@@ -67,6 +68,8 @@ fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<Stri
             uses.and_then(|uses| uses.containers.get(SHARED_STORE_ENTRY_NAME)).map(format_container_provider),
         ),
         ("acrossZones", options.spread_voters_across_zones.map(|across| across.to_string())),
+        ("mirrorTo", uses.and_then(|uses| uses.mirror_to.clone())),
+        ("perSite", sites::template_of(options).map(|_| "true".to_owned())),
     ]
 }
 
@@ -83,7 +86,7 @@ pub async fn fetch_store_users(
             && fetch_workload_options(client, &workload.name)
                 .await?
                 .uses
-                .is_some_and(|uses| uses.shared_store_names().contains(name))
+                .is_some_and(|uses| uses.site.is_none() && uses.shared_store_names().contains(name))
         {
             users.push(workload.name.to_string());
         }
@@ -121,9 +124,29 @@ pub async fn prepare_shared_stores(
 ) -> Result<Vec<SharedStoreRecord>, Failure> {
     // The store of another namespace is created and configured there.
     let namespace = workloads.first().map(|prepared| prepared.spec.namespace());
-    let is_own = |used: &&SharedStoreUse| Some(used.name.namespace()) == namespace.as_ref();
-    let all = || workloads.iter().flat_map(|prepared| prepared.manifest.shared_stores()).filter(is_own);
+    let is_own =
+        |used: &&SharedStoreUse| Some(used.name.namespace()) == namespace.as_ref() && !used.is_mirror;
+    let all = || {
+        workloads
+            .iter()
+            .flat_map(|prepared| prepared.manifest.manifest.spec.uses.shared_stores())
+            .filter(is_own)
+    };
     let own: Vec<&WorkloadName> = workloads.iter().map(PreparedWorkload::name).chain(dropped).collect();
+    let mirrored = workloads.iter().flat_map(|prepared| prepared.manifest.manifest.spec.uses.shared_stores());
+    for used in mirrored.filter(|used| used.is_mirror && Some(used.name.namespace()) == namespace.as_ref()) {
+        let is_source = |written: &SharedStoreUse| {
+            let of_site = used
+                .name
+                .name()
+                .strip_prefix(written.name.name())
+                .is_some_and(|rest| rest.starts_with("-at-"));
+            written.name == used.name || (written.is_per_site && of_site)
+        };
+        if !all().any(is_source) {
+            check_store_exists(client, &used.name, used.is_container).await?;
+        }
+    }
     let mut owners = Vec::new();
     for name in all().map(|used| &used.name).collect::<BTreeSet<_>>() {
         let record = fetch_spec(client, name.owner_workload()).await?;
@@ -139,22 +162,35 @@ pub async fn prepare_shared_stores(
         let current =
             if recorded.drops_stores == Some(true) { WorkloadOptions::default() } else { recorded.clone() };
         let specified: Vec<&SharedStoreUse> = all().filter(|used| used.name == *name).collect();
-        let mut options =
-            merge_store_settings(name, &specified, &current, &fetch_store_users(client, name, &own).await?)?;
+        let others = fetch_store_users(client, name, &own).await?;
+        let mut options = merge_store_settings(name, &specified, &current, &others)?;
+        sites::check_change(client, name.owner_workload(), (record.as_ref(), &recorded), &options).await?;
+        sites::warn_of_unmatched(client, name.owner_workload(), None, &options).await?;
+        let known_requires = record.as_ref().map(|record| record.requires.clone()).unwrap_or_default();
+        let requires =
+            if others.is_empty() { common_requirements(name, workloads) } else { known_requires.clone() };
 
         // Voters retain a replaced object for the longest call that may be reading it.
         let readers = workloads.iter().filter(|prepared| {
-            prepared.manifest.shared_stores().iter().any(|used| used.name == *name && used.is_container)
+            prepared
+                .manifest
+                .manifest
+                .spec
+                .uses
+                .shared_stores()
+                .any(|used| used.name == *name && used.is_container)
         });
         let known_call_ms = record.as_ref().map_or(0, |record| record.call_time_ms);
         let spec = WorkloadSpec {
             namespace: Some(name.namespace().clone()),
+            requires,
             call_time_ms: readers.map(|prepared| prepared.spec.call_time_ms).fold(known_call_ms, u64::max),
             ..WorkloadSpec::deletion(record.map_or(1, |record| record.generation + 1))
         };
         options.stores =
             voters::choose_store_voters(client, name.owner_workload(), &spec, (&recorded, &options)).await?;
-        let is_unchanged = options == recorded && spec.call_time_ms == known_call_ms;
+        let is_unchanged =
+            options == recorded && spec.call_time_ms == known_call_ms && spec.requires == known_requires;
         owners.push(SharedStoreRecord {
             name: name.clone(),
             spec,
@@ -164,6 +200,35 @@ pub async fn prepare_shared_stores(
         });
     }
     Ok(owners)
+}
+
+/// Fails unless a service has created a shared store, or container, that a mirror or a job refers to.
+pub async fn check_store_exists(
+    client: &Client,
+    name: &SharedStoreName,
+    is_container: bool,
+) -> Result<(), Failure> {
+    let uses = fetch_workload_options(client, name.owner_workload()).await?.uses.unwrap_or_default();
+    let (exists, kind) = match is_container {
+        true => (uses.containers.contains_key(SHARED_STORE_ENTRY_NAME), "container"),
+        false => (uses.stores.contains_key(SHARED_STORE_ENTRY_NAME), "store"),
+    };
+    if exists {
+        return Ok(());
+    }
+    Err(Failure::new(format!("there is no {kind} {name}"))
+        .fix(format!("first deploy the service that has `shared: {}`; see `orbweave store ls`", name.name())))
+}
+
+/// Returns the label conditions that all writers of a shared store have. They determine the store's home.
+fn common_requirements(name: &SharedStoreName, workloads: &[PreparedWorkload]) -> Selector {
+    let is_user = |prepared: &&PreparedWorkload| {
+        prepared.manifest.manifest.spec.uses.shared_stores().any(|used| used.name == *name && !used.is_mirror)
+    };
+    let conditions =
+        workloads.iter().filter(is_user).map(|user| user.spec.requires.conditions().collect::<BTreeSet<_>>());
+    let common = conditions.reduce(|common, other| &common & &other).unwrap_or_default();
+    Vec::from_iter(common).join(",").parse().unwrap_or_default()
 }
 
 /// Merges a manifest's settings for a shared store with the store's current settings.
@@ -225,6 +290,14 @@ fn merge_store_settings(
         is_sole_user && (across_zones.is_some() || specified.iter().any(|used| used.bytes_max.is_some()));
     let is_across =
         across_zones == Some(true) || (current.spread_voters_across_zones == Some(true) && !may_reset);
+    let mirror_to =
+        consistent_setting_value(name, "mirrorTo", specified.iter().map(|used| used.mirror_to.clone()))?;
+    if mirror_to.is_some() || is_sole_user {
+        uses.mirror_to = mirror_to;
+    }
+    let is_per_site =
+        consistent_setting_value(name, "perSite", specified.iter().map(|used| Some(used.is_per_site)))?;
+    uses.per_site = (is_per_site == Some(true)).then(PerSite::default);
     let mut options = WorkloadOptions::default();
     (options.uses, options.spread_voters_across_zones) = (Some(uses), is_across.then_some(true));
     Ok(options)

@@ -2,7 +2,8 @@
 //! container and its new provider.
 
 use orbweave_failure::Failure;
-use orbweave_input::manifest::{ContainerSource, NO_SECRET_NAME, StoreSource, parse_yaml};
+use orbweave_input::manifest::model::{ContainerSource, StoreSource};
+use orbweave_input::manifest::{NO_SECRET_NAME, parse_yaml};
 use orbweave_model::uses::{ContainerUse, SharedStoreName, StoreUse, Uses, is_plain_name};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -51,14 +52,24 @@ impl Target {
         };
         match kind {
             "keyvalue" => {
-                let mut store = parse_provider::<StoreSource>(&source)?.as_agreed();
+                let mut store = match parse_provider(&source)? {
+                    StoreSource::Mesh(_, sharing) if sharing.is_stated() => {
+                        return Err(Failure::new(SHARING_ERROR));
+                    }
+                    source => source.as_agreed(),
+                };
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
                 let name = select_store_name(&uses.stores, kind, name)?;
                 ensure_not_shared(kind, &name, uses.stores[&name].shared_store_name())?;
                 Ok(Self::Store(name, store))
             }
             "blobstore" => {
-                let mut container = parse_provider::<ContainerSource>(&source)?.as_agreed();
+                let mut container = match parse_provider(&source)? {
+                    ContainerSource::Mesh(_, sharing) if sharing.is_stated() => {
+                        return Err(Failure::new(SHARING_ERROR));
+                    }
+                    source => source.as_agreed(),
+                };
                 container.secret = login(container.s3.is_some(), container.secret)?;
                 let name = select_store_name(&uses.containers, kind, name)?;
                 ensure_not_shared(kind, &name, uses.containers[&name].shared_store_name())?;
@@ -75,6 +86,9 @@ impl Target {
         }
     }
 }
+
+const SHARING_ERROR: &str =
+    "`shared` and `acrossZones` are only allowed in the manifest file of a service or an application";
 
 /// Fails if the store is shared between workloads. A provider swap coordinates the replicas of only one
 /// workload, so the other workloads would continue to write to the old provider.

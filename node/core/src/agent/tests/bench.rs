@@ -7,14 +7,15 @@ use crate::catalogue::{self, Catalogue};
 use crate::claim::{Claim, ClaimRange};
 use crate::context::{AfterCommitAction, Context};
 use crate::cordon::{Cordon, Service};
-use crate::io::{ExecutorEvent, Output};
+use crate::interface::Output;
+use crate::io::ExecutorEvent;
 use crate::message::Offer;
 use crate::node_info::NodeInfo;
 use crate::quota::Quota;
 use crate::testing::{START_TIME, ShortIdNames, TestMesh, node_info};
 use crate::workload::WorkloadSpec;
 use crate::zones::SlotZoneAssignment;
-use orbweave_model::{InstanceId, Label, NodeId, Resources, WorkloadName};
+use orbweave_model::{Hash, InstanceId, Label, NodeId, Resources, WorkloadName};
 use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::quota::Bounds;
 use orbweave_scheduler::rivals::Phase;
@@ -132,6 +133,8 @@ pub struct Bench {
     /// Whether component fetches fail. `starts_fail` does the same for instance starts.
     pub fetches_fail: bool,
     pub starts_fail: bool,
+    /// A component whose fetches never finish.
+    pub stalled: Option<Hash>,
     /// Whether this node can reach other nodes.
     pub has_contact: bool,
     /// The running instances.
@@ -181,6 +184,7 @@ impl Bench {
             has_lease: true,
             fetches_fail: false,
             starts_fail: false,
+            stalled: None,
             has_contact: true,
             running: BTreeSet::new(),
             started: 0,
@@ -303,6 +307,9 @@ impl Bench {
             }
             for fetch in fetches {
                 self.fetched += 1;
+                if self.stalled == Some(fetch.hash) {
+                    continue;
+                }
                 let outcome = if self.fetches_fail { Err("no provider".to_owned()) } else { Ok(()) };
                 let Self { agent, ctx, catalogue, .. } = self;
                 agent.on_prefetched(ctx, catalogue, fetch.hash, outcome.is_ok());

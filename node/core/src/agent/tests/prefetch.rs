@@ -1,7 +1,7 @@
 //! Tests the prefetching of components.
 
 use super::bench::{Bench, shop};
-use crate::io::Output;
+use crate::interface::Output;
 
 #[test]
 fn a_standby_prepares_the_component_once_the_workload_runs() {

@@ -1,8 +1,9 @@
 //! Tests how a new revision replaces the previous one.
 
 use super::bench::{Bench, shop};
-use crate::agent::serving::ServingReport;
+use crate::protocol::reports::ServingReport;
 use crate::workload::{Rollout, WorkloadSpec};
+use orbweave_model::Hash;
 
 /// Starts four slots on the first revision, then begins to roll out a second one, one slot at a time with a
 /// settle time of two seconds.
@@ -117,4 +118,31 @@ fn a_bad_revision_is_rolled_back_each_time_that_it_is_deployed() {
         bench.deploy(|spec| spec.rollout = rollout);
         bench.advance_secs(100);
     }
+}
+
+#[test]
+fn an_empty_slot_runs_the_previous_revision_until_the_new_component_has_arrived() {
+    let mut bench = Bench::new();
+    bench.hold(0);
+    let (hash, release) = (Hash::of(b"other"), bench.papers.release("other", bench.ctx.now.wall));
+    let previous = Some(bench.catalogue.workloads()[&shop()].spec.revision());
+    let rollout = Rollout {
+        max_unavailable: 1,
+        settle_ms: 2_000,
+        paused: false,
+        previous,
+        attempt: None,
+        proven: None,
+    };
+    bench.stalled = Some(hash);
+    bench.deploy(|spec| (spec.release, spec.rollout) = (release, Some(rollout)));
+    bench.fail(*bench.running.first().unwrap());
+    bench.advance_secs(4);
+    assert_eq!(bench.slots(), [(0, false)]);
+    bench.advance_secs(2);
+    assert_eq!((bench.slots(), generations(&bench)[0]), (vec![(0, true)], Some(1)));
+
+    bench.agent.on_component_fetched(&mut bench.ctx, &bench.catalogue, hash, &Ok(()), true);
+    bench.advance_secs(1);
+    assert_eq!((bench.slots(), generations(&bench)[0]), (vec![(0, true)], Some(2)));
 }

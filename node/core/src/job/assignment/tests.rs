@@ -1,10 +1,13 @@
+#![expect(deprecated, reason = "the released types show what earlier releases decode")]
+
 use super::*;
-use crate::entry::Entry;
-use crate::letter::Letter;
+use crate::entry::DatabaseEntry;
 use crate::link_plan::{LinkPlan, PlannedPass};
-use crate::node_info::NodeInfo;
+use crate::node_info::{NodeInfo, NodeRecordFields};
+use crate::peer_message::PeerMessage;
 use crate::protocol::contact_profile::{ContactProfile, ContactSettings, LinkCapacity};
 use crate::testing::node_info;
+use orbweave_model::wire;
 
 const WORKER: NodeId = NodeId([1; 32]);
 const STATION: NodeId = NodeId([2; 32]);
@@ -65,28 +68,28 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
     ];
     let cost = TaskCost { component: blob.hash, task_ms: 1, output_bytes: 2 };
     for (name, message) in [
-        ("assigned", AssignmentMessage::Assigned(stages.map(assignment).to_vec())),
-        ("stage", AssignmentMessage::Stage(Box::new(assignment(Stage::Queued)), order())),
+        ("assigned", PeerMessage::BatchesAssigned(stages.map(assignment).to_vec())),
+        ("stage", PeerMessage::StageBatch(Box::new(assignment(Stage::Queued)), order())),
         (
             "offer",
-            AssignmentMessage::Offer(BatchOffer { batch: batch.clone(), order: order(), has_blobs: true }),
+            PeerMessage::OfferBatch(BatchOffer { batch: batch.clone(), order: order(), has_blobs: true }),
         ),
-        ("reports", AssignmentMessage::Reports(states.map(report).to_vec())),
-        ("ended", AssignmentMessage::Ended(batch.clone(), WORKER, Some(cost))),
-        ("pass-failing", AssignmentMessage::PassFailing(WORKER, true)),
+        ("reports", PeerMessage::BatchReports(states.map(report).to_vec())),
+        ("ended", PeerMessage::BatchEnded(batch.clone(), WORKER, Some(cost))),
+        ("pass-failing", PeerMessage::PassFailing(WORKER, true)),
     ] {
         let bytes = orbweave_golden::pinned!(&format!("assignment-{name}"), &wire::encode(&message));
-        assert_eq!(AssignmentMessage::decode(&bytes), Ok(message));
-        assert!(Letter::decode(&bytes).is_err());
+        assert_eq!(PeerMessage::decode(&bytes), Ok(message));
+        assert!(crate::letter::Letter::decode(&bytes).is_err());
     }
 }
 
 #[test]
 fn the_entry_of_a_batch_on_board_is_stable_and_older_releases_skip_it() {
-    let entry = OnboardEntry::Batch(order(), Some(vec![9].into()));
+    let entry = DatabaseEntry::OnboardBatch(order(), Some(vec![9].into()));
     let bytes = orbweave_golden::pinned!("entry-onboard", &wire::encode(&entry));
     assert_eq!(wire::decode_open("an entry", &bytes, bytes.len()), Ok(entry));
-    assert!(wire::decode_open::<Entry>("an entry", &bytes, bytes.len()).is_err());
+    assert!(wire::decode_open::<crate::entry::Entry>("an entry", &bytes, bytes.len()).is_err());
 }
 
 #[test]
@@ -102,9 +105,11 @@ fn contact_profiles_and_settings_are_stable() {
 
     let (info, settings) =
         (node_info("z"), ContactSettings { capacity: Some(capacity), plan_written_at: Some(Wall(4)) });
-    let body =
-        orbweave_golden::pinned!("node-info-with-contact-settings", &settings.append_to(&info.encode()));
-    assert_eq!(ContactSettings::of_node_record(&body), Some(settings));
-    assert_eq!(ContactSettings::of_node_record(&info.encode()), None);
+    let body = orbweave_golden::pinned!(
+        "node-info-with-contact-settings",
+        &NodeRecordFields { contact_settings: Some(settings), ..Default::default() }.encode_with(&info)
+    );
+    assert_eq!(NodeRecordFields::of_record_body(&body).contact_settings, Some(settings));
+    assert_eq!(NodeRecordFields::of_record_body(&info.encode()).contact_settings, None);
     assert_eq!(NodeInfo::decode(&body), Ok(info));
 }

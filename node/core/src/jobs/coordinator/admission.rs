@@ -3,13 +3,11 @@
 
 use super::{JobCoordinator, TOMBSTONES_MAX};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::io::Output;
+use crate::interface::{Event, EventKind, Output};
 use crate::job::message::{JobMessage, StewardMessage, name_taken_message};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job::{JOBS_MAX, Kept};
-use crate::job_view::JobsView;
-use crate::job_view::TicketError;
+use crate::job_view::{JobsView, TicketError};
 use crate::jobs::Jobs;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
@@ -82,6 +80,7 @@ impl Jobs {
                 self.remove_job(ctx, view, name);
                 return self.admit_job(ctx, view, from, name, ticket, spec);
             }
+            known.is_unshared &= from == ctx.me;
             known.nodes_awaiting_durability_ack.insert(from);
             if spec.cancelled && !known.spec.cancelled {
                 (known.ticket, known.spec, known.is_newest_ticket_durable) = (ticket, spec, false);
@@ -115,6 +114,7 @@ impl Jobs {
         let mut coordinator = JobCoordinator::new(ticket, spec, Some(release), ctx.now.mono);
         // A job that this node coordinated before it lost its store has already had a leader.
         (coordinator.may_use_first_ballot, coordinator.recovery) = (recovery.is_none(), recovery);
+        coordinator.is_unshared = from == ctx.me && coordinator.may_use_first_ballot;
         coordinator.missing_blobs =
             coordinator.spec.inputs.iter().map(|pack| pack.hash).chain([component]).collect();
         coordinator.nodes_awaiting_durability_ack.insert(from);

@@ -7,7 +7,7 @@ use crate::job::message::{JobMessage, StewardMessage};
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::time::Duration;
 
 /// Time without a message from the leader after which the next coordinator in order takes over. Each further
@@ -102,10 +102,28 @@ impl Jobs {
         }
     }
 
+    /// Removes expired tombstones, so that their job names can be reused.
+    fn expire_tombstones(&mut self, ctx: &mut Context) {
+        let wall = ctx.wall_time();
+        if self.evicted_job_tombstones.is_empty() || ctx.now.mono < Mono(0) + CLOCK_CORRECTION_GRACE_PERIOD {
+            return;
+        }
+        let free = self.evicted_job_tombstones.iter().filter(|(_, until)| **until <= wall);
+        for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.evicted_job_tombstones.remove(&name);
+            ctx.queue_write(Write::DropEntry { key: Kept::key(&name, "gone") });
+        }
+    }
+
+    /// Returns the minimum time for which this process keeps a job, even an expired one.
+    pub fn expiry_grace_period(&self) -> Duration {
+        self.expiry_grace_period.unwrap_or(CLOCK_CORRECTION_GRACE_PERIOD)
+    }
+
     /// Takes over jobs whose leader is silent, and removes expired jobs.
     pub(in crate::jobs) fn tick_coordinators(&mut self, ctx: &mut Context, view: &JobsView<'_>) {
         let (now, wall, me) = (ctx.now.mono, ctx.wall_time(), ctx.me);
-        let grace = self.expiry_grace_period.unwrap_or(CLOCK_CORRECTION_GRACE_PERIOD);
+        let grace = self.expiry_grace_period();
         let is_old = |coordinator: &JobCoordinator| {
             coordinator.expires_at <= wall && now >= coordinator.received_or_restored_at + grace
         };

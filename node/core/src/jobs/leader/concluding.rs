@@ -6,7 +6,7 @@ use super::{
     WORKER_WINDOW_INITIAL_AND_MAX,
 };
 use crate::context::Context;
-use crate::event::{Event, EventKind};
+use crate::interface::{Event, EventKind};
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::{Conclusion, LotReport, Receipt, truncate_reason};
 use crate::job_view::JobsView;

@@ -3,10 +3,11 @@
 use super::REFUSING_WORKER_RETRY_DELAY;
 use crate::contacts::{Contacts, Direction, PartialOutput, Stage};
 use crate::context::Context;
-use crate::job::assignment::{AssignmentMessage, BatchReport, BatchState, TaskCost};
+use crate::job::assignment::{BatchReport, BatchState, TaskCost};
 use crate::job::outcome::{Receipt, truncate_reason};
 use crate::job_view::JobsView;
 use crate::jobs::Jobs;
+use crate::peer_message::PeerMessage;
 use orbweave_model::NodeId;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ impl Jobs {
         report: BatchReport,
     ) {
         let (name, index, worker) = (&report.batch.job, report.batch.index, report.worker);
-        let ended = AssignmentMessage::Ended(report.batch.clone(), worker, None);
+        let ended = PeerMessage::BatchEnded(report.batch.clone(), worker, None);
         let job = self.coordinated_jobs.get(name).filter(|job| job.identity_hash == report.batch.identity);
         let leadership =
             job.and_then(|job| job.leadership.as_ref()).filter(|leadership| leadership.is_elected);
@@ -35,7 +36,7 @@ impl Jobs {
             || leadership.is_some_and(|leadership| leadership.concluded_batches.contains(&index))
             || self.evicted_job_tombstones.contains_key(name)
         {
-            return ctx.send_assignment_message(station, ended);
+            return ctx.send(station, ended);
         }
         let (Some(job), Some(leadership)) = (job, leadership) else { return };
         if leadership.proposals_by_batch.contains_key(&index)
@@ -80,7 +81,7 @@ impl Jobs {
             .assignment(contacts, report.batch.clone(), worker, stage)
             .filter(|_| !is_assigned && is_ahead);
         if !is_assigned && !is_ahead && !stage.has_started() && current.is_some() {
-            return ctx.send_assignment_message(station, ended);
+            return ctx.send(station, ended);
         }
         if let (Some(adopted), Some((leadership, _))) = (adopted, self.leadership_mut(name)) {
             leadership.assign(ctx, view, contacts, adopted);

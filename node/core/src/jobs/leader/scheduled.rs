@@ -3,13 +3,13 @@
 use super::Leadership;
 use crate::contacts::{Assignment, BatchRef, Candidate, Choice, Contacts, SLIP_TOLERANCE, Stage, Unfinished};
 use crate::context::Context;
-use crate::event::{Event, EventKind};
-use crate::job::assignment::{AssignmentMessage, BatchOrder, ITEMS_PER_MESSAGE_MAX, TaskCost};
+use crate::interface::{Event, EventKind};
+use crate::job::assignment::{BatchOrder, ITEMS_PER_MESSAGE_MAX, TaskCost};
 use crate::job::ticket::Pack;
-use crate::job_view::JobsView;
-use crate::job_view::estimate_demand;
+use crate::job_view::{JobsView, estimate_demand};
 use crate::jobs::Jobs;
 use crate::jobs::coordinator::JobCoordinator;
+use crate::peer_message::PeerMessage;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -139,7 +139,7 @@ impl Leadership {
             self.scheduled.by_index.remove(&index)
         {
             contacts.end_assignment(ctx.wall_time(), &batch, worker, cost);
-            view.announce(ctx, &AssignmentMessage::Ended(batch, worker, cost));
+            view.announce(ctx, &PeerMessage::BatchEnded(batch, worker, cost));
         }
     }
 
@@ -224,7 +224,7 @@ impl Jobs {
             }
         }
         for chunk in assignments.chunks(ITEMS_PER_MESSAGE_MAX) {
-            ctx.send_assignment_message(peer, AssignmentMessage::Assigned(chunk.to_vec()));
+            ctx.send(peer, PeerMessage::BatchesAssigned(chunk.to_vec()));
         }
     }
 
@@ -239,7 +239,7 @@ impl Jobs {
         self.planning_at = None;
         for (batch, worker, cost) in std::mem::take(&mut self.concluded_assignments) {
             contacts.end_assignment(ctx.wall_time(), &batch, worker, cost);
-            view.announce(ctx, &AssignmentMessage::Ended(batch, worker, cost));
+            view.announce(ctx, &PeerMessage::BatchEnded(batch, worker, cost));
         }
         for (id, ticket) in std::mem::take(&mut self.unchecked_submissions) {
             self.check_and_submit(ctx, view, contacts, id, &ticket);
@@ -429,7 +429,7 @@ impl JobCoordinator {
         }
         leadership.wait_reason = leadership.describe_scheduled_batches(view, wall);
         for chunk in changed.chunks(ITEMS_PER_MESSAGE_MAX) {
-            view.announce(ctx, &AssignmentMessage::Assigned(chunk.to_vec()));
+            view.announce(ctx, &PeerMessage::BatchesAssigned(chunk.to_vec()));
         }
         for (station, assignment) in staging {
             let index = assignment.batch.index;
@@ -439,7 +439,7 @@ impl JobCoordinator {
                 upstream_outputs: self.upstream_outputs(index),
                 priority: assignment.priority,
             };
-            ctx.send_assignment_message(station, AssignmentMessage::Stage(Box::new(assignment), order));
+            ctx.send(station, PeerMessage::StageBatch(Box::new(assignment), order));
         }
     }
 }

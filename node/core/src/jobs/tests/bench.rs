@@ -3,14 +3,15 @@
 
 use crate::context::Context;
 use crate::cordon::Service;
-use crate::io::{CommandId, LotOutput, Output};
+use crate::interface::Output;
+use crate::io::{CommandId, LotOutput};
 use crate::job::message::JobMessage;
 use crate::job::outcome::{Conclusion, concluded};
 use crate::job::ticket::{JobSpec, Pack};
 use crate::job_view::{JobsView, MeshQueries};
 use crate::jobs::Jobs;
-use crate::letter::Letter;
 use crate::node_info::NodeInfo;
+use crate::peer_message::PeerMessage;
 use crate::testing::{START_TIME, TestMesh, node_info};
 use crate::worker::Worker;
 use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, WorkloadName};
@@ -224,7 +225,7 @@ impl Bench {
     fn step(&mut self, i: usize) -> bool {
         let me = self.id(i);
         let ctx = &mut self.members[i].ctx;
-        if let Some(Letter::Job(message)) = ctx.next_loopback_message() {
+        if let Some(PeerMessage::Job(message, _)) = ctx.next_loopback_message() {
             self.deliver(me, i, message);
             return true;
         }
@@ -236,17 +237,17 @@ impl Bench {
             Output::Persist { batch, .. } => {
                 let Member { jobs, ctx, .. } = &mut self.members[i];
                 for (to, outgoing) in ctx.take_messages_awaiting_batch(batch).unwrap_or_default() {
-                    if let Letter::Job(message) = &outgoing {
+                    if let PeerMessage::Job(message, _) = &outgoing {
                         jobs.on_write_committed(ctx, message);
                     }
                     ctx.send(to, outgoing);
                 }
             }
-            Output::Letter { to, bytes } => {
+            Output::Message { to, bytes } => {
                 let is_reachable =
                     !self.zone.unreachable.contains(&to) && !self.zone.unreachable.contains(&me);
                 let to = self.members.iter().position(|member| member.ctx.me == to && is_reachable);
-                if let (Some(to), Ok(Letter::Job(message))) = (to, Letter::decode(&bytes)) {
+                if let (Some(to), Ok(PeerMessage::Job(message, _))) = (to, PeerMessage::decode(&bytes)) {
                     self.deliver(me, to, message);
                 }
             }
@@ -254,8 +255,8 @@ impl Bench {
                 self.with_worker(i, |worker, ctx, view| worker.on_blob_fetch_finished(ctx, view, hash, true));
                 self.with_jobs(i, |jobs, ctx, view| jobs.on_blob_fetched(ctx, view, hash, &Ok(())));
             }
-            Output::RunLot(run) => drop(self.members[i].running.insert(run.lot)),
-            Output::StopLot { lot: batch, .. } => drop(self.members[i].running.remove(&batch)),
+            Output::RunBatch(run) => drop(self.members[i].running.insert(run.lot)),
+            Output::StopBatch { lot: batch, .. } => drop(self.members[i].running.remove(&batch)),
             Output::Reply { id, result } => self.members[i].replies.push((id, result)),
             _ => {}
         }

@@ -209,11 +209,15 @@ fn refusal(bench: &mut Bench, by: &SecretKey, name: &str, spec: &JobSpec) -> Opt
     let mut why = None;
     while let Some(output) = bench.members[0].ctx.poll_output() {
         match output {
-            crate::io::Output::Notify(event) => why = event.cause,
-            crate::io::Output::Letter { bytes, .. } => match crate::letter::Letter::decode(&bytes) {
-                Ok(crate::letter::Letter::Job(JobMessage::Taken(_, _, refused))) => why = refused,
-                other => panic!("{other:?}"),
-            },
+            crate::interface::Output::Notify(event) => why = event.cause,
+            crate::interface::Output::Message { bytes, .. } => {
+                match crate::peer_message::PeerMessage::decode(&bytes) {
+                    Ok(crate::peer_message::PeerMessage::Job(JobMessage::Taken(_, _, refused), _)) => {
+                        why = refused
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
             _ => {}
         }
     }

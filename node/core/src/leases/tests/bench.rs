@@ -3,11 +3,12 @@
 
 use crate::context::{AfterCommitAction, Context, RecordDraft};
 use crate::exclusive::Exclusive;
-use crate::io::{CommandId, Output};
+use crate::interface::Output;
+use crate::io::CommandId;
 use crate::leases::view::{LeaseQueries, LeasesView};
 use crate::leases::{Leases, VoterRole};
-use crate::letter::Letter;
-use crate::message::Message;
+use crate::message::Datagram;
+use crate::peer_message::PeerMessage;
 use crate::testing::TestMesh;
 use crate::vault::{Operation, Outcome};
 use crate::voting::Votes;
@@ -198,7 +199,7 @@ impl Bench {
     fn step(&mut self, i: usize) -> bool {
         let me = self.id(i);
         let Member { leases, ctx, .. } = &mut self.members[i];
-        if let Some(Letter::Vault(message)) = ctx.next_loopback_message() {
+        if let Some(PeerMessage::SlotStore(message, _)) = ctx.next_loopback_message() {
             self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, me, message));
             return true;
         }
@@ -230,8 +231,8 @@ impl Bench {
                     ctx.send(to, letter);
                 }
             }
-            Output::Vault { result, .. } => self.members[i].results.push(result),
-            Output::Letter { to, bytes } | Output::Datagram { to, bytes } => sent = Some((to, bytes)),
+            Output::SlotStoreResult { result, .. } => self.members[i].results.push(result),
+            Output::Message { to, bytes } | Output::Datagram { to, bytes } => sent = Some((to, bytes)),
             _ => {}
         }
         if let Some((to, bytes)) = sent
@@ -245,14 +246,14 @@ impl Bench {
     }
 
     fn deliver(&mut self, from: NodeId, i: usize, bytes: &[u8]) {
-        if let Ok(Letter::Vault(message)) = Letter::decode(bytes) {
+        if let Ok(PeerMessage::SlotStore(message, _)) = PeerMessage::decode(bytes) {
             return self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, from, message));
         }
-        match Message::decode(bytes) {
-            Ok(Message::LeaseRequest(request)) => {
+        match Datagram::decode(bytes) {
+            Ok(Datagram::LeaseRequest(request)) => {
                 self.with_node(i, |leases, ctx, view| leases.on_lease_request(ctx, view, from, request));
             }
-            Ok(Message::LeaseAnswer(answer)) => {
+            Ok(Datagram::LeaseAnswer(answer)) => {
                 self.with_node(i, |leases, ctx, _| leases.on_lease_response(ctx, from, answer));
             }
             other => panic!("{other:?}"),

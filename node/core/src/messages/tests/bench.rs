@@ -2,14 +2,13 @@
 //! links and disk behaviour.
 
 use crate::context::Context;
-use crate::entry::Entry;
-use crate::io::{BatchId, CommandId, Output, Write};
-use crate::letter::Letter;
+use crate::entry::DatabaseEntry;
+use crate::interface::Output;
+use crate::io::{BatchId, CommandId, Write};
 use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
-use crate::messages::{
-    Delivery, MessageId, MessageOutput, Messages, Publication, PublishError, Topic, Topics, inbox,
-};
+use crate::messages::{Delivery, MessageId, Messages, Publication, PublishError, Topic, Topics, inbox};
 use crate::messaging::custody::CustodyMessage;
+use crate::peer_message::PeerMessage;
 use crate::testing::TestMesh;
 use orbweave_contact::Contact;
 use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName, limit, wire};
@@ -283,37 +282,27 @@ impl Bench {
         if !self.members[i].is_stalled && self.persist_next(i) {
             return true;
         }
-        if let Some(output) = self.members[i].messages.poll_output() {
-            self.handle_output(i, output);
-            return true;
-        }
         let Some(output) = self.members[i].ctx.poll_output() else { return false };
         let member = &mut self.members[i];
         match output {
             Output::Persist { batch, writes } => member.pending.push_back((batch, writes)),
-            Output::Letter { to, bytes } => {
-                if let Ok(Letter::Custody(message)) = Letter::decode(&bytes) {
+            Output::Message { to, bytes } => {
+                if let Ok(PeerMessage::Custody(message, _)) = PeerMessage::decode(&bytes) {
                     self.in_flight.push((i, self.world.index_of(to), message));
                 }
             }
             Output::Notify(event) => member.events.push(format!("{:?}: {}", event.kind, event.text)),
-            _ => {}
-        }
-        true
-    }
-
-    fn handle_output(&mut self, i: usize, output: MessageOutput) {
-        let member = &mut self.members[i];
-        match output {
-            MessageOutput::Published { id, result } => member.published.push((id, result)),
-            MessageOutput::Deliver(delivery) => {
+            Output::Published { id, result } => member.published.push((id, result)),
+            Output::Deliver(delivery) => {
                 let (id, response) = (delivery.id, member.delivery_result.clone());
                 member.deliveries.push(*delivery);
                 if let Some(outcome) = response {
                     member.messages.on_delivered(&mut member.ctx, id, outcome);
                 }
             }
+            _ => {}
         }
+        true
     }
 
     /// Persists the oldest pending batch of node `i`. Returns `false` if there is none.
@@ -381,7 +370,7 @@ impl Bench {
         member.messages = Messages::default();
         let read = |bytes: &Vec<u8>| wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok();
         let entries = member.disk.values().filter_map(read).filter_map(|entry| match entry {
-            Entry::Message(entry) => Some(entry),
+            DatabaseEntry::Message(entry) => Some(entry),
             _ => None,
         });
         let entries = entries.collect();

@@ -3,35 +3,21 @@
 use super::members::{WorkloadVoterView, sources};
 use crate::durability::roster::RosterStoreUsage;
 use crate::durability::{
-    FetchOutcome, NodeStopRisk, NodeStopRiskKind, SetAsideReport, StoreEvent, StoreUsage, TARGET_COPY_COUNT,
-    UploadQuorum, VoterChangeObstacle, VoterGroupReport,
+    NodeStopRisk, NodeStopRiskKind, SetAsideReport, StoreUsage, TARGET_COPY_COUNT, UploadQuorum,
+    VoterChangeObstacle, VoterGroupReport,
 };
 use crate::exclusive::Exclusive;
-use crate::io::CommandId;
 use crate::node::Node;
-use crate::object;
-use crate::register::{STORE_BYTES, StoreRequest};
+use crate::register::STORE_BYTES;
 use crate::voters::view::{VoterGroup, VoterNodeLookup};
-use crate::{migration, voters};
-use orbweave_model::{NodeId, Now, WorkloadName};
+use crate::{migration, object, voters};
+use orbweave_model::{NodeId, Selector, WorkloadName};
 use orbweave_state::membership::MemberState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[doc(hidden)]
 impl Node {
-    /// Returns the next store event for the driver. Drain it after [`Node::poll_output`].
-    pub fn poll_store_event(&mut self) -> Option<StoreEvent> {
-        self.registers.poll_event()
-    }
-
-    /// Reports the result of a [`StoreEvent::FetchObject`]. Drain the outputs afterwards.
-    pub fn on_object_fetched(&mut self, now: Now, id: u64, outcome: FetchOutcome) {
-        self.advance_clock(now);
-        self.with_registers(|registers, ctx, _| registers.copier().on_object_fetched(ctx, id, &outcome));
-        self.run_pending_work(false);
-    }
-
     /// Returns the nodes to which an object upload must currently be sent: the workload's voters, and the
     /// reachable nodes that are becoming voters.
     pub fn upload_quorum(&self, workload: &WorkloadName) -> Option<UploadQuorum> {
@@ -43,18 +29,6 @@ impl Node {
         learners.sort_unstable();
         learners.dedup();
         Some(UploadQuorum { voters, learners })
-    }
-
-    /// Commits an object upload whose bytes are durable on the nodes in `holders`. Apart from that list, this
-    /// is equivalent to [`Input::Store`](crate::Input::Store) with a `Finish` change.
-    ///
-    /// The request fails without effect if `holders` are not a majority of the voters that would commit it.
-    /// In that case get a new [`Node::upload_quorum`], send the bytes to the voters that lack them, and
-    /// retry.
-    pub fn finish_upload(&mut self, now: Now, id: CommandId, request: StoreRequest, holders: Vec<NodeId>) {
-        self.advance_clock(now);
-        self.start_store_operation(id, request, Some(holders));
-        self.run_pending_work(false);
     }
 
     /// Returns whether this node accepts and retains a workload's objects: as a voter, as a future voter, or
@@ -81,8 +55,13 @@ impl Node {
         self.leases.effective_voters_of(workload)
     }
 
-    /// Chooses the initial voters for new stores. `across_zones` is the setting from the manifest.
-    pub fn choose_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+    /// Chooses the initial voters for new stores. `across_zones` and `requires` come from the manifest.
+    pub fn choose_initial_voters(
+        &self,
+        workload: &WorkloadName,
+        across_zones: bool,
+        requires: &Selector,
+    ) -> Vec<NodeId> {
         let members = WorkloadVoterView::new(sources!(self), workload);
         let mut candidates = members.voter_candidates();
         if candidates.len() < TARGET_COPY_COUNT {
@@ -94,6 +73,10 @@ impl Node {
                 candidates = local;
             }
         }
+        candidates.retain(|node| members.has_trusted_labels(*node, requires));
+        if !across_zones && !requires.is_empty() {
+            members.keep_candidates_at_home(&mut candidates, requires);
+        }
         // New stores cannot start without a quorum, so at most one voter is a suspect.
         let suspects: Vec<NodeId> =
             candidates.extract_if(.., |node| self.membership.state(*node) == MemberState::Suspect).collect();
@@ -103,7 +86,7 @@ impl Node {
         voters::choose_initial_voters(
             workload,
             &members,
-            (&self.own_node_info.zone, across_zones),
+            (&self.own_node_info.zone, across_zones, requires),
             &candidates,
         )
     }
@@ -151,7 +134,7 @@ impl Node {
     ///
     /// Use it when `node` cannot be queried. [`Node::risks_of_stopping`] is then not enough, because this node
     /// presumes for some time that voters in other zones are reachable.
-    pub fn workloads_with_unconfirmed_drain(
+    pub(crate) fn workloads_with_unconfirmed_drain(
         &self,
         node: NodeId,
         confirms: impl Fn(NodeId, &WorkloadName) -> bool,

@@ -16,8 +16,9 @@ use crate::voters::view::{
     PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus,
 };
 use crate::zones::Zones;
+use orbweave_model::plant::DataDefect;
 use orbweave_model::uses::PROVIDES;
-use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
+use orbweave_model::{Mono, NodeId, Selector, Wall, WorkloadName};
 use orbweave_state::membership::Membership;
 use orbweave_state::record::RecordKind;
 use orbweave_state::store::Store;
@@ -107,7 +108,15 @@ impl<'a> WorkloadVoterView<'a> {
                 || is_sealed(),
             stores_created_at: stores.map(|stores| stores.since),
             is_data_deleted: desired.deletes_stores_with_workload,
-            manifest_requests_cross_zone_voters: desired.spreads_voters_across_zones,
+            manifest_requests_cross_zone_voters: desired.spreads_voters_across_zones
+                || DataDefect::SiteDataLeavesHome.is_on(),
+            requires: &desired.spec.requires,
+            site: desired
+                .uses
+                .site
+                .as_ref()
+                .map(|site| site.zone.as_str())
+                .filter(|_| !DataDefect::SiteDataLeavesHome.is_on()),
             rosters: self.voter_records.rosters.clone(),
             votes: self.voter_records.votes.iter().cloned().collect(),
             operator_voter_request: latest_operator_voter_request(store, self.workload),
@@ -127,6 +136,30 @@ impl<'a> WorkloadVoterView<'a> {
             .iter()
             .copied()
             .filter(move |node| has_stores(node) && self.is_available_as_voter(*node))
+    }
+
+    /// Narrows the candidates for new stores to the zones in which their workload can run, if any is known. If all
+    /// of these are out of reach, the newest leader is chosen. It adds voters of its zone once it learns of the stores.
+    pub fn keep_candidates_at_home(&self, candidates: &mut Vec<NodeId>, requires: &Selector) {
+        let (zones, matches) = (self.selection_inputs.zones, self.zones_by_match(requires));
+        let is_home = |node: &NodeId| {
+            self.zone_of(*node).is_some_and(|zone| matches.get(zone) == Some(&true))
+                && self.has_trusted_labels(*node, requires)
+        };
+        let mut at_home: Vec<NodeId> = candidates.iter().copied().filter(is_home).collect();
+        if at_home.is_empty() {
+            let leaders = zones.summaries().filter(|(node, summary)| {
+                summary.office == Office::Leader
+                    && summary.zone != self.selection_inputs.own_node_info.zone
+                    && self.selection_inputs.catalogue.cordon_state(*node) == Service::Open
+                    && !self.selection_inputs.nodes_without_roster_support.contains(node)
+                    && is_home(node)
+            });
+            at_home.extend(leaders.max_by_key(|(_, summary)| summary.generation).map(|(node, _)| node));
+        }
+        if !at_home.is_empty() {
+            *candidates = at_home;
+        }
     }
 
     /// Returns the reachable nodes that have set aside the data created at `created_at`, if they are a majority of
@@ -258,27 +291,53 @@ impl VoterNodeLookup for WorkloadVoterView<'_> {
         all.into_iter().filter(|node| !released.contains(node) && self.is_available_as_voter(*node)).collect()
     }
 
-    fn any_zone_fits_all_store_copies(&self) -> bool {
+    fn fits_all_store_copies(&self, zone: &str) -> bool {
         let VoterSelectionInputs { own_node_info: info, nodes, zones, .. } = self.selection_inputs;
-        let here =
-            nodes.keys().filter(|node| self.is_available_as_voter(**node)).take(TARGET_COPY_COUNT).count();
-        let is_large = |(node, summary): (NodeId, &Arc<crate::summary::Summary>)| {
-            summary.zone != info.zone
+        if zone == info.zone {
+            return nodes
+                .keys()
+                .filter(|node| self.is_available_as_voter(**node))
+                .nth(TARGET_COPY_COUNT - 1)
+                .is_some();
+        }
+        zones.summaries().any(|(node, summary)| {
+            summary.zone == zone
                 && summary.members as usize >= TARGET_COPY_COUNT
-                && zones.may_be_alive(&summary.zone, node)
-        };
-        here >= TARGET_COPY_COUNT || zones.summaries().any(is_large)
+                && zones.may_be_alive(zone, node)
+        })
+    }
+
+    fn zones_by_match(&self, requires: &Selector) -> BTreeMap<&str, bool> {
+        let VoterSelectionInputs { own_node_info: info, nodes, zones, .. } = self.selection_inputs;
+        let is_here =
+            requires.matches(&info.labels) || nodes.values().any(|info| requires.matches(&info.labels));
+        let mut matches = BTreeMap::from([(info.zone.as_str(), is_here)]);
+        for (_, summary) in zones.summaries().filter(|(_, of)| of.zone != info.zone && !of.rooms.is_empty()) {
+            *matches.entry(&summary.zone).or_default() |=
+                summary.rooms.iter().any(|room| requires.matches(&room.labels));
+        }
+        matches
+    }
+
+    fn has_trusted_labels(&self, node: NodeId, requires: &Selector) -> bool {
+        let VoterSelectionInputs { nodes, zones, .. } = self.selection_inputs;
+        if requires.is_empty() {
+            return true;
+        }
+        if let Some(info) = nodes.get(&node) {
+            return requires.matches_trusted(&info.labels);
+        }
+        // These records were verified when they arrived.
+        let of_voter = || self.voter_records.rosters.get(&node).map(|roster| &roster.certificate[..]);
+        let certificate = zones.summary_of(node).map(|summary| &summary.certificate[..]).or_else(of_voter);
+        certificate.is_none_or(|bytes| requires.matches_trusted(&Certificate::labels_unchecked(bytes)))
     }
 
     fn node_name(&self, node: NodeId) -> String {
-        let VoterSelectionInputs { authority, certificates, .. } = self.selection_inputs;
+        let certificates = self.selection_inputs.certificates;
+        // The record was verified when it arrived.
         let published = self.voter_records.rosters.get(&node).filter(|_| !certificates.contains_key(&node));
-        // The record was verified when it arrived. Only the name is needed, so any time will do.
-        let read = |bytes: &[u8]| {
-            Certificate::verify_for_renewal(bytes, authority, Wall(u64::MAX / 2), &orbweave_trust::Strict)
-                .ok()
-        };
-        let certificate = published.and_then(|roster| read(&roster.certificate));
-        certificate.map_or_else(|| node_display_name(certificates, node), |certificate| certificate.name)
+        let name = published.and_then(|roster| Certificate::name_unchecked(&roster.certificate));
+        name.unwrap_or_else(|| node_display_name(certificates, node))
     }
 }

@@ -3,11 +3,12 @@
 
 use super::history::{Call, RegisterOperation, check};
 use crate::context::Context;
-use crate::durability::extension::{CopySourceVoterState, DurabilityMessage};
-use crate::durability::{FetchOutcome, StoreError, StoreEvent};
+use crate::durability::{FetchOutcome, StoreError};
 use crate::exclusive::Change;
-use crate::io::{BatchId, CommandId, Output, Write};
-use crate::letter::Letter;
+use crate::interface::Output;
+use crate::io::{BatchId, CommandId, Write};
+use crate::peer_message::PeerMessage;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::register::{StoreOperation, StoreOutcome, StoreRequest};
 use crate::registers::Registers;
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
@@ -155,7 +156,7 @@ impl TestCluster {
         (ctx.now.mono, ctx.now.wall) = (ctx.now.mono + elapsed, ctx.now.wall + elapsed);
         let mut registers = Registers::new(&mut ctx);
         for value in disk.values() {
-            if let Ok(crate::entry::Entry::Store(entry)) =
+            if let Ok(crate::entry::DatabaseEntry::Store(entry)) =
                 wire::decode_open("an entry", value, limit::LETTER_BYTES_MAX)
             {
                 registers.restore(entry);
@@ -198,19 +199,20 @@ impl TestCluster {
         if ctx.has_pending_writes() {
             ctx.commit_batch();
         }
+        let mut events = Vec::new();
         while let Some(output) = ctx.poll_output() {
-            if let Output::Persist { batch, writes } = output {
-                writing.push((batch, writes));
+            match output {
+                Output::Persist { batch, writes } => writing.push((batch, writes)),
+                other => events.push(other),
             }
         }
         let mut packets = Vec::new();
         while let Some((to, messages)) = registers.poll_messages() {
-            packets.push((to, Letter::Registers(messages).encode()));
+            packets.push((to, PeerMessage::Registers(messages, None).encode()));
         }
         while let Some((to, message)) = registers.poll_copy_message() {
             packets.push((to, wire::encode(&message)));
         }
-        let events: Vec<_> = std::iter::from_fn(|| registers.poll_event()).collect();
         for (to, messages) in packets {
             let to = self.members.iter().position(|member| member.ctx.me == to).unwrap();
             if self.rng.random_range(0..100) >= self.loss_percent {
@@ -221,12 +223,13 @@ impl TestCluster {
         }
         for event in events {
             match event {
-                StoreEvent::Completed { id, result } => self.on_response(id, result),
-                StoreEvent::FetchObject(fetch) => {
+                Output::StoreResult { id, result } => self.on_response(id, result),
+                Output::FetchObject(fetch) => {
                     self.with_node(i, |registers, ctx, _| {
                         registers.copier().on_object_fetched(ctx, fetch.id, &FetchOutcome::Stored)
                     });
                 }
+                _ => {}
             }
         }
     }
@@ -342,16 +345,14 @@ impl TestCluster {
             }
             for (_, from, to, messages) in packets {
                 let from = self.id(from);
-                self.with_node(to, |registers, ctx, view| {
-                    match (Letter::decode(&messages), DurabilityMessage::decode(&messages)) {
-                        (Ok(Letter::Registers(messages)), _) => {
-                            registers.handle_messages(ctx, view, from, messages)
-                        }
-                        (_, Ok(DurabilityMessage::Copy(workload, session, message))) => {
-                            registers.handle_copy_message(ctx, view, (from, workload, session), message);
-                        }
-                        other => panic!("{other:?}"),
+                self.with_node(to, |registers, ctx, view| match PeerMessage::decode(&messages) {
+                    Ok(PeerMessage::Registers(messages, _)) => {
+                        registers.handle_messages(ctx, view, from, messages)
                     }
+                    Ok(PeerMessage::Copy(workload, session, message)) => {
+                        registers.handle_copy_message(ctx, view, (from, workload, session), message);
+                    }
+                    other => panic!("{other:?}"),
                 });
             }
         }

@@ -2,8 +2,7 @@
 
 use super::GatewayState;
 use crate::context::Context;
-use crate::protocol::support::with_roster_support;
-use crate::summary::{Office, Summary, with_silent_node_count};
+use crate::summary::{Office, Summary, SummaryFields};
 use crate::zones::Zones;
 use crate::zones::capacity::free_capacity_by_label_set;
 use crate::zones::view::LocalNodeView;
@@ -56,7 +55,7 @@ impl Zones {
             let silent = view.zone_nodes.iter().filter(|(node, info)| {
                 !info.is_scheduled() && info.left != Some(true) && !view.peers.is_alive(**node)
             });
-            let body = with_silent_node_count(&with_roster_support(&summary.encode()), silent.count());
+            let body = SummaryFields::new(silent.count()).encode_with(&summary);
             let key = ctx.me.to_string();
             if is_contradicted {
                 ctx.publish_correcting_record(RecordKind::SUMMARY, &key, body);

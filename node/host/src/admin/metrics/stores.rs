@@ -2,6 +2,7 @@
 
 use super::WORKLOAD_SERIES_MAX;
 use orbweave_api::voters::{GroupView, Health, UsageView};
+use orbweave_core::copies::{CopyReport, DataKind};
 use orbweave_telemetry::metric::{Labels, Metrics};
 use std::cmp::Reverse;
 
@@ -57,4 +58,17 @@ pub fn write_store_metrics(groups: &[GroupView], out: &mut Metrics) {
     per_store("orbweave_store_keys", "Keys of a store, or objects of a container", |store| Some(store.keys));
     per_store("orbweave_store_bytes", "Bytes that count towards a store's limit", |store| Some(store.bytes));
     per_store("orbweave_store_limit_bytes", "Size limit of a store, in bytes", |store| store.bytes_max)
+}
+
+pub fn write_copy_metrics(reports: &[CopyReport], out: &mut Metrics) {
+    let missing = |kind: &DataKind| {
+        let count: usize =
+            reports.iter().filter(|of| of.kind == *kind).map(|of| of.wanted.saturating_sub(of.held)).sum();
+        (vec![("kind", <&str>::from(kind).to_owned())], count as f64)
+    };
+    out.gauge(
+        "orbweave_copies_missing",
+        "Copies that are wanted but not known to exist, by kind of data",
+        DataKind::ALL.iter().map(missing),
+    );
 }

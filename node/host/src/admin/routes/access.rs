@@ -1,12 +1,14 @@
 //! Admin routes for namespaces, grants, policies and the audit log.
 
+use super::drain::DrainQueries;
 use crate::admin::scope::Rights;
-use crate::audit::{AuditLog, MESH_FILE};
+use crate::audit::MESH_FILE;
 use crate::clock::MeshClock;
 use crate::diagnostics::access::deploy_warnings;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{self, NetworkHandle};
 use crate::policy::{Policies, input};
+use crate::spares::SpareTransfers;
 use crate::view::access::{grant_view, listed_grants, older_nodes};
 use axum::extract::rejection::{JsonRejection, PathRejection};
 use axum::extract::{Path, State};
@@ -40,7 +42,8 @@ pub struct AccessState {
     pub gate: Arc<NodeGate>,
     pub clock: MeshClock,
     pub policies: Policies,
-    pub audit: Arc<AuditLog>,
+    pub spares: SpareTransfers,
+    pub drain: DrainQueries,
 }
 
 type Name = Result<Path<WorkloadName>, PathRejection>;
@@ -58,7 +61,10 @@ pub fn add_routes(routes: Routes, state: AccessState) -> Routes {
         .route("/v1/tickets/labelled", post(create_labelled_ticket));
     Routes {
         read_only: routes.read_only.merge(reading.with_state(state.clone())),
-        full_access: routes.full_access.merge(changing.with_state(state)),
+        full_access: routes
+            .full_access
+            .merge(super::backup::routes(state.spares.clone(), state.drain.clone()))
+            .merge(changing.with_state(state)),
     }
 }
 
@@ -177,6 +183,7 @@ async fn collect_evidence(
     files: Vec<String>,
     only: Option<WorkloadName>,
 ) -> Result<Evidence, ApiError> {
+    state.spares.catch_up_on_audit_log().await;
     let trust = |node: &orbweave_core::Node| {
         node.records().filter(|r| r.id().kind == RecordKind::TRUST).cloned().collect()
     };
@@ -195,7 +202,7 @@ async fn collect_evidence(
                 });
             opened.ok().flatten().filter(|record| applies(&record))
         };
-        let changes = state.audit.read(&files)?.into_iter().filter(|line| is_wanted(line).is_some());
+        let changes = state.spares.audit.read(&files)?.into_iter().filter(|line| is_wanted(line).is_some());
         let records =
             trust.iter().filter(applies).map(|record| BASE64.encode(record.bytes())).chain(changes).collect();
         Ok(Evidence { genesis: BASE64.encode(&state.gate.own_credentials().genesis), records })

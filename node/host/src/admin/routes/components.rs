@@ -1,6 +1,6 @@
 //! The admin route that returns a workload's component, so that a client can replace one of its parts.
 
-use crate::disk::check_free_space;
+use crate::executor::reclaim::fetch_blob_if_missing;
 use crate::inbox::ActorHandle;
 use axum::Router;
 use axum::extract::{Path, State};
@@ -50,12 +50,11 @@ async fn get_component(
         ApiError::unavailable(format!("cannot get the component {}: {why}", hash.short()))
             .fix("run the command on a node that runs the workload")
     };
-    if !net.has_blob(hash).await.map_err(|e| unavailable(e.to_string()))? {
-        check_free_space(&blob_dir, size).map_err(|e| unavailable(e.to_string()))?;
-        let mut peers = net.peers();
-        peers.sort_by_key(|peer| Some(*peer) != report.spec.origin);
-        net.fetch_blob(hash, size, &peers).await.map_err(|e| unavailable(e.to_string()))?;
-    }
+    let mut peers = net.peers();
+    peers.sort_by_key(|peer| Some(*peer) != report.spec.origin);
+    fetch_blob_if_missing((&net, &blob_dir), hash, size, &peers)
+        .await
+        .map_err(|e| unavailable(e.to_string()))?;
     let bytes = net.blob(hash).await.map_err(|e| unavailable(e.to_string()))?;
     bytes.ok_or_else(|| unavailable("it was deleted".to_owned()))
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use orbweave_api::ApiError;
 use orbweave_api::conflicts::{LineageResponse, VersionView};
 use orbweave_core::Node;
-use orbweave_core::lineage::ChangeIntent;
+use orbweave_core::lineage::{ChangeIntent, Restore};
 use orbweave_model::{Wall, WorkloadName, limit};
 
 pub fn write_routes() -> Router<ActorHandle> {
@@ -38,6 +38,9 @@ struct LineageQuery {
     discard: Option<u64>,
     #[serde(default)]
     without_quorum: bool,
+    restore_from: Option<u64>,
+    #[serde(default)]
+    restored: bool,
 }
 
 async fn get_lineage(
@@ -49,7 +52,9 @@ async fn get_lineage(
     let name: WorkloadName = name.parse().map_err(|e| ApiError::bad_request(format!("{e}")))?;
     let Query(query) = query.map_err(|e| ApiError::bad_request(e.body_text()))?;
     let body = body.map_err(|e| ApiError::bad_request(e.body_text()))?;
-    let intent = ChangeIntent { discards: query.discard.map(Wall), skips_quorum_check: query.without_quorum };
+    let restore = query.restore_from.map(|id| Restore { from: Wall(id), is_complete: query.restored });
+    let intent =
+        ChangeIntent { discards: query.discard.map(Wall), skips_quorum_check: query.without_quorum, restore };
     let response = actor.query_node(move |node| {
         let lineage =
             node.lineage_for(&name, &body, intent).map_err(|e| ApiError::bad_request(e.to_string()))?;

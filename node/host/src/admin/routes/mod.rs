@@ -1,11 +1,13 @@
 //! Admin routes that are not part of the `Backend` trait. Each group has its own state.
 
 pub mod access;
+pub mod backup;
 mod components;
 mod conflicts;
 mod contacts;
 pub mod drain;
 mod schedules;
+mod sites;
 mod store_data;
 mod tickets;
 mod trust;
@@ -46,6 +48,7 @@ pub fn of(
     let actor = &drain.actor;
     let mut reading = voters::read_routes()
         .merge(schedules::read_routes())
+        .merge(sites::read_routes())
         .route("/v1/versions", get(list_node_versions))
         .route("/v1/stopped", get(list_workloads_stopped_by_revocation))
         .with_state(actor.clone())

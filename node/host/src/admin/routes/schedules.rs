@@ -8,16 +8,17 @@ use axum::routing::get;
 use axum::{Json, Router};
 use orbweave_api::ApiError;
 use orbweave_api::schedule::{NextVersion, ScheduleView};
-use orbweave_core::schedules::{Change, ChangeError, Term};
+use orbweave_core::schedules::{ChangeError, ScheduleChange, Term};
 use orbweave_model::WorkloadName;
 use serde::Deserialize;
 
 /// The query of `GET /v1/schedules/{name}/next`.
 #[derive(Deserialize, Default)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct ChangeQuery {
     remove: bool,
     force: bool,
+    per_site: bool,
 }
 
 pub fn read_routes() -> Router<ActorHandle> {
@@ -49,9 +50,12 @@ async fn get_next_version(
 ) -> Result<Json<NextVersion>, ApiError> {
     let Path(name) = name.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let Query(query) = query.map_err(|error| ApiError::bad_request(error.body_text()))?;
-    let (asked, change) = (name.clone(), Change { is_removal: query.remove, is_forced: query.force });
+    let (asked, change) = (
+        name.clone(),
+        ScheduleChange { is_removal: query.remove, is_forced: query.force, is_per_site: query.per_site },
+    );
     let term = actor.query_node(move |node| node.next_schedule_term(&asked, change)).await;
-    let Term { generation, starts_after, zone, origin, coordinators, predecessors } =
+    let Term { generation, starts_after, zone, origin, coordinators, predecessors, .. } =
         term.ok_or_else(node_stopping_error)?.map_err(|error| change_error(&name, &error))?;
     Ok(Json(NextVersion {
         generation,
@@ -84,6 +88,9 @@ fn change_error(name: &WorkloadName, error: &ChangeError) -> ApiError {
         }
         ChangeError::NoCoordinator => "uncordon or upgrade a node that is not on scheduled links",
         ChangeError::TooMany => "remove one with `orbweave schedule rm`",
+        ChangeError::PerSiteChanged => {
+            "pass --per-site as before, or first remove it with `orbweave schedule rm`"
+        }
         ChangeError::Pending => "see `orbweave schedule ls`",
     };
     ApiError::refused(what).fix(fix)

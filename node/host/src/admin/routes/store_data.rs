@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::request::Parts;
 use orbweave_api::ApiError;
-use orbweave_api::store_data::{KeyInfo, KeyPage, StoreInfo};
+use orbweave_api::store_data::{KeyInfo, KeyPage, StoreAccess, StoreInfo};
 use orbweave_core::Node;
 use orbweave_core::durability::{StoreError, StoreUsage};
 use orbweave_core::migration::LEDGERS;
@@ -19,8 +19,9 @@ use orbweave_core::register::{KEY_BYTES_MAX, STORE_BYTES};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_data::{MeshContainer, Page, SharedStore, StoreDriver};
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedStoreName;
+use orbweave_model::uses::{MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName, workload_at_site};
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -87,6 +88,12 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
             .fix("deploy the workload again before you import data into it"));
     }
     let uses = options.uses.unwrap_or_default();
+    if uses.per_site.is_some() {
+        let site = node.site_reports().into_iter().find(|report| report.site.template == *workload);
+        let zone = site.map_or(node.zone().to_owned(), |report| report.site.zone);
+        let example = SharedStoreName::format_workload_or_store_name(&workload_at_site(workload, &zone));
+        return Err(refused("has its own data in each site").fix(format!("name a site, as in {example}")));
+    }
     let info = |name: &String, container, bytes_max, ttl_ms| StoreInfo {
         name: name.clone(),
         container,
@@ -124,6 +131,20 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
     Ok(stores)
 }
 
+/// Fails if this zone has no mirror of a workload's stores, not even an incomplete one, and is not their home.
+fn check_mirror_is_here(node: &Node, workload: &WorkloadName) -> Result<(), ApiError> {
+    let mirrors = node.mirror_reports().into_iter().filter(|mirror| mirror.workload == *workload);
+    let zones: BTreeSet<String> = mirrors.map(|mirror| mirror.zone).collect();
+    if zones.contains(node.zone()) || node.mirror_location(workload).is_some() {
+        return Ok(());
+    }
+    let name = SharedStoreName::format_workload_or_store_name(workload);
+    Err(ApiError::refused(format!("this zone has no mirror of {name}")).fix(match zones.first() {
+        Some(zone) => format!("run the command in the zone {zone}"),
+        None => "give the store `mirrorTo`, and wait until `orbweave sites` lists its mirror".to_owned(),
+    }))
+}
+
 fn set_aside_stores(node: &Node, workload: &WorkloadName, id: u64) -> Result<Vec<StoreInfo>, ApiError> {
     let data = node.set_aside_data_of(workload).into_iter().find(|data| data.created_at.0 == id).ok_or_else(
         || {
@@ -144,13 +165,14 @@ fn set_aside_stores(node: &Node, workload: &WorkloadName, id: u64) -> Result<Vec
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SetAsideQuery {
+struct CopyQuery {
     set_aside: Option<u64>,
+    access: Option<StoreAccess>,
 }
 
-/// An extractor for the workload that a request's path names, together with that workload's stores, and their
-/// ID if they were set aside.
-struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>, Option<u64>);
+/// An extractor for the workload that a request's path names, together with that workload's stores, and the suffix
+/// of their names that selects another copy than the one in use.
+struct WorkloadWithStores(WorkloadName, Vec<StoreInfo>, String);
 
 impl FromRequestParts<StoreRoutesState> for WorkloadWithStores {
     type Rejection = ApiError;
@@ -159,13 +181,22 @@ impl FromRequestParts<StoreRoutesState> for WorkloadWithStores {
         let path = Path::<WorkloadName>::from_request_parts(parts, handle).await;
         let Path(workload) = path.map_err(|e| ApiError::bad_request(e.body_text()))?;
         let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let Query(SetAsideQuery { set_aside }) = query;
+        let Query(CopyQuery { set_aside, access }) = query;
+        let suffix = match (set_aside, access) {
+            (Some(id), _) => format!("@{id}"),
+            (None, Some(StoreAccess::Mirror)) => MIRROR_SUFFIX.to_owned(),
+            (None, Some(StoreAccess::Restore)) => RESTORE_SUFFIX.to_owned(),
+            (None, None) => String::new(),
+        };
         let owner = handle.actor.query_node(move |node| {
             let stores = match set_aside {
                 Some(id) => set_aside_stores(node, &workload, id)?,
                 None => workload_stores(node, &workload)?,
             };
-            Ok(Self(workload, stores, set_aside))
+            if access == Some(StoreAccess::Mirror) {
+                check_mirror_is_here(node, &workload)?;
+            }
+            Ok(Self(workload, stores, suffix))
         });
         owner.await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?
     }
@@ -203,7 +234,7 @@ impl FromRequestParts<StoreRoutesState> for TargetStore {
                 "the key is too long: the limit is {KEY_BYTES_MAX} bytes"
             )));
         }
-        let WorkloadWithStores(workload, stores, set_aside) =
+        let WorkloadWithStores(workload, stores, suffix) =
             WorkloadWithStores::from_request_parts(parts, handle).await?;
         if !stores.iter().any(|info| info.name == store && info.container == container) {
             let owner = SharedStoreName::format_workload_or_store_name(&workload);
@@ -211,7 +242,7 @@ impl FromRequestParts<StoreRoutesState> for TargetStore {
                 ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
             );
         }
-        let store = set_aside.map_or_else(|| store.clone(), |id| format!("{store}@{id}"));
+        let store = store + &suffix;
         let opened = match container {
             true => OpenedStore::Container(MeshContainer::new(&handle.store_driver, workload, store)),
             false => OpenedStore::Store(SharedStore::new(&handle.store_driver, workload, store)),

@@ -75,8 +75,9 @@ impl<'a> RevocationAnalysis<'a> {
                 .filter(|key| self.authority_after_revocation.may(key, role, now))
                 .collect()
         };
-        let certified =
-            self.node.member_certificates().filter(|c| self.removes_role(&c.issuer, Roles::ADMIT, ""));
+        let certified = self.node.member_certificates().filter(|c| {
+            [Roles::ADMIT, Roles::ADMIT_TO_ZONE].iter().any(|role| self.removes_role(&c.issuer, *role, ""))
+        });
         let (authority, id) = (self.node.authority(), self.revoked_key.to_string());
         let is_revoked = authority.is_revoked(&self.revoked_key);
         let is_known = is_revoked
@@ -101,13 +102,14 @@ impl<'a> RevocationAnalysis<'a> {
         let id = record.id();
         let role = if id.kind == RecordKind::QUOTA { Roles::ADMIT } else { Roles::OPERATE };
         let name = orbweave_core::scope::subject(record).unwrap_or_default();
+        let mut authors = orbweave_core::scope::author_before_restore(record).into_iter().chain([id.author]);
         let mut dependent = Dependent {
             kind: DependentKind::Quota,
             name: id.key.clone(),
             record_key: id.key.clone(),
             signed_ms: record.hlc().wall.0,
             body: if id.kind == RecordKind::WORKLOAD { Vec::new() } else { record.body().to_vec() },
-            as_author: self.removes_role(&id.author, role, &name),
+            as_author: authors.any(|author| self.removes_role(&author, role, &name)),
             as_publisher: false,
             is_stopped: false,
             has_data: false,
@@ -124,7 +126,14 @@ impl<'a> RevocationAnalysis<'a> {
             }
             RecordKind::CORDON => {
                 (dependent.kind, dependent.name) = match orbweave_core::schedules::Schedule::of(record) {
-                    Some(of) if of.plan.is_some() => (DependentKind::Schedule, of.name.to_string()),
+                    Some(of) if of.plan.is_some() => {
+                        let release =
+                            of.plan.as_ref().and_then(|plan| Release::read(&plan.job.release, &Strict).ok());
+                        dependent.as_publisher = release.is_some_and(|release| {
+                            self.removes_role(&release.publisher, Roles::PUBLISH, of.name.as_str())
+                        });
+                        (DependentKind::Schedule, of.name.to_string())
+                    }
                     Some(of) => (DependentKind::DeletedSchedule, of.name.to_string()),
                     None => (DependentKind::Cordon, self.node.name(id.key.parse().ok()?)),
                 };

@@ -32,7 +32,8 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
     Some(match (method.as_str(), &segments[..]) {
         (
             "GET",
-            ["nodes" | "zones" | "paths" | "versions" | "sky" | "links" | "route"] | ["nodes", "everywhere"],
+            ["nodes" | "zones" | "sites" | "paths" | "versions" | "sky" | "links" | "route"]
+            | ["nodes", "everywhere" | "forgotten"],
         ) => listing(Whole),
         // These handlers filter their own responses.
         ("GET", ["access" | "grants" | "policies"]) => listing(Whole),
@@ -41,7 +42,9 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
         ("GET", ["workloads" | "secrets" | "jobs" | "schedules"] | ["secrets", "copies"]) => {
             listing(Items("name"))
         }
-        ("GET", ["instances" | "messages" | "rollouts" | "stores"]) => listing(Items("workload")),
+        ("GET", ["instances" | "messages" | "rollouts" | "stores" | "site-workloads" | "mirrors"]) => {
+            listing(Items("workload"))
+        }
         ("GET", ["quotas"]) => listing(Filter::Quotas),
         ("GET", ["plugins"]) => listing(Filter::Plugins),
         ("GET", ["status"]) => listing(Status),

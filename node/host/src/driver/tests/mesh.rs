@@ -161,7 +161,9 @@ impl Mesh {
         // Submit directly, because the admin API would refuse a workload whose component does not exist.
         let submitted = wait_until("the node has synchronised with a peer", async || {
             let (reply, result) = oneshot::channel();
-            assert!(self.nodes[0].inbox().send(Message::Submit(record.clone(), reply)).await.is_ok());
+            let bytes = record.clone();
+            let input = Box::new(|id| orbweave_core::interface::Input::Submit { id, bytes });
+            assert!(self.nodes[0].inbox().send(Message::Command(input, reply)).await.is_ok());
             Some(result.await.unwrap())
                 .filter(|result| !result.as_ref().is_err_and(|e| e.contains("just started")))
         });

@@ -2,8 +2,8 @@
 
 use super::JobContext;
 use crate::disk::check_free_space;
-use crate::inbox::Report;
 use orbweave_core::contacts::{Transfer, TransferOutcome};
+use orbweave_core::interface::Input;
 use orbweave_net::SliceOutcome;
 
 /// Runs a transfer in the background, and reports its outcome to the node.
@@ -17,7 +17,7 @@ pub fn spawn(context: JobContext, transfer: Transfer) {
             error: Some(error.to_string()),
         });
         tracing::debug!(?transfer, ?outcome, "a transfer ended");
-        let _ = reports.send(Report::TransferEnded(transfer.hash, outcome)).await;
+        let _ = reports.send(Input::TransferEnded { hash: transfer.hash, outcome }).await;
     });
 }
 

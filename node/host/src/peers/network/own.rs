@@ -1,10 +1,9 @@
 //! Tracks this node's own addresses: resolves the names given with `--advertise`, and publishes changes in
 //! the node record.
 
-use super::NetworkHandle;
-use super::{NetworkOptions, PortMappingState};
-use crate::inbox::Report;
+use super::{NetworkHandle, NetworkOptions, PortMappingState};
 use futures::future::join_all;
+use orbweave_core::interface::Input;
 use orbweave_input::address::{HostPort, is_unicast};
 use orbweave_model::limit::ADDRESSES_MAX;
 use std::io;
@@ -115,7 +114,7 @@ pub(super) async fn publish_address_changes(handle: NetworkHandle) {
             options.fallback_port,
             &addresses.borrow_and_update(),
         );
-        if handle.actor.report_sender().send(Report::AddressesChanged(entries)).await.is_err() {
+        if handle.actor.report_sender().send(Input::Addresses { addresses: entries }).await.is_err() {
             return;
         }
         tokio::select! {
@@ -167,6 +166,7 @@ pub async fn resolve_host_port(target: &HostPort) -> io::Result<Vec<SocketAddr>>
         HostPort::Socket(address) => return Ok(vec![*address]),
         HostPort::DnsName(name, port) => (name.clone(), *port),
     };
+    let host = name.0.clone();
     let lookup = async {
         let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
         // The thread holds the permit, because a lookup cannot be cancelled.
@@ -190,6 +190,7 @@ pub async fn resolve_host_port(target: &HostPort) -> io::Result<Vec<SocketAddr>>
             .take(ADDRESSES_PER_FAMILY_MAX)
     };
     let addresses: Vec<SocketAddr> = family(true).chain(family(false)).collect();
+    addresses.iter().for_each(|address| orbweave_net::traversal::remember_host_name(address.ip(), &host));
     if addresses.is_empty() {
         return Err(io::Error::other("the name has no usable address"));
     }

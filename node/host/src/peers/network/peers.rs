@@ -1,11 +1,11 @@
 //! Drives the [`AddressBook`]: tracks node records, resolves names, and applies the results.
 
-use super::NetworkHandle;
 use super::address_book::{AddressBook, AddressUpdate, Member};
-use super::resolve_host_port;
+use super::{NetworkHandle, resolve_host_port};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use orbweave_core::{Input, Node};
+use orbweave_core::Node;
+use orbweave_core::interface::Input;
 use orbweave_model::NodeId;
 use orbweave_net::traversal::PathKind;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,8 +3,11 @@
 use super::transport::{self, OfferReplies};
 use super::{LedgerError, TicketService};
 use orbweave_api::ticket::UnreachedAdmitter;
+use orbweave_core::Node;
+use orbweave_core::cordon::Service;
 use orbweave_dir::random_bytes;
 use orbweave_model::{Hash, NodeId};
+use orbweave_state::membership::MemberState;
 use orbweave_trust::ledger::{Admitter, LedgerUpdateError, TicketLedger, TicketSummary};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +33,10 @@ impl TicketService {
     pub(super) async fn exchange_periodically(self: Arc<Self>) {
         let mut interval = EXCHANGE_INTERVAL_MIN;
         loop {
+            // The node may have been given the admission key since it stored them.
+            if let Err(error) = self.merge_snapshots(Vec::new()).await {
+                tracing::warn!(%error, "cannot use the copies of other nodes' tickets");
+            }
             sleep(EXCHANGE_INTERVAL_MIN).await;
             if let Err(LedgerError::Failed(error)) = self.exchange_if_different(Instant::now()).await {
                 tracing::warn!(%error, "cannot store the tickets of other admitting nodes");
@@ -80,8 +87,12 @@ impl TicketService {
             .update_ledger(move |ledger, me| (create_offer(ledger, me, nonce), ledger.tickets(me)))
             .await?;
         let holders: BTreeSet<NodeId> = tickets.into_iter().flat_map(|ticket| ticket.storing_nodes).collect();
-        let net = self.net.clone();
+        let (net, has_site_key) =
+            (self.net.clone(), self.run_as_admitter(|this, _| this.has_site_key()).await?);
         let routes = self.actor.query_node(move |node| {
+            if has_site_key {
+                return Vec::new();
+            }
             let mut routes = transport::routes_within_zone(node, &net, &holders);
             routes.extend(transport::routes_to_other_zones(node, &net, true));
             routes
@@ -118,10 +129,24 @@ impl TicketService {
         let unlisted: BTreeSet<NodeId> =
             holders.filter(|id| !unreached.iter().any(|u| u.node == Some(*id))).collect();
         for id in unlisted.difference(&exchange.confirmed_nodes).copied() {
-            let name = self.actor.query_node(move |node| node.name(id)).await.unwrap_or_else(|| id.short());
+            // `revoke` needs the whole ID of a node that it does not know.
+            let name =
+                self.actor.query_node(move |node| node.name(id)).await.filter(|name| *name != id.short());
+            let name = name.unwrap_or_else(|| id.to_string());
             unreached.push(UnreachedAdmitter { node: Some(id), name });
         }
         unreached.retain(|u| u.node.is_none_or(|id| !exchange.confirmed_nodes.contains(&id)));
+        // A node that was retired and stopped admits nobody.
+        let is_retired = |node: &Node, id| {
+            node.service(id) == Service::Drained
+                && !node.is_drained_keeping_data(id)
+                && node.member_state(id) == MemberState::Left
+        };
+        let ids: Vec<NodeId> = unreached.iter().filter_map(|u| u.node).collect();
+        let retired =
+            self.actor.query_node(move |node| ids.into_iter().filter(|id| is_retired(node, *id)).collect());
+        let retired: Vec<NodeId> = retired.await.unwrap_or_default();
+        unreached.retain(|u| u.node.is_none_or(|id| !retired.contains(&id)));
         unreached.sort();
         unreached.dedup();
         unreached

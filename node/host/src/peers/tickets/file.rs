@@ -1,5 +1,8 @@
 //! The ticket ledger on disk.
 
+use crate::inbox::ActorHandle;
+use orbweave_core::copies::Ledger;
+use orbweave_core::interface::Input;
 use orbweave_dir::StateDir;
 use orbweave_trust::ledger::{Admitter, TicketLedger};
 use std::io::ErrorKind;
@@ -8,12 +11,13 @@ use std::sync::{Mutex, PoisonError};
 /// The `tickets` file, and a copy of it in memory that is loaded on first use.
 pub struct LedgerFile {
     dir: StateDir,
+    actor: ActorHandle,
     ledger: Mutex<Option<TicketLedger>>,
 }
 
 impl LedgerFile {
-    pub fn new(dir: StateDir) -> Self {
-        Self { dir, ledger: Mutex::default() }
+    pub fn new(dir: StateDir, actor: ActorHandle) -> Self {
+        Self { dir, actor, ledger: Mutex::default() }
     }
 
     /// Applies `change` to the ledger, and persists the result before returning. On error, nothing has changed.
@@ -26,7 +30,13 @@ impl LedgerFile {
         let mut cached = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = match &mut *cached {
             Some(ledger) => ledger,
-            empty => empty.insert(self.read(me)?),
+            empty => {
+                let read = self.read(me)?;
+                if read != TicketLedger::default() {
+                    self.report_change();
+                }
+                empty.insert(read)
+            }
         };
         let mut ledger = stored.clone();
         ledger.prune(me);
@@ -34,8 +44,14 @@ impl LedgerFile {
         if ledger != *stored {
             self.dir.write(&self.dir.tickets(), &ledger.encode()).map_err(|e| e.to_string())?;
             *stored = ledger;
+            self.report_change();
         }
         Ok(result)
+    }
+
+    /// Has the core offer the tickets to the nodes that keep copies of them.
+    pub fn report_change(&self) {
+        let _ = self.actor.report_sender().try_send(Input::LedgerChanged { ledger: Ledger::Tickets });
     }
 
     fn read(&self, me: &Admitter<'_>) -> Result<TicketLedger, String> {

@@ -2,6 +2,7 @@
 
 use super::transport::{self, ForwardedJoin, JOIN_QUERY, JoinVerdict};
 use super::{LedgerError, TicketService};
+use crate::peers::query;
 use crate::state_dir::admission_grants::AdmissionGrants;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -50,9 +51,10 @@ impl TicketService {
     pub async fn handle_join(self: &Arc<Self>, peer: NodeId, bytes: &[u8]) -> JoinDecision {
         let request = JoinRequest::decode(bytes).map_err(|e| e.to_string())?;
         let decided = match (request.certificate, TicketProof::decode(bytes)) {
-            (Some(old), _) => {
-                self.run_as_admitter(move |this, me| this.renew_certificate(me, peer, &old)).await
-            }
+            (Some(old), _) => match self.renew(peer, old.into()).await {
+                Err(LedgerError::MayNotAdmit(_)) => return self.forward_join(peer, bytes).await,
+                decided => decided,
+            },
             (None, Ok(proof)) => match self.redeem(peer, request.name, TicketEvidence::Proof(proof)).await {
                 Err(LedgerError::MayNotAdmit(_)) => return self.forward_join(peer, bytes).await,
                 decided => decided,
@@ -62,10 +64,16 @@ impl TicketService {
         self.add_admission_grants(decided.unwrap_or_else(refuse_temporarily)?).await
     }
 
-    /// Handles a join request that a member has forwarded. Only a proof is accepted, because it names `node`.
+    /// Handles a join request that a member has forwarded. Only a proof or an old certificate is accepted, because
+    /// they name `node`.
     pub(super) async fn handle_forwarded_join(self: &Arc<Self>, node: NodeId, bytes: &[u8]) -> JoinDecision {
-        let proof = TicketProof::decode(bytes).map_err(|e| e.to_string())?;
-        let decided = self.redeem(node, proof.node_name.clone(), TicketEvidence::Proof(proof)).await;
+        let decided = match JoinRequest::decode(bytes).ok().and_then(|request| request.certificate) {
+            Some(old) => self.renew(node, old.into()).await,
+            None => {
+                let proof = TicketProof::decode(bytes).map_err(|e| e.to_string())?;
+                self.redeem(node, proof.node_name.clone(), TicketEvidence::Proof(proof)).await
+            }
+        };
         self.add_admission_grants(decided.unwrap_or_else(refuse_temporarily)?).await
     }
 
@@ -76,16 +84,14 @@ impl TicketService {
         Ok(grants.ok_or_else(|| format!("the node is stopping{TRY_AGAIN_SUFFIX}"))?.encode_with(response))
     }
 
-    /// Replaces the certificate of a member that was offline when it expired.
-    fn renew_certificate(&self, me: &Admitter<'_>, node: NodeId, old: &[u8]) -> JoinDecision {
-        let labels = Certificate::labels_unchecked(old);
-        let old = Certificate::verify_for_renewal(old, me.authority, me.now, &Strict);
-        self.issue_certificate(
-            me,
-            node,
-            old.and_then(|old| old.successor(me.authority, me.key.public(), me.now)),
-            labels,
-        )
+    /// Replaces the certificate of a member that no node of its zone has renewed.
+    async fn renew(self: &Arc<Self>, node: NodeId, old: Vec<u8>) -> Result<JoinDecision, LedgerError> {
+        self.run_as_admitter(move |this, me| {
+            let verified = Certificate::verify_for_renewal(&old, me.authority, me.now, &Strict);
+            let draft = verified.and_then(|old| old.successor(me.authority, me.key.public(), me.now));
+            this.issue_certificate(me, node, draft, Certificate::labels_unchecked(&old))
+        })
+        .await
     }
 
     /// Admits a new node. The response is returned only after the ticket's use is persisted and confirmed.
@@ -184,7 +190,7 @@ impl TicketService {
         .encode())
     }
 
-    /// Forwards a request with a proof to admitting nodes of this zone, and returns the first final verdict.
+    /// Forwards a request with a proof or an old certificate to admitting nodes of this zone, and returns the first final verdict.
     async fn forward_join(&self, node: NodeId, request: &[u8]) -> JoinDecision {
         let _permit = self
             .forwarding_permits
@@ -197,7 +203,7 @@ impl TicketService {
         let message = ForwardedJoin { node, request: request.to_vec().into() };
         let mut calls = FuturesUnordered::new();
         for admitter in admitters.take(FORWARDING_FAN_OUT) {
-            calls.push(transport::call::<JoinVerdict>(&self.net, admitter, JOIN_QUERY, &message));
+            calls.push(query::call::<JoinVerdict>(&self.net, admitter, JOIN_QUERY, &message));
         }
         let mut reason = format!(
             "the member may not admit nodes, and reaches none in its zone that may{TRY_AGAIN_SUFFIX}"

@@ -1,17 +1,19 @@
 //! Join tickets on a running node: drives the [ticket ledger](orbweave_trust::ledger) with the disk and the network.
 //!
 //! A node that may admit exchanges its ledger with all others for every change and join. Periodically and
-//! for a listing, it compares digests first. Other members store nothing, and only forward.
+//! for a listing, it compares digests first. Other members forward, and some keep [snapshots].
 
 mod exchange;
 mod file;
 mod joining;
+mod snapshots;
 mod transport;
 
+pub use snapshots::{TicketSnapshot, save_snapshots};
 pub use transport::{JOIN_QUERY, OFFER_QUERY};
 
 use super::peer_limits::PeerSemaphores;
-use super::query::QUERY_STEP_TIMEOUT;
+use super::query::{CALL_BYTES_MAX, QUERY_STEP_TIMEOUT};
 use crate::clock::{MeshClock, wall_now};
 use crate::inbox::ActorHandle;
 use arc_swap::ArcSwap;
@@ -26,7 +28,7 @@ use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_model::{Hash, Labels, NodeId};
 use orbweave_net::{Net, RecvStream, SendStream};
 use orbweave_trust::ledger::{self, Admitter, TicketLedger, TicketProof, TicketRefusal, TicketSummary};
-use orbweave_trust::{Authority, Roles, Ticket, TicketError};
+use orbweave_trust::{Authority, CERTIFICATE_BYTES_MAX, Ticket, TicketError};
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
@@ -34,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Instant, timeout};
-use transport::{ForwardedJoin, JoinVerdict, MESSAGE_BYTES_MAX, Offer, OfferReplies, Scope};
+use transport::{ForwardedJoin, JoinVerdict, Offer, OfferReplies, Scope};
 
 /// Maximum number of offers that are served concurrently, in total and for one peer.
 const CONCURRENT_OFFERS_MAX: usize = 8;
@@ -55,6 +57,8 @@ pub struct TicketService {
     net: Net,
     clock: MeshClock,
     ledger_file: LedgerFile,
+    /// The snapshots of other admitting nodes, once they are loaded. It is locked while they change.
+    snapshots: Mutex<Option<Vec<TicketSnapshot>>>,
     started_at: Instant,
     /// The latest exchange. It is locked during an exchange, so that concurrent callers share the next one.
     last_exchange: Mutex<Option<Arc<LedgerExchange>>>,
@@ -95,7 +99,8 @@ impl TicketService {
     ) -> Arc<Self> {
         let stopped = actor.wait_until_stopped();
         let tickets = Arc::new(Self {
-            ledger_file: LedgerFile::new(dir.clone()),
+            ledger_file: LedgerFile::new(dir.clone(), actor.clone()),
+            snapshots: Mutex::default(),
             dir,
             genesis,
             authority,
@@ -156,6 +161,12 @@ impl TicketService {
         ttl: Duration,
         labels: Labels,
     ) -> Result<Ticket, ApiError> {
+        if !labels.is_empty() && self.has_site_key() {
+            return Err(ApiError::refused(
+                "this node's admission key belongs to one site, and gives no trusted labels",
+            )
+            .fix("create the ticket on a node with the mesh's admission key"));
+        }
         let token = random_bytes().map_err(|e| ApiError::internal(e.to_string()))?;
         let expires = wall_now() + ttl;
         let issue = |me: &Admitter<'_>| {
@@ -243,20 +254,24 @@ impl TicketService {
         let response = if kind == JOIN_QUERY {
             let _permit =
                 self.forwarded_join_permits.for_peer(peer).try_acquire_owned().map_err(io::Error::other)?;
-            let read = frame::read_head("a forwarded join", recv, 2 * TicketProof::BYTES_MAX);
+            let read = frame::read_head(
+                "a forwarded join",
+                recv,
+                2 * TicketProof::BYTES_MAX.max(CERTIFICATE_BYTES_MAX),
+            );
             let ForwardedJoin { node, request } = timeout(QUERY_STEP_TIMEOUT, read).await??;
             let verdict = match self.handle_forwarded_join(node, &request).await {
                 Ok(response) => JoinVerdict { response: response.into(), refusal: None },
                 Err(reason) => JoinVerdict { response: Vec::new().into(), refusal: Some(reason) },
             };
-            frame::head_bytes(&verdict, MESSAGE_BYTES_MAX)
+            frame::head_bytes(&verdict, CALL_BYTES_MAX)
         } else {
             let (per_peer, total) = &self.offer_permits;
             let acquire = async { (per_peer.for_peer(peer).acquire_owned().await, total.acquire().await) };
             let _permits = timeout(QUERY_STEP_TIMEOUT, acquire).await?;
-            let read = frame::read_head("a ticket offer", recv, MESSAGE_BYTES_MAX);
+            let read = frame::read_head("a ticket offer", recv, CALL_BYTES_MAX);
             let offer = self.check_before_forwarding(timeout(QUERY_STEP_TIMEOUT, read).await??).await?;
-            frame::head_bytes(&self.handle_offer(offer).await, MESSAGE_BYTES_MAX)
+            frame::head_bytes(&self.handle_offer(offer).await, CALL_BYTES_MAX)
         };
         let response = response.ok_or_else(|| io::Error::other("the response is too long"))?;
         timeout(QUERY_STEP_TIMEOUT, send.write_all(&response)).await??;
@@ -296,10 +311,14 @@ impl TicketService {
             return forwarding.await;
         }
         let offer = Arc::clone(&signed);
-        let (mut replies, own) =
-            tokio::join!(forwarding, self.update_ledger(move |ledger, me| ledger.merge_offer(me, &offer)));
+        let merge = move |ledger: &mut TicketLedger, me: &Admitter<'_>| {
+            (!me.authority.is_site_key(&me.key.public(), me.now))
+                .then(|| ledger.merge_offer(me, &offer))
+                .transpose()
+        };
+        let (mut replies, own) = tokio::join!(forwarding, self.update_ledger(merge));
         match own {
-            Ok(Ok(reply)) => replies.signed_replies.push(reply.into()),
+            Ok(Ok(reply)) => replies.signed_replies.extend(reply.map(Into::into)),
             Err(LedgerError::MayNotAdmit(_)) if !should_admit => {}
             failed => {
                 tracing::debug!(
@@ -347,6 +366,11 @@ impl TicketService {
         task.await.map_err(|e| LedgerError::Failed(e.to_string()))?
     }
 
+    /// Returns whether this node may admit only to its site. Its tickets then stay on this node. Blocks on the disk.
+    fn has_site_key(&self) -> bool {
+        self.with_admission_key(|me| me.authority.is_site_key(&me.key.public(), me.now)).unwrap_or(false)
+    }
+
     /// Runs `work` if this node may admit. The key is read every time, so that it can be added or removed while
     /// the node runs.
     fn with_admission_key<T>(&self, work: impl FnOnce(&Admitter<'_>) -> T) -> Result<T, LedgerError> {
@@ -357,7 +381,7 @@ impl TicketService {
         if authority.is_revoked(&node.into()) {
             return Err(LedgerError::MayNotAdmit("it was revoked".to_owned()));
         }
-        if !authority.may(&key.public(), Roles::ADMIT, now) {
+        if !authority.may_admit(&key.public(), now) {
             let why = "its admission.key was revoked, has expired or never had the role `admit`";
             return Err(LedgerError::MayNotAdmit(why.to_owned()));
         }

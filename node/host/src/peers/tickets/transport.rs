@@ -3,28 +3,22 @@
 //! Admitting nodes of different zones usually have no link, so gateways forward offers. A forwarding node needs no
 //! trust: it can withhold an offer or a reply, but cannot alter or forge one.
 
-use crate::peers::query::{self, Request};
+use crate::peers::query::{self};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_core::Node;
-use orbweave_ingress::frame;
 use orbweave_model::NodeId;
-use orbweave_net::{Net, StreamKind};
-use orbweave_trust::ledger::LEDGER_BYTES_MAX;
+use orbweave_net::Net;
 use std::collections::BTreeSet;
-use std::io;
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
 /// The kinds of [`Request`] that are followed by an [`Offer`] and by a [`ForwardedJoin`].
 pub const OFFER_QUERY: u8 = 14;
 pub const JOIN_QUERY: u8 = 15;
-/// Maximum size of a message.
-pub const MESSAGE_BYTES_MAX: usize = LEDGER_BYTES_MAX + 1_024;
 /// Time for one node to store an offer and reply. Each forwarding step adds [`FORWARDING_TIMEOUT`].
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -151,7 +145,7 @@ pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> OfferRe
         let offer = &Offer { forwarding_scope: scope, signed_update: signed.to_vec().into() };
         let attempt = |(index, peer): (u32, NodeId)| async move {
             sleep(NEXT_GATEWAY_DELAY * index).await;
-            match call::<OfferReplies>(net, peer, OFFER_QUERY, offer).await.ok()? {
+            match query::call::<OfferReplies>(net, peer, OFFER_QUERY, offer).await.ok()? {
                 Some(replies) => {
                     (scope != Scope::RecipientOnly || !replies.signed_replies.is_empty()).then_some(replies)
                 }
@@ -174,40 +168,6 @@ pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> OfferRe
             .extend(replies.unreached_recipients.into_iter().take(UNREACHED_RECIPIENTS_MAX));
     }
     all
-}
-
-/// Sends a message and reads the response. Returns `None` if the peer's version does not know the query.
-pub async fn call<T: for<'b> Decode<'b, ()>>(
-    net: &Net,
-    peer: NodeId,
-    kind: u8,
-    message: &impl Encode<()>,
-) -> io::Result<Option<T>> {
-    let request = Request {
-        kind,
-        workload: "all".parse().map_err(io::Error::other)?,
-        follow: false,
-        node: None,
-        since_ms: None,
-    };
-    let frames = [
-        frame::head_bytes(&request, query::REQUEST_BYTES_MAX),
-        frame::head_bytes(message, MESSAGE_BYTES_MAX),
-    ];
-    let (mut send, mut recv) = net.open(peer, StreamKind::Admin).await.map_err(io::Error::other)?;
-    for bytes in frames {
-        // An older version stops the stream after the first frame. Its response shows that.
-        let _ = send.write_all(&bytes.ok_or_else(|| io::Error::other("the message is too long"))?).await;
-    }
-    let _ = send.finish();
-    let mut length = [0; 4];
-    AsyncReadExt::read_exact(&mut recv, &mut length).await?;
-    // The marker of an aborted body, with which a node refuses a query.
-    if length == [u8::MAX; 4] {
-        return Ok(None);
-    }
-    let mut response = AsyncReadExt::chain(&length[..], recv);
-    frame::read_head("a response about tickets", &mut response, MESSAGE_BYTES_MAX).await.map(Some)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Checks a component against the settings of a deployed workload, whose manifest is not available.
 
-use super::{PUBLISH_INTERFACES, UsesField, check_imports, granted_capabilities};
+use super::{PUBLISH_INTERFACES, UsesField, capabilities_in_record, check_imports};
 use crate::component::unmet::Role;
 use crate::component::{Component, interfaces};
 use crate::words;
@@ -49,7 +49,7 @@ pub fn check_replacement(
         check_still_used("messages.publish", &PUBLISH_INTERFACES)?;
     }
 
-    let mut granted = granted_capabilities(&uses);
+    let mut granted = capabilities_in_record(&uses);
     granted.extend((!topics.is_empty()).then_some(Lacking::Topics));
     let served = [links, plugins].concat();
     let role = Role::Service { links: &served, exclusive: spec.exclusive.is_some() };

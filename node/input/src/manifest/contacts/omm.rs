@@ -3,6 +3,8 @@
 
 use crate::manifest::tree::{YamlNode, YamlValue};
 use orbweave_contact::Elements;
+use quick_xml::escape::unescape;
+use quick_xml::events::Event;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
@@ -83,28 +85,48 @@ fn parse_json_messages(text: &str) -> impl Iterator<Item = OmmFields> {
     })
 }
 
-/// Parses XML by collecting the elements that contain text. Each `omm` element starts a new message.
+/// Parses XML by collecting the elements that contain text, up to the first syntax error. Each `omm` element starts
+/// a new message.
 fn parse_xml_messages(text: &str) -> impl Iterator<Item = OmmFields> {
-    let elements = text.split('<').skip(1).map(|part| {
-        let (tag, value) = part.split_once('>').unwrap_or((part, ""));
-        let tag = tag.split([' ', '\t', '\n', '/']).next().unwrap_or_default();
-        (tag.rsplit(':').next().unwrap_or_default(), value.trim())
+    let mut reader = quick_xml::Reader::from_str(text);
+    let (mut name, mut value) = (String::new(), String::new());
+    let fields = std::iter::from_fn(move || {
+        loop {
+            match reader.read_event().ok()? {
+                Event::Start(tag) => {
+                    (name, value) =
+                        (String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(), String::new());
+                    if name == "omm" {
+                        return Some((name.clone(), String::new()));
+                    }
+                }
+                Event::Text(text) => value += &text.decode().ok()?,
+                Event::CData(text) => value += &text.decode().ok()?,
+                Event::GeneralRef(entity) => {
+                    value += &unescape(&format!("&{};", entity.decode().ok()?)).unwrap_or_default()
+                }
+                Event::End(_) if !value.trim().is_empty() => {
+                    return Some((std::mem::take(&mut name), std::mem::take(&mut value).trim().to_owned()));
+                }
+                Event::Eof => return None,
+                _ => {}
+            }
+        }
     });
-    let fields = elements.skip_while(|(tag, _)| *tag != "omm");
-    group_fields(fields.filter(|(tag, value)| *tag == "omm" || !value.is_empty()), "omm")
+    group_fields(fields.skip_while(|(name, _)| name != "omm"), "omm")
 }
 
 /// Groups fields into messages. Each field with the name `first_name` starts a new message.
-fn group_fields<'a>(
-    fields: impl Iterator<Item = (&'a str, &'a str)>,
+fn group_fields<T: AsRef<str> + Into<String>>(
+    fields: impl Iterator<Item = (T, T)>,
     first_name: &'static str,
 ) -> impl Iterator<Item = OmmFields> {
     let mut fields = fields.peekable();
     std::iter::from_fn(move || {
         let first = fields.next()?;
-        let rest = std::iter::from_fn(|| fields.next_if(|(name, _)| *name != first_name));
+        let rest = std::iter::from_fn(|| fields.next_if(|(name, _)| name.as_ref() != first_name));
         let message = std::iter::once(first).chain(rest).take(MESSAGE_FIELDS_MAX);
-        Some(message.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+        Some(message.map(|(name, value)| (name.into(), value.into())).collect())
     })
 }
 
@@ -186,4 +208,19 @@ pub(super) fn to_tle_lines(message: &OmmFields) -> Result<[String; 2], String> {
 fn parse_epoch_ns(text: &str) -> Option<i128> {
     let text = format!("{}Z", text.trim_end_matches('Z').replace(' ', "T"));
     Some(OffsetDateTime::parse(&text, &Rfc3339).ok()?.unix_timestamp_nanos())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn xml_may_have_prefixes_comments_entities_and_cdata() {
+        let xml = "<?xml version='1.0'?><!-- <omm><MEAN_MOTION>1</MEAN_MOTION></omm> --><ndm><n:omm id='a>b'>\
+                   <OBJECT_NAME>R&amp;D &#49;</OBJECT_NAME><MEAN_MOTION units='rev/day'><![CDATA[15.5]]></MEAN_MOTION>\
+                   </n:omm></ndm>";
+        let all: Vec<OmmFields> = messages(xml).collect();
+        assert_eq!(all.len(), 1);
+        assert_eq!((satellite_name(&all[0]), all[0][MEAN_MOTION_FIELD].as_str()), ("R&D 1", "15.5"));
+    }
 }

@@ -2,8 +2,10 @@
 //! list all others.
 
 use crate::manifest::error::ManifestError;
+use crate::manifest::file::parse_workloads;
+use crate::manifest::model::ManifestFile;
 use crate::manifest::tree::{self, YamlNode, YamlValue};
-use crate::manifest::{ManifestFile, parse_document, parse_workloads, read_and_parse_file, toml_tree};
+use crate::manifest::{parse_document, read_and_parse_file, toml_tree};
 use std::cell::Cell;
 use std::path::Path;
 
@@ -97,7 +99,7 @@ pub(crate) fn read_documents(path: &Path) -> Result<Vec<Field>, ManifestError> {
 
 /// Parses the text of an Orbweave manifest in the same way as `deploy`.
 pub(crate) fn parse_converted(text: &str) -> Result<Vec<ManifestFile>, ManifestError> {
-    parse_workloads(&mut parse_document(text)?, None)
+    parse_workloads(&parse_document(text)?, None)
 }
 
 fn parse_yaml_documents(text: &str) -> Result<Vec<YamlNode>, ManifestError> {

@@ -76,7 +76,7 @@ fn scalars_may_be_quoted_and_booleans_accept_all_spellings() {
     assert_eq!(Manifest::parse(&quoted), Manifest::parse(FULL_MANIFEST));
     let jobs = "apiVersion: orbweave.dev/v1alpha1\nkind: Jobs\nmetadata: {name: a}\nspec: {jobs: {b: \
                 {component: b.wasm, tasks: \"4\", retries: '2'}}}\n";
-    let jobs: jobs::Jobs = parse_yaml(jobs).unwrap();
+    let jobs: Jobs = parse_yaml(jobs).unwrap();
     let job = jobs.spec.jobs.values().next().unwrap();
     assert_eq!((job.tasks, job.retries), (Some(4), 2));
 }
@@ -173,7 +173,7 @@ fn variables_are_expanded_on_request_and_otherwise_produce_warnings() {
         .replace("hello, PORT", "'${WHO}: \"x\"', PORT");
     let (_dir, path) = write_temp_file("hello.yaml", text.as_bytes());
     let environment = |name: &str| (name == "WHO").then(|| OsString::from("a: {b}"));
-    let (files, warnings) = ManifestFile::read_with(&path, Some(&environment)).unwrap();
+    let (files, warnings) = ManifestFile::read_with(&path, Some(&environment), None).unwrap();
     let spec = &files[0].manifest.spec;
     assert_eq!((spec.replicas, spec.env["GREETING"].0.as_str()), (Replicas::Count(5), "a: {b}: \"x\""));
     assert_eq!(warnings, []);
@@ -184,14 +184,14 @@ fn variables_are_expanded_on_request_and_otherwise_produce_warnings() {
     );
 
     let (_dir, path) = write_temp_file("hello.yaml", text.replace("${N:-5}", "1").as_bytes());
-    let (files, warnings) = ManifestFile::read_with(&path, None).unwrap();
+    let (files, warnings) = ManifestFile::read_with(&path, None, None).unwrap();
     assert_eq!(files[0].manifest.spec.env["GREETING"].0, "${WHO}: \"x\"");
     let message: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     assert!(
         message.len() == 1 && message[0].contains("hello.yaml:13:20: spec.env.GREETING: the variable `WHO`"),
         "{message:?}"
     );
-    let unset = ManifestFile::read_with(&path, Some(&|_| None)).unwrap_err().to_string();
+    let unset = ManifestFile::read_with(&path, Some(&|_| None), None).unwrap_err().to_string();
     assert!(unset.contains("hello.yaml:13:20: spec.env.GREETING: the variable `WHO` is not set"), "{unset}");
 
     let bare = error_with("GREETING: hello", "GREETING: ${WHO}");
@@ -201,7 +201,7 @@ fn variables_are_expanded_on_request_and_otherwise_produce_warnings() {
 #[test]
 fn wrong_kind_or_platform_is_reported_before_field_errors() {
     let (_dir, path) = write_temp_file("hello.yaml", FULL_MANIFEST.as_bytes());
-    assert!(read_jobs(&path).unwrap_err().to_string().contains("orbweave deploy -f"));
+    assert!(Jobs::read(&path, None).unwrap_err().to_string().contains("orbweave deploy -f"));
     let kubernetes =
         "apiVersion: v1\nkind: Service\nspec: {ports: []}\n---\napiVersion: apps/v1\nkind: Deployment\n";
     assert!(parse_error(kubernetes).contains("a Kubernetes manifest"), "{}", parse_error(kubernetes));

@@ -136,7 +136,7 @@ fn simulate_timings(schedule: &Schedule, seed: u64) -> Times {
     for seed in seed..seed + SIMULATED_RUN_COUNT {
         let times = Rc::new(RefCell::new(Times::default()));
         let watch = TimesOfRun(times.clone());
-        Run::of(schedule.clone(), seed).watched_by(Vec::new()).watched_also_by(Box::new(watch)).execute();
+        Run::of(schedule.clone(), seed).with_checkers(Vec::new()).add_checker(Box::new(watch)).execute();
         all.absorb(&times.borrow());
     }
     all

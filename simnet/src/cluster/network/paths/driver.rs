@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::cluster::event::HostEvent;
 use crate::cluster::network::Packet;
 use crate::link::{Care, Parcel};
-use orbweave_core::Input;
+use orbweave_core::interface::Input;
 use orbweave_model::{Mono, NodeId};
 use orbweave_paths::{FrameAction, Hop, Output, PathKind, Reason, Route};
 use std::net::SocketAddr;
@@ -232,8 +232,7 @@ impl Cluster {
             Output::PathChanged(peer) => self.handle_path_change(i, peer),
             Output::PeerAliveWithoutDataPath { peer } => {
                 self.count_path_event("heard-only");
-                let now = self.hosts[i].now(self.time);
-                self.hosts[i].node.iter_mut().for_each(|node| node.on_peer_seen_indirectly(now, peer));
+                self.pass_input(i, Input::PeerSeenIndirectly { peer });
                 self.drain_outputs(i);
             }
             Output::ObservedAddressesChanged => self.report_addresses_to_node(i),
@@ -255,7 +254,7 @@ impl Cluster {
             connection.reset_after_path_change(rtt);
             self.arm_endpoint_timer(i);
         }
-        self.feed(i, Input::Rtt { peer, rtt });
+        self.send_input(i, Input::Rtt { peer, rtt });
     }
 
     /// Passes the address of a host's interface, and the public addresses that its peers observe, to the
@@ -265,8 +264,7 @@ impl Cluster {
         let public =
             self.endpoint_mut(i).map(|e| e.path_selection.public_addresses(&[local])).unwrap_or_default();
         let addresses: Vec<String> = [local].iter().chain(&public).map(ToString::to_string).collect();
-        let now = self.hosts[i].now(self.time);
-        self.hosts[i].node.as_mut().into_iter().for_each(|node| node.set_addresses(now, addresses.clone()));
+        self.pass_input(i, Input::Addresses { addresses });
         self.drain_outputs(i);
     }
 

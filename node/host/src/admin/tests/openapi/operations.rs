@@ -1,4 +1,4 @@
-//! The operations of the admin API, grouped as in `docs/CLI.md`.
+//! The operations of the admin API, grouped as in `docs/reference/CLI.md`.
 
 use super::Body::{Bytes, Gzip, Lines, Text};
 use super::Token::{self, Admin, Read};
@@ -12,7 +12,7 @@ use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::contacts::{ContactsView, RouteView};
 use orbweave_api::dashboard::{DashboardRequest, DashboardResponse};
 use orbweave_api::drain::{CordonView, DrainView};
-use orbweave_api::event::Event;
+use orbweave_api::event::NodeEvent;
 use orbweave_api::finding::Finding;
 use orbweave_api::job::JobView;
 use orbweave_api::line::{Missing, Skipped};
@@ -22,13 +22,14 @@ use orbweave_api::paths::Paths;
 use orbweave_api::plugin::PluginView;
 use orbweave_api::secret::{SecretCopies, SecretView};
 use orbweave_api::shutdown::ShutdownResponse;
+use orbweave_api::sites::{MirrorView, SiteView, SiteWorkloadView};
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_api::store_data::{KeyPage, StoreInfo};
 use orbweave_api::ticket::{TicketList, TicketRemoval, TicketRemovalRequest};
 use orbweave_api::trust::KeyReport;
 use orbweave_api::types::{
-    BlobResponse, CallRequest, CallResponse, Describe, InstanceView, NodeView, Plan, QuotaView, Status,
-    TicketRequest, TicketResponse, Why, WorkloadRollout, WorkloadView, ZoneView,
+    BlobResponse, CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaView, Status, TicketRequest,
+    TicketResponse, Why, WorkloadDetails, WorkloadRollout, WorkloadView, ZoneView,
 };
 use orbweave_api::uses::{MigrationView, OutageView};
 use orbweave_api::voters::GroupView;
@@ -46,6 +47,7 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
         schedules(),
         stores(),
         store_data(),
+        backup(),
         secrets(),
         access(),
         monitoring(),
@@ -73,8 +75,19 @@ fn nodes() -> Vec<Operation> {
         get("/v1/sky", Read, "Get node locations, orbits and passes").json::<Sky>(),
         get("/v1/plugins", Read, "List the plugins of this zone's nodes").json::<Vec<PluginView>>(),
         get("/v1/zones", Read, "List the zones").json::<Vec<ZoneView>>(),
+        get("/v1/sites", Read, "List the sites, with the last contact")
+            .with(&[Parameter::new::<String>(
+                "requires",
+                "Only sites in reach that have a node with these labels.",
+            )])
+            .json::<Vec<SiteView>>(),
+        get("/v1/site-workloads", Read, "List the workloads that run in each site")
+            .json::<Vec<SiteWorkloadView>>(),
+        get("/v1/mirrors", Read, "List the mirrors of stores and containers").json::<Vec<MirrorView>>(),
         get("/v1/nodes", Read, "List the nodes of this zone").json::<Vec<NodeView>>(),
         get("/v1/nodes/everywhere", Read, "List the nodes of all zones").json::<Vec<NodeView>>(),
+        get("/v1/nodes/forgotten", Read, "List the nodes whose records have expired, with their names")
+            .json::<std::collections::BTreeMap<NodeId, String>>(),
         get("/v1/nodes/{id}/cordon", Read, "Get a node's cordon state").with(&[id]).json::<CordonView>(),
         get("/v1/nodes/{id}/drain", Read, "Get a node's drain progress").with(&[id]).json::<DrainView>(),
         get("/v1/nodes/{id}/needed-by", Read, "List the workloads whose data is at risk without a node")
@@ -122,7 +135,7 @@ fn workloads() -> Vec<Operation> {
         get("/v1/workloads", Read, "List all workloads, including deleted ones").json::<Vec<WorkloadView>>(),
         get("/v1/workloads/{name}", Read, "Describe a workload; `env` is empty for the read token")
             .with(&[WORKLOAD, everywhere])
-            .json::<Describe>(),
+            .json::<WorkloadDetails>(),
         get("/v1/workloads/{name}/why", Read, "Explain a slot's placement")
             .with(&[WORKLOAD, slot])
             .json::<Why>(),
@@ -173,13 +186,15 @@ fn stores() -> Vec<Operation> {
     let owner = Parameter::new::<String>("name", "A workload's name, or `shared:NAME`.");
     let across_zones =
         Parameter::new::<bool>("acrossZones", "If given, choose initial voters, in different zones if true.");
+    let requires =
+        Parameter::new::<String>("requires", "The label conditions of the workload, for initial voters.");
     vec![
         get("/v1/stores", Read, "List the voters and health of all stored data").json::<Vec<GroupView>>(),
         get("/v1/stores/{name}", Read, "Get the voters and health of one workload's or shared store's data")
             .with(&[owner])
             .json::<GroupView>(),
         get("/v1/workloads/{name}/store-voters", Read, "List the voters that a deployment should name")
-            .with(&[WORKLOAD, across_zones])
+            .with(&[WORKLOAD, across_zones, requires])
             .json::<Vec<NodeId>>(),
         get("/v1/workloads/{name}/migration", Read, "Get the progress of a provider swap on each node")
             .with(&[WORKLOAD])
@@ -197,19 +212,23 @@ fn store_data() -> Vec<Operation> {
     let key = Parameter::new::<String>("key", "The key, or the object's name.").required();
     let after = Parameter::new::<String>("after", "The `next` of the previous page.");
     let aside = Parameter::new::<u64>("setAside", "The ID of data that was set aside, to read that.");
+    let access = Parameter::new::<String>(
+        "access",
+        "`mirror` reads this zone's mirror. `restore` writes during a restore.",
+    );
     let page = "CBOR: `{0: [[key, value], …], 1: next}`.";
     vec![
         get("/v1/store-data/{workload}", Admin, "List a workload's stores and containers")
             .with(&[owner, aside])
             .json::<Vec<StoreInfo>>(),
         get("/v1/store-data/{workload}/keys", Admin, "List a page of keys")
-            .with(&[owner, store, container, after, aside])
+            .with(&[owner, store, container, after, aside, access])
             .json::<KeyPage>(),
         get("/v1/store-data/{workload}/value", Admin, "Read a value or an object")
-            .with(&[owner, store, container, key, aside])
+            .with(&[owner, store, container, key, aside, access])
             .returns(Bytes("The stored bytes. The response has no `Content-Type` header.")),
         get("/v1/store-data/{workload}/entries", Admin, "Read a page of a key-value store")
-            .with(&[owner, store, after, aside])
+            .with(&[owner, store, after, aside, access])
             .returns(Bytes(page)),
         post("/v1/store-data/{workload}/entries", Admin, "Write a page of up to 4 MiB to a key-value store")
             .with(&[owner, store])
@@ -221,6 +240,23 @@ fn store_data() -> Vec<Operation> {
             .with(&[owner, store, container])
             .takes_json::<Vec<String>>()
             .json::<()>(),
+    ]
+}
+
+fn backup() -> Vec<Operation> {
+    let hash = Parameter::new::<orbweave_model::Hash>("hash", "The blob's BLAKE3 hash.");
+    vec![
+        get("/v1/backup", Admin, "Get the records and ledgers of a backup, and a list of its other contents")
+            .returns(Bytes("The state of the mesh, in CBOR.")),
+        get("/v1/backup/blobs/{hash}", Admin, "Download a component, or the input of a schedule")
+            .with(&[hash])
+            .returns(Bytes("The blob.")),
+        get("/v1/backup/slots/{name}", Admin, "Read the data of exclusive work from a quorum")
+            .with(&[WORKLOAD])
+            .returns(Bytes("The entries of each slot, in CBOR.")),
+        post("/v1/backup/secrets", Admin, "Read the value of a secret")
+            .takes(Bytes("A permission that an operator has signed."))
+            .returns(Bytes("The value, encrypted to the key in the permission.")),
     ]
 }
 
@@ -239,7 +275,7 @@ fn schedules() -> Vec<Operation> {
             Read,
             "Choose the coordinators and the start of a schedule's next version",
         )
-        .with(&[name, remove, force])
+        .with(&[name, remove, force, Parameter::new::<bool>("perSite", "Whether it is to run in each site.")])
         .json::<orbweave_api::schedule::NextVersion>(),
     ]
 }
@@ -280,7 +316,7 @@ fn monitoring() -> Vec<Operation> {
             schema::<Missing>,
         ])),
         get("/v1/events", Read, "Stream events").with(&filters).returns(Lines(vec![
-            schema::<Event>,
+            schema::<NodeEvent>,
             schema::<Skipped>,
             schema::<Missing>,
         ])),
@@ -351,6 +387,8 @@ fn access() -> Vec<Operation> {
             .with(&[
                 WORKLOAD,
                 Parameter::new::<u64>("discard", "The ID of data that was set aside, and is to be deleted."),
+                Parameter::new::<u64>("restoreFrom", "The ID of the data whose mirror fills the new stores."),
+                Parameter::new::<bool>("restored", "With `restoreFrom`: the new stores are complete."),
                 Parameter::new::<bool>(
                     "withoutQuorum",
                     "Accept new exclusive work although most nodes are unreachable.",

@@ -1,0 +1,182 @@
+//! The `store restore` command, which replaces lost stores with new ones and fills those from a mirror.
+
+use super::data::{export, import};
+use super::recover::prompt_for_confirmation;
+use super::voters::fetch_initial_voters;
+use crate::args::OutputArg;
+use crate::args::store::{ExportArgs, ImportArgs, RestoreArgs, StoreName};
+use crate::client::get_json_if_supported;
+use crate::client::interrupt::run_until_interrupted;
+use crate::client::nodes::fetch_nodes_of_all_zones;
+use crate::client::workloads::{Change, fetch_spec, fetch_workload_options, submit_change};
+use crate::output::{self, Format};
+use crate::signing;
+use orbweave_api::Client;
+use orbweave_api::sites::{MirrorView, SiteView};
+use orbweave_api::store_data::StoreAccess;
+use orbweave_api::types::{NodeState, Status};
+use orbweave_api::voters::{GroupView, Health};
+use orbweave_core::lineage::{ChangeIntent, Restore};
+use orbweave_core::register::StoreVoters;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
+use orbweave_dir::StateDir;
+use orbweave_failure::Failure;
+use orbweave_model::uses::SharedStoreName;
+use orbweave_model::{NodeId, Wall, WorkloadName};
+use orbweave_trust::SecretKey;
+
+pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> Result<(), Failure> {
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let (name, shown) = (&args.name, SharedStoreName::format_workload_or_store_name(&args.name));
+    let store = |access| StoreName {
+        owner_workload: name.clone(),
+        set_aside_id: None,
+        access: Some(access),
+        store: None,
+    };
+    store(StoreAccess::Mirror).resolve(client).await?;
+    let mirror = select_mirror(client, name, &shown).await?;
+    let is_lost =
+        GroupView::fetch(client, name).await?.is_none_or(|group| group.health == Health::Unavailable);
+    if !is_lost && !mirror.restoring {
+        return Err(Failure::new(format!("{shown} still has a quorum, so a restore could only lose writes"))
+            .fix(format!("see `orbweave voters {shown}`")));
+    }
+    let voters = if is_lost { Some(choose_voters(client, name, &shown).await?) } else { None };
+    if is_lost {
+        output::warn(&format!(
+            "{shown} continues from its mirror on {}, which has the writes up to {} UTC.\n  Later writes are missing. \
+             If the old nodes return, their data is set aside.\n  If one of their copies survives, `orbweave store \
+             recover` may lose less.",
+            mirror.node_name,
+            output::moment(mirror.as_of_ms.unwrap_or_default())
+        ));
+        if !args.yes {
+            prompt_for_confirmation(&shown)?;
+        }
+    }
+    // Nothing changes unless the whole mirror can be read.
+    let spool = tempfile::tempdir().map_err(|error| {
+        Failure::new(format!("cannot create a temporary directory: {error}"))
+            .fix("set TMPDIR to one with room for the data")
+    })?;
+    let (file, output) = (spool.path().join("mirror"), || OutputArg { format: Format::Text });
+    let reading = ExportArgs {
+        name: store(StoreAccess::Mirror),
+        file: file.clone(),
+        skip_unreadable: false,
+        output: output(),
+    };
+    export::run(client, reading).await?;
+    let restore = |is_complete| Restore { from: Wall(mirror.data_id), is_complete };
+    if voters.is_some() {
+        submit(client, &operator, name, restore(false), voters).await?;
+    }
+    let writing = ImportArgs { name: store(StoreAccess::Restore), file, replace: true, output: output() };
+    let again = || {
+        format!(
+            "run `orbweave store restore {shown}` again: until it has succeeded, {shown} serves no requests"
+        )
+    };
+    let importing = async {
+        import::run(client, writing).await.map_err(|failure| {
+            let advice = failure.way_out().and_then(|fix| fix.split(import::RETRY_ADVICE).next());
+            let first = advice.map(|fix| fix.trim_end_matches("; then ")).filter(|fix| !fix.is_empty());
+            let first = first.map(|fix| format!("{fix}; then ")).unwrap_or_default();
+            failure.fix(first + &again())
+        })
+    };
+    run_until_interrupted(importing, again).await?;
+    submit(client, &operator, name, restore(true), None).await?;
+    output::print(&format!("Restored {shown} from its mirror\n"))
+}
+
+/// Fetches the complete mirrors of a workload's data, or of the data that an unfinished restore replaces.
+pub(crate) async fn fetch_mirrors(client: &Client, name: &WorkloadName) -> Result<Vec<MirrorView>, Failure> {
+    let mut all: Vec<MirrorView> = get_json_if_supported(client, "/v1/mirrors").await?.unwrap_or_default();
+    all.retain(|mirror| mirror.workload == *name && mirror.as_of_ms.is_some());
+    Ok(all)
+}
+
+/// Returns this node's mirror. Fails if another one has newer data.
+async fn select_mirror(client: &Client, name: &WorkloadName, shown: &str) -> Result<MirrorView, Failure> {
+    let (all, status) = (fetch_mirrors(client, name).await?, client.get::<Status>("/v1/status").await?);
+    let sites: Vec<SiteView> = client.get("/v1/sites").await?;
+    let site = |mirror: &MirrorView| sites.iter().find(|site| site.name == mirror.site);
+    let rank = |mirror: &MirrorView| (mirror.current, mirror.data_id, mirror.as_of_ms);
+    let nodes = fetch_nodes_of_all_zones(client).await?;
+    let is_in_reach = |mirror: &&MirrorView| {
+        site(mirror).is_some_and(|site| site.in_reach)
+            && nodes.iter().all(|node| node.id != mirror.node || node.state == NodeState::Alive)
+    };
+    let Some(newest) = all.iter().filter(is_in_reach).max_by_key(|mirror| rank(mirror)) else {
+        return Err(Failure::new(format!("no node in reach has a complete mirror of {shown}")).fix(format!(
+            "see `orbweave sites`; if a voter survives, use `orbweave store recover {shown}`"
+        )));
+    };
+    for absent in all.iter().filter(|mirror| mirror.current && !is_in_reach(mirror)) {
+        output::warn(&format!(
+            "the mirror on {} is out of reach, and may have later writes: a restore replaces it when it returns",
+            absent.node_name
+        ));
+    }
+    let own = all.iter().filter(|mirror| mirror.node == status.node).max_by_key(|mirror| rank(mirror));
+    own.filter(|own| rank(own) >= rank(newest)).cloned().ok_or_else(|| {
+        Failure::new(format!("the newest mirror of {shown} is on another node, in the zone {}", newest.site))
+            .fix(format!("run this command on {}", newest.node_name))
+    })
+}
+
+/// Chooses the new voters. A site's data gets none outside the site.
+async fn choose_voters(client: &Client, name: &WorkloadName, shown: &str) -> Result<Vec<NodeId>, Failure> {
+    let (spec, options) = fetch_version(client, name).await?;
+    let across_zones = options.spread_voters_across_zones == Some(true);
+    let mut voters = fetch_initial_voters(client, name, across_zones, &spec.requires).await?;
+    let (nodes, site) = (fetch_nodes_of_all_zones(client).await?, options.uses.and_then(|uses| uses.site));
+    let previous = options.stores.iter().flat_map(|stores| stores.voters.lenders()).collect::<Vec<_>>();
+    voters.retain(|voter| {
+        let node = nodes.iter().find(|node| node.id == *voter && node.state == NodeState::Alive);
+        node.is_some_and(|node| site.as_ref().is_none_or(|site| site.zone == node.zone))
+            && (!previous.contains(&voter) || previous.len() > 1)
+    });
+    match (voters.is_empty(), site) {
+        (false, _) => Ok(voters),
+        (true, Some(site)) => Err(Failure::new(format!(
+            "no node of the zone {} is in reach to hold {shown}",
+            site.zone
+        ))
+        .fix(format!("join a new machine with `--zone {}` and the site's labels, and try again", site.zone))),
+        (true, None) => {
+            Err(Failure::new(format!("no node in service can hold {shown}")).fix("join a new node"))
+        }
+    }
+}
+
+async fn fetch_version(
+    client: &Client,
+    name: &WorkloadName,
+) -> Result<(WorkloadSpec, WorkloadOptions), Failure> {
+    let spec =
+        fetch_spec(client, name).await?.ok_or_else(|| Failure::new(format!("{name} is not deployed")))?;
+    Ok((spec, fetch_workload_options(client, name).await?))
+}
+
+/// Submits a step of the restore. With `voters`, the workload gets new, empty stores on those.
+async fn submit(
+    client: &Client,
+    operator: &SecretKey,
+    name: &WorkloadName,
+    restore: Restore,
+    voters: Option<Vec<NodeId>>,
+) -> Result<(), Failure> {
+    let (current, mut options) = fetch_version(client, name).await?;
+    if let Some((stores, voters)) = options.stores.as_mut().zip(voters) {
+        let since = Wall(output::now_ms().max(stores.since.0 + 1));
+        *stores = StoreVoters { voters: stores.voters.with_forced_voters(voters), since };
+    }
+    let spec = WorkloadSpec { generation: current.generation + 1, ..current };
+    let change =
+        Change { intent: ChangeIntent { restore: Some(restore), ..ChangeIntent::default() }, resolves: &[] };
+    let status: Status = client.get("/v1/status").await?;
+    submit_change(client, operator, status.mesh, name, (&spec, &options), change).await.map(drop)
+}

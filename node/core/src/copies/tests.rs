@@ -1,0 +1,93 @@
+use super::*;
+use crate::context::Context;
+use crate::interface::Output;
+use crate::peer_message::PeerMessage;
+use crate::protocol::spares::{Item, SpareMessage};
+use crate::testing::TestMesh;
+use orbweave_model::{Hash, WorkloadName};
+use orbweave_state::record::Record;
+use std::time::Duration;
+
+const COMPONENT: Hash = Hash([9; 32]);
+
+struct Sources {
+    is_retiring: bool,
+}
+
+impl SpareSources for Sources {
+    fn is_retiring(&self) -> bool {
+        self.is_retiring
+    }
+
+    fn has_finished_job(&self, _: &WorkloadName, _: Hash) -> bool {
+        false
+    }
+
+    fn finished_job(&self, _: &Context, _: &WorkloadName, _: Hash) -> Option<FinishedJob> {
+        None
+    }
+
+    fn is_authorised(&self, _: &Record) -> bool {
+        true
+    }
+}
+
+/// Completes all fetches, and returns the messages that were sent.
+fn settle(spares: &mut Spares, ctx: &mut Context, is_stored: bool) -> Vec<SpareMessage> {
+    let mut sent = Vec::new();
+    while let Some(output) = ctx.poll_output() {
+        match output {
+            Output::FetchSpare(fetch) => spares.on_fetched(ctx, fetch, is_stored, false),
+            Output::Message { bytes, .. } => {
+                let Ok(PeerMessage::Spares(message)) = PeerMessage::decode(&bytes) else {
+                    panic!("another message")
+                };
+                sent.push(message);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+    sent
+}
+
+#[test]
+fn a_holder_offers_until_the_copy_is_confirmed_and_again_after_the_link_has_changed() {
+    let (mut ctx, mut spares, peer) = (TestMesh::new().context(1), Spares::default(), NodeId([2; 32]));
+    let duty = Duty { name: "shop".into(), other_holders: vec![peer], search: Some((1, [].into())) };
+    let items = vec![Item::Component(COMPONENT)];
+    spares.set_plan(ctx.now.mono, vec![(items[0].clone(), duty)], [(COMPONENT, 1)].into());
+    let after = |spares: &mut Spares, ctx: &mut Context, seconds| {
+        ctx.now.mono = ctx.now.mono + Duration::from_secs(seconds);
+        spares.tick(ctx);
+        let offers = settle(spares, ctx, true).len();
+        let report = spares.reports(ctx.now.mono).next().unwrap();
+        (offers, report.held, report.is_overdue)
+    };
+    assert_eq!(after(&mut spares, &mut ctx, 0), (0, 1, false), "the disk is checked first");
+    assert_eq!(after(&mut spares, &mut ctx, 1), (1, 1, false));
+    assert_eq!(after(&mut spares, &mut ctx, 200), (1, 1, true));
+    spares.handle_message(&mut ctx, &Sources { is_retiring: false }, peer, SpareMessage::Held(items));
+    assert_eq!(after(&mut spares, &mut ctx, 200), (0, 2, false));
+    spares.on_link_changed(peer);
+    assert_eq!(after(&mut spares, &mut ctx, 1), (1, 1, false));
+}
+
+#[test]
+fn only_a_stored_copy_on_a_node_that_stays_is_confirmed() {
+    let confirms = |item: Item, is_retiring, is_stored| {
+        let (mut ctx, mut spares) = (TestMesh::new().context(1), Spares::default());
+        spares.set_plan(ctx.now.mono, Vec::new(), [(COMPONENT, 1)].into());
+        spares.handle_message(
+            &mut ctx,
+            &Sources { is_retiring },
+            NodeId([2; 32]),
+            SpareMessage::Offer(vec![item.clone()]),
+        );
+        settle(&mut spares, &mut ctx, is_stored) == [SpareMessage::Held(vec![item])]
+    };
+    for item in [Item::Component(COMPONENT), Item::Ledger(Ledger::Audit, 1)] {
+        assert!(confirms(item.clone(), false, true));
+        assert!(!confirms(item.clone(), true, true) && !confirms(item, false, false));
+    }
+    assert!(!confirms(Item::Component(Hash([1; 32])), false, true), "no workload has that component");
+}

@@ -1,0 +1,246 @@
+//! The inputs of a node.
+
+use crate::durability::FetchOutcome;
+use crate::io::{BatchId, CommandId, ExecutorEvent, LotOutput, SyncId};
+use crate::messaging::{DeliveryId, Publication};
+use crate::protocol::contact_profile::ContactProfile;
+use crate::protocol::register::StoreRequest;
+use crate::protocol::reports::{ServingReport, TransferOutcome};
+use crate::protocol::spares::{HeldKey, Ledger, SpareFetch};
+use crate::protocol::vault::Operation;
+use orbweave_model::{Hash, InstanceId, NodeId, Wall, WorkloadName};
+use std::net::SocketAddr;
+use std::time::Duration;
+use strum::{IntoStaticStr, VariantNames};
+
+/// An input that the driver or simulator passes to a node.
+#[derive(Debug, Clone, IntoStaticStr, VariantNames)]
+#[non_exhaustive]
+pub enum Input {
+    /// A link to an admitted peer is up.
+    LinkUp {
+        /// The peer at the other end of the link.
+        peer: NodeId,
+        /// The measured round-trip time.
+        rtt: Duration,
+    },
+    /// The link to a peer is down.
+    LinkDown {
+        /// The peer at the other end of the link.
+        peer: NodeId,
+    },
+    /// A new round-trip measurement for a link.
+    Rtt {
+        /// The peer at the other end of the link.
+        peer: NodeId,
+        /// The measured round-trip time.
+        rtt: Duration,
+    },
+    /// Addresses of another node were found by discovery or supplied by a user.
+    Found {
+        /// The node to which the addresses belong.
+        peer: NodeId,
+        /// Addresses at which the node may be reachable.
+        addresses: Vec<SocketAddr>,
+    },
+    /// A peer issued a new certificate for this node in response to a renewal request.
+    Certified {
+        /// The certificate's signed envelope, not yet verified.
+        certificate: Vec<u8>,
+    },
+    /// A datagram arrived from an admitted peer.
+    Datagram {
+        /// The sender, as authenticated by the link.
+        from: NodeId,
+        /// The encoded datagram.
+        bytes: Vec<u8>,
+    },
+    /// A record arrived by gossip.
+    Gossip {
+        /// The encoded record.
+        bytes: Vec<u8>,
+    },
+    /// A frame arrived on a reconciliation stream.
+    Sync {
+        /// The reconciliation stream on which the frame arrived.
+        id: SyncId,
+        /// The encoded frame.
+        bytes: Vec<u8>,
+    },
+    /// A reconciliation stream was closed.
+    SyncClosed {
+        /// The reconciliation stream that was closed.
+        id: SyncId,
+    },
+    /// A blob fetch finished.
+    Blob {
+        /// Hash of the blob.
+        hash: Hash,
+        /// `Ok` if the blob is stored locally, or the reason for the failure.
+        outcome: Result<(), String>,
+    },
+    /// The executor reported an event for an instance.
+    Executor {
+        /// The instance that the event concerns.
+        instance: InstanceId,
+        /// The reported event.
+        event: ExecutorEvent,
+    },
+    /// A user submitted a signed record.
+    Submit {
+        /// ID of this command, repeated in the response.
+        id: CommandId,
+        /// The record's signed envelope.
+        bytes: Vec<u8>,
+    },
+    /// A message, which may be longer than a datagram, arrived from an admitted peer.
+    Message {
+        /// The sender, as authenticated by the link.
+        from: NodeId,
+        /// The encoded message.
+        bytes: Vec<u8>,
+    },
+    /// An instance of exclusive work requested an operation on its slot store.
+    SlotStore {
+        /// ID of this operation, repeated in the response.
+        id: CommandId,
+        /// The workload that owns the slot store.
+        workload: WorkloadName,
+        /// The number of the slot whose store is accessed.
+        slot: u32,
+        /// The requested operation.
+        operation: Operation,
+    },
+    /// An instance requested an operation on a store that its workload's replicas share.
+    Store {
+        /// ID of this operation, repeated in [`Output::StoreResult`](super::Output::StoreResult).
+        id: CommandId,
+        /// The store and the requested operation.
+        request: Box<StoreRequest>,
+    },
+    /// A batch of a job finished on this node.
+    BatchFinished {
+        /// Name of the job that the batch belongs to.
+        job: WorkloadName,
+        /// The batch number.
+        lot: u32,
+        /// The batch's output, or the reason why it did not run.
+        outcome: Result<LotOutput, String>,
+    },
+    /// An instance published a message.
+    Publish {
+        /// ID of this command, repeated in the response.
+        id: CommandId,
+        /// The message that the instance published.
+        publication: Box<Publication>,
+    },
+    /// An instance finished handling a delivered message, or the instance is gone.
+    Delivered {
+        /// ID of the delivery that finished.
+        id: DeliveryId,
+        /// `Ok` if the message was handled, or the reason why it must be redelivered.
+        outcome: Result<(), String>,
+    },
+    /// Another node with a certificate of this mesh reported its wall-clock time. The time may be reported
+    /// even if the link to that node is rejected.
+    PeerTime {
+        /// The node that reported its time.
+        peer: NodeId,
+        /// The wall-clock time that the peer reported.
+        wall: Wall,
+    },
+    /// A batch of writes is durable.
+    Persisted {
+        /// ID of the batch of writes that became durable.
+        batch: BatchId,
+    },
+    /// The disk started or stopped accepting writes. Sent on each change and after each failed attempt.
+    /// Writes that were already submitted remain pending, and are reported with [`Input::Persisted`] once
+    /// they are durable.
+    Disk {
+        /// Whether the disk accepts writes.
+        writes: bool,
+    },
+    /// Commits an object upload whose bytes are durable on `holders`. Otherwise it is like [`Input::Store`].
+    ///
+    /// It fails without effect if `holders` are not a quorum of the voters. The driver then sends the bytes to the
+    /// voters that lack them, and retries.
+    FinishUpload {
+        /// ID of this operation, repeated in the response.
+        id: CommandId,
+        /// The container and the `Finish` operation.
+        request: Box<StoreRequest>,
+        /// The nodes that have the object's bytes on disk.
+        holders: Vec<NodeId>,
+    },
+    /// An [`Output::FetchObject`](super::Output::FetchObject) finished.
+    ObjectFetched {
+        /// ID of the fetch.
+        id: u64,
+        /// Whether the object is now stored locally.
+        outcome: FetchOutcome,
+    },
+    /// An [`Output::Transfer`](super::Output::Transfer) ended.
+    TransferEnded {
+        /// Hash of the blob.
+        hash: Hash,
+        /// How much of the blob is now stored locally.
+        outcome: TransferOutcome,
+    },
+    /// This node's addresses changed. Up to three changes are published immediately, and further ones at most every
+    /// ten seconds.
+    Addresses {
+        /// The new addresses, each `ip:port` or `dns-name:port`.
+        addresses: Vec<String>,
+    },
+    /// Discovery found a node that may belong to another mesh. Unlike with [`Input::Found`], each new address is
+    /// dialled only a few times, unless the peer connects or has a node record.
+    Discovered {
+        /// The node to which the addresses belong.
+        peer: NodeId,
+        /// Addresses at which the node may be reachable.
+        addresses: Vec<SocketAddr>,
+    },
+    /// Another member receives traffic from a peer to which this node has no usable link. For five seconds, the peer
+    /// is suspect but is not declared down: it keeps its slots, but receives no work.
+    PeerSeenIndirectly {
+        /// The peer that is alive.
+        peer: NodeId,
+    },
+    /// This node's configuration has a new contact profile. The response is an [`Output::Reply`](super::Output::Reply).
+    ContactProfile {
+        /// ID of this command, repeated in the response.
+        id: CommandId,
+        /// The contact plan and the capacity of the links.
+        profile: Box<ContactProfile>,
+        /// When the profile was written.
+        written_at: Wall,
+    },
+    /// Local instances have handled requests.
+    Served {
+        /// The outcomes of the requests, by instance.
+        reports: Vec<ServingReport>,
+    },
+    /// An [`Output::FetchSpare`](super::Output::FetchSpare) finished.
+    SpareFetched {
+        /// The transfer.
+        fetch: SpareFetch,
+        /// Whether its data is now on this node's disk.
+        is_stored: bool,
+    },
+    /// A ledger has gained entries that other nodes may lack. The node itself notices the records that it accepts.
+    LedgerChanged {
+        /// The kind of ledger.
+        ledger: Ledger,
+    },
+    /// The driver has looked for the mesh's keys in the state directory.
+    Keys {
+        /// The valid keys that it found.
+        keys: Vec<HeldKey>,
+    },
+    /// The database is damaged. The node writes its whole persistent state from memory, and announces the batch with
+    /// [`Output::FullState`](super::Output::FullState).
+    RewriteState,
+    /// The node should leave gracefully: hand over its work and notify its peers.
+    Leave,
+}

@@ -1,0 +1,78 @@
+//! `simnet sites` and `simnet mirror-traffic`.
+
+use crate::{plants, read, threads, wall_clock};
+use clap::Args;
+use indicatif::ProgressBar;
+use orbweave_simnet::sites;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+#[derive(Args)]
+pub struct SitesArguments {
+    /// The range of seeds, such as `0..200`; the end is exclusive
+    #[arg(long, value_parser = read::parse_seed_range)]
+    seeds: std::ops::Range<u64>,
+    /// Number of concurrent runs; defaults to the number of processors
+    #[arg(long, value_parser = read::parse_concurrent_run_count)]
+    jobs: Option<usize>,
+    /// Inject this defect, as `plants` does
+    #[arg(long, value_name = "NAME")]
+    inject: Option<String>,
+    /// Print the episodes and events of each failing seed
+    #[arg(long)]
+    story: bool,
+}
+
+#[derive(Args)]
+pub struct TrafficArguments {
+    /// Number of keys in the store
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=4_000_000))]
+    keys: u32,
+    /// Number of keys that change while the mirror is cut off
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    changes: u32,
+}
+
+/// Runs the seeds, and returns whether all passed.
+pub fn run_swarm(arguments: &SitesArguments) -> Result<bool, String> {
+    arguments.inject.as_deref().map_or(Ok(()), plants::inject)?;
+    let (started_at, count) = (wall_clock::now(), arguments.seeds.end - arguments.seeds.start);
+    let (bar, totals) = (ProgressBar::new(count), Mutex::new((BTreeMap::<&str, u64>::new(), Vec::new())));
+    threads::for_each_parallel(arguments.jobs, arguments.seeds.clone(), |seed| {
+        // The name was checked above.
+        let _ = arguments.inject.as_deref().map(plants::inject);
+        let outcome = sites::run(seed);
+        let Ok(mut totals) = totals.lock() else { return };
+        if let Some(failure) = &outcome.failure {
+            let story = if arguments.story { &*outcome.story } else { "" };
+            bar.suspend(|| eprintln!("{story}seed {seed}: {failure}"));
+            totals.1.push(seed);
+        }
+        outcome.counts.into_iter().for_each(|(what, count)| *totals.0.entry(what).or_default() += count);
+        bar.inc(1);
+    });
+    bar.finish_and_clear();
+    let (counts, mut failing) =
+        totals.into_inner().map_err(|_| "a thread of the swarm panicked".to_owned())?;
+    for (what, count) in counts {
+        println!("{what:16} {count}");
+    }
+    failing.sort_unstable();
+    println!("{count} seeds in {:.1} s; failing seeds: {failing:?}", wall_clock::seconds_since(started_at));
+    Ok(failing.is_empty())
+}
+
+pub fn measure_traffic(TrafficArguments { keys, changes }: &TrafficArguments) -> Result<bool, String> {
+    for of in sites::traffic::measure(*keys as usize, *changes.min(keys) as usize)? {
+        let added = of.bytes.saturating_sub(of.baseline_bytes);
+        println!(
+            "{}: {} bytes changed; {} bytes on the link, and {} without changes: {:.2} times the changed bytes",
+            if of.is_after_restart { "after a restart of the home" } else { "after an outage" },
+            of.changed_bytes,
+            of.bytes,
+            of.baseline_bytes,
+            added as f64 / of.changed_bytes as f64
+        );
+    }
+    Ok(true)
+}
