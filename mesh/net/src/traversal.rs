@@ -4,7 +4,9 @@ pub use crate::error::{Failure, ProxyError};
 pub use crate::join::{
     FailedJoinAttempt, JoinError, JoinOutcome, join_at_any_node, join_with_ticket as join,
 };
-pub use crate::tunnel::{configured_proxy_url, remember_host_name};
+pub use crate::tunnel::{
+    address_for_proxied_name, configured_proxy_url, name_for_proxy, remember_host_name, stands_for_name,
+};
 pub use orbweave_paths::{NatType, PathKind, PeerPath, Reason};
 
 use crate::EmulatedLinks;

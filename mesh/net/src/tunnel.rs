@@ -7,7 +7,9 @@
 mod tcp;
 
 pub(crate) use tcp::listen;
-pub use tcp::{configured_proxy_url, remember_host_name};
+pub use tcp::{
+    address_for_proxied_name, configured_proxy_url, name_for_proxy, remember_host_name, stands_for_name,
+};
 
 use crate::error::Failure;
 use crate::limit::{HELLO_DEADLINE, TUNNEL_DATAGRAM_BYTES_MAX, TUNNEL_IDLE_TIMEOUT, TUNNEL_QUEUE_PACKETS};

@@ -31,6 +31,7 @@ mod mesh_stores;
 mod network;
 mod plugins;
 mod policy;
+mod proxy;
 mod resolve;
 mod runtime_context;
 mod secrets;

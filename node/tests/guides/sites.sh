@@ -2,6 +2,8 @@
 page docs/operate/SITES.md
 ln -s "$repo/examples" "$repo/components" .
 factory=(factory1 factory2 factory3)
+# After an outage, nodes dial each other once a minute, and must then renew their certificates.
+patience=150
 
 # plug BRIDGE MACHINE…: connects machines to a network.
 plug() {
@@ -15,13 +17,13 @@ plug() {
 power_off() {
     local name
     for name; do
-        ip netns pids "$name" | xargs kill -KILL
+        ip netns pids "$name" | xargs kill -KILL || true
         eventually is_off "$name"
     done
 }
 
 is_off() {
-    [ -z "$(ip netns pids "$1")" ]
+    [ -z "$(ip netns pids "$1")" ] && flock --nonblock "$work/$1/orbweave/lock" true
 }
 
 power_on() {
@@ -74,6 +76,7 @@ sell sale-2
 on cloud
 eventually has_sales ship /sale-1
 eventually has_sales factory /sale-2
+eventually expect 'shop-till 1.0.0' orbweave sites
 doc 'orbweave sites' 'shop-till 1.0.0'
 doc 'orbweave store keys' /sale-1
 expect coffee request shop-till-at-ship /sale-1
@@ -94,8 +97,10 @@ for name in "${factory[@]}"; do
     has_price 2.50
     eventually expect 3/3 orbweave store ls
 done
-eventually orbweave doctor >/dev/null
-doc 'orbweave doctor' 'the zone factory works without a time limit'
+# On a busy machine, warnings come and go.
+take_line 'orbweave doctor'
+eventually eval "$line" >"$work/output"
+expect 'the zone factory works without a time limit' cat "$work/output"
 
 echo "Both sites are cut off, and start again after 200 days, the factory without one node."
 ip link add sea up type bridge
@@ -146,7 +151,7 @@ on ship2
 orbweave join "$ticket" -d --zone ship --label tier=site
 on cloud
 eventually expect '"unavailable"' orbweave voters shop-till-at-ship -o json
-eventually expect ship2 orbweave sites
+eventually expect ship2 curl --unix-socket "$work/cloud/orbweave/admin.sock" localhost/v1/nodes/everywhere
 doc 'orbweave store restore' 'Restored shop-till-at-ship'
 on ship2
 has_price 3.10

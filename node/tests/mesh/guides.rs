@@ -15,7 +15,10 @@ async fn run_script(name: &str) {
     command.arg(ORBWEAVE).arg(scripts().join(format!("{name}.sh"))).stdin(Stdio::null());
     let output = tokio::time::timeout(secs(600), command.kill_on_drop(true).output()).await.unwrap().unwrap();
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{stdout}\n{stderr}");
+    let lines: Vec<&str> = stderr.lines().collect();
+    // The cause comes first, because CI repeats only the start of a panic.
+    let cause = lines[lines.len().saturating_sub(6)..].join("\n");
+    assert!(output.status.success(), "{cause}\n\n{stdout}\n{stderr}");
 }
 
 macro_rules! pages {

@@ -166,6 +166,40 @@ async fn nodes_join_an_issuer_behind_nat_also_by_proxy_and_from_another_ip_versi
 
 #[requires("root", "ip", "nft", "curl", "tinyproxy")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_without_dns_joins_and_returns_through_a_proxy_that_allows_only_a_name() {
+    let _permit = crate::support::acquire_permit().await;
+    let mut internet = Internet::new("no-dns");
+    internet.add_public_host("hub", &["198.51.100.1"]);
+    internet.add_office_host("plant", "203.0.113.3", None);
+    let mut fleet = Fleet::init(internet, "hub", &["--fallback-port", "443"]).await;
+    let root = fleet.root.path().to_owned();
+    std::fs::write(root.join("hosts"), "198.51.100.1 hub.test\n").unwrap();
+    std::fs::write(root.join("allowed"), "hub.test\n").unwrap();
+    let settings =
+        "Port 3128\nListen 10.0.0.1\nLogLevel Critical\nFilter \"allowed\"\nFilterDefaultDeny Yes\n";
+    std::fs::write(root.join("proxy.conf"), settings).unwrap();
+    let mut proxy = tokio::process::Command::from(fleet.internet.command("plant-gw", "unshare"));
+    proxy.args(["--mount", "sh", "-c", "mount --bind hosts /etc/hosts && exec tinyproxy -d -c proxy.conf"]);
+    let _proxy = proxy.current_dir(&root).kill_on_drop(true).spawn().unwrap();
+    wait_for("the proxy listens", DEADLINE, async || {
+        let sockets = fleet.internet.command("plant-gw", "ss").arg("-Hltn").output().unwrap().stdout;
+        String::from_utf8_lossy(&sockets).contains(":3128").then_some(())
+    })
+    .await;
+
+    let environment = [("HTTPS_PROXY", "http://10.0.0.1:3128"), ("RES_OPTIONS", "timeout:1 attempts:1")];
+    let ticket = format!("{}@hub.test:443", fleet.node("hub").run(&["ticket", "create"]).await.ok().trim());
+    let join = ["join", &ticket, "--name", "plant", "--zone", "plant"];
+    fleet.start(crate::support::Node::new(&root, "plant", &[]), &join, &environment).await;
+    fleet.deploy("hello", "hello-http", "placement: { requires: [at=hub] }").await;
+    fleet.request("plant", "hello").await;
+    fleet.kill("plant");
+    fleet.start(crate::support::Node::new(&root, "plant", &[]), &["up"], &environment).await;
+    fleet.request("plant", "hello").await;
+}
+
+#[requires("root", "ip", "nft", "curl", "tinyproxy")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn zones_whose_gateways_are_behind_nat_reach_each_other() {
     let _permit = acquire_all_permits().await;
     let mut internet = Internet::new("zones");

@@ -2,6 +2,7 @@
 
 use crate::replacement::{get, put};
 use crate::support::{CHANGE_TIMEOUT, Fleet, Node, acquire_permit, http_put, manifest, secs, wait_for};
+use orbweave_node::api::types::Status;
 use serde_json::Value;
 
 const AT_SITES: &str = "perSite: true\nplacement: { requires: [tier=site] }\n";
@@ -128,6 +129,46 @@ async fn containers_are_mirrored_with_their_deletions_and_backed_up_from_the_mir
     let summary: Value = fleet["cloud"].run_line(&backup).await.json();
     assert!(summary["omitted"].to_string().contains("its mirror is used"), "{summary}");
     assert!(summary["stores"].as_array().unwrap().iter().all(|store| store["keys"] == 1), "{summary}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drain_hands_over_the_last_mirror_of_a_lost_site_or_says_to_keep_the_disk() {
+    const VAULT: &[&str] = &["--zone=cloud", "--label=tier=vault"];
+    let _permit = acquire_permit().await;
+    let mut fleet = cloud_and_sites(&["ship"]).await;
+    fleet.join("old", VAULT).await;
+    let old = fleet["old"].get::<Status>("/v1/status").await.node;
+    let uses = "uses: { keyvalue: { default: { mirrorTo: [tier=vault] } } }";
+    let spec = format!("{AT_SITES}route: {{ host: till.mesh }}\n{uses}\n");
+    fleet["cloud"].deploy(&manifest("till", "keep-value", &spec)).await;
+    put(&fleet["ship"], "till.mesh", "/sale", b"coffee").await;
+    let read = "store get till-at-ship@mirror /sale";
+    wait_for("the mirror", CHANGE_TIMEOUT, async || {
+        (fleet["old"].run_line(read).await.stdout == "coffee").then_some(())
+    })
+    .await;
+    fleet["ship"].kill();
+    let drain = async |fleet: &Fleet| fleet["cloud"].run_line("drain old --wait").await;
+    wait_for("the drain names the mirror", CHANGE_TIMEOUT, async || {
+        let notes = drain(&fleet).await.stderr;
+        notes.contains("the mirror of till-at-ship: keep the disk of old").then_some(())
+    })
+    .await;
+    fleet.down("old").await;
+    wait_for("the drain of the stopped node names it too", CHANGE_TIMEOUT, async || {
+        let notes = fleet["cloud"].get::<Value>(&format!("/v1/nodes/{old}/drain")).await["notes"].to_string();
+        notes.contains("the data of the mirror of till-at-ship").then_some(())
+    })
+    .await;
+
+    fleet["old"].up().await;
+    fleet.join("new", VAULT).await;
+    wait_for("the drain needs no disk", CHANGE_TIMEOUT, async || {
+        drain(&fleet).await.stderr.contains("no data is lost").then_some(())
+    })
+    .await;
+    fleet["old"].kill();
+    assert_eq!(fleet["new"].run_line(read).await.ok(), "coffee");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

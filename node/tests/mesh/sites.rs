@@ -127,8 +127,15 @@ async fn a_ship_keeps_its_logs_and_its_way_back_while_it_is_away() {
     .await;
     fleet["ship"].kill();
 
+    let journal = fleet["ship"].dir.journal();
+    std::fs::remove_dir_all(&journal).unwrap();
+    std::fs::write(&journal, "not a directory").unwrap();
     up_with_fake_clock(&mut fleet["ship"], &faketime(), "+1d").await;
     wait_for_zone(&fleet["ship"], "cloud", ZoneState::Lost, false).await;
     up_with_fake_clock(&mut fleet["second"], &faketime(), "+1d").await;
     wait_for_zone(&fleet["ship"], "cloud", ZoneState::Alive, true).await;
+    wait_for("the unsaved events are reported", CHANGE_TIMEOUT, async || {
+        fleet["ship"].run(&["doctor"]).await.stdout.contains("events cannot be saved").then_some(())
+    })
+    .await;
 }

@@ -12,7 +12,7 @@ use socket2::{Domain, Protocol, Type};
 use std::collections::VecDeque;
 use std::error::Error;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -23,6 +23,9 @@ static PROXY_SETTINGS: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 /// The DNS names that were resolved to peers' addresses, oldest first. A proxy may allow only the name.
 static HOST_NAMES: Mutex<VecDeque<(IpAddr, String)>> = Mutex::new(VecDeque::new());
 const HOST_NAMES_MAX: usize = 1_024;
+/// The prefix of the addresses that stand for names which only the proxy can resolve. It is 100:0:0:1::/64, the dummy
+/// prefix (RFC 9780), which no real peer uses.
+const PROXIED_NAME_PREFIX: u64 = 0x0100_0000_0000_0001;
 const LISTEN_BACKLOG: i32 = 128;
 
 /// Notes that a DNS name has resolved to `address`, so that a proxy is asked for that name.
@@ -33,6 +36,26 @@ pub fn remember_host_name(address: IpAddr, name: &str) {
         names.pop_front();
     }
     names.push_back((address, name.to_owned()));
+}
+
+/// Returns an address that stands for a name which this machine cannot resolve, if a proxy applies to that name.
+pub fn address_for_proxied_name(name: &str, port: u16) -> Option<SocketAddr> {
+    PROXY_SETTINGS.intercept(&format!("https://{name}:{port}").parse().ok()?)?;
+    let number = u64::from_le_bytes(*blake3::hash(name.as_bytes()).as_bytes().first_chunk()?);
+    let ip = Ipv6Addr::from(u128::from(PROXIED_NAME_PREFIX) << 64 | u128::from(number)).into();
+    remember_host_name(ip, name);
+    Some(SocketAddr::new(ip, port))
+}
+
+/// Returns whether an address only [stands for a name](address_for_proxied_name).
+pub fn stands_for_name(address: SocketAddr) -> bool {
+    matches!(address.ip(), IpAddr::V6(ip) if u128::from(ip) >> 64 == u128::from(PROXIED_NAME_PREFIX))
+}
+
+/// Returns the `NAME:PORT` that the proxy is asked for in place of `address`.
+pub fn name_for_proxy(address: SocketAddr) -> Option<String> {
+    let target = named_target(address).filter(|target| PROXY_SETTINGS.intercept(target).is_some())?;
+    Some(target.authority()?.to_string())
 }
 
 fn named_target(address: SocketAddr) -> Option<Uri> {
@@ -60,6 +83,7 @@ pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
     let direct = async { TcpStream::connect(address).await.map_err(classify_io_error) };
     let direct = async { timeout(DIAL_DEADLINE, direct).await.unwrap_or(Err(Failure::Timeout)) };
     let named = named_target(address);
+    let only_name = named.clone().filter(|_| stands_for_name(address));
     let is_exempt = named.as_ref().is_some_and(|named| PROXY_SETTINGS.intercept(named).is_none());
     let via_proxy = |proxy: Intercept, target| async move {
         let Some(named) = named else { return connect_via_proxy(proxy, target).await };
@@ -72,6 +96,10 @@ pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Failure> {
         }
     };
     let stream = match proxy_for(address).filter(|_| !is_exempt) {
+        _ if stands_for_name(address) => {
+            let name = only_name.ok_or(Failure::NoRoute)?;
+            connect_via_proxy(PROXY_SETTINGS.intercept(&name).ok_or(Failure::NoRoute)?, name).await?
+        }
         None => direct.await?,
         Some((proxy, target)) if crate::ip::is_private(address.ip()) => {
             select_ok([direct.boxed(), via_proxy(proxy, target).boxed()]).await?.0

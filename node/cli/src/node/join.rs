@@ -13,11 +13,12 @@ use orbweave_dir::{KeyFile, StateDir, StateDirError};
 use orbweave_failure::Failure;
 use orbweave_host::state_dir::membership::{self, Lack};
 use orbweave_input::manifest::contacts;
-use orbweave_model::{MeshId, Wall};
-use orbweave_net::PeerAddress;
+use orbweave_model::{MeshId, NodeId, Wall};
+use orbweave_net::{PeerAddress, traversal};
 use orbweave_trust::{Authority, TICKET_TEXT_BYTES_MAX, Ticket};
 use std::fs::File;
 use std::io::{self, Read};
+use std::net::SocketAddr;
 use std::path::Path;
 
 /// Maximum number of bytes that are read from a ticket file. It allows for addresses, white space and UTF-32.
@@ -234,14 +235,20 @@ fn ensure_ticket_not_expired(ticket: &Ticket) -> Result<(), Failure> {
         .fix("create a new ticket with `orbweave ticket create` on a member"))
 }
 
+/// Returns the lines under which a peer's address is saved. A proxy may allow only the name that it was found under.
+fn peer_lines(node: NodeId, address: SocketAddr) -> impl Iterator<Item = String> {
+    let literal = (!traversal::stands_for_name(address)).then(|| address.to_string());
+    traversal::name_for_proxy(address).into_iter().chain(literal).map(move |at| format!("{node}@{at}\n"))
+}
+
 fn save_credentials(dir: &StateDir, ticket: &Ticket, joined: &Credentials) -> Result<(), Failure> {
     // The ticket does not specify which of its addresses belong to other members.
     let member_addresses = joined.contacted_member.as_ref().map_or(&[][..], |member| &member.addresses);
     let issuer_addresses = ticket.addresses.iter().filter(|address| !member_addresses.contains(address));
     let mut peers: String =
-        issuer_addresses.map(|address| format!("{}@{address}\n", ticket.issuer)).collect();
+        issuer_addresses.flat_map(|address| peer_lines(ticket.issuer, *address)).collect();
     if let Some(PeerAddress { node, addresses }) = &joined.contacted_member {
-        peers.extend(addresses.iter().map(|address| format!("{node}@{address}\n")));
+        peers.extend(addresses.iter().flat_map(|address| peer_lines(*node, *address)));
     }
     dir.write(&dir.peers(), peers.as_bytes())?;
     joined.grants.save(dir)?;

@@ -204,6 +204,11 @@ pub async fn with_resolved_hosts(ticket: &Ticket, hosts: &[HostPort]) -> Ticket 
 
 async fn resolve_or_warn(host: &HostPort) -> Vec<SocketAddr> {
     let resolved = resolve_host_port(host).await;
+    for address in resolved.iter().flatten().filter(|address| traversal::stands_for_name(**address)) {
+        output::note(&format!(
+            "cannot resolve {host}, so the proxy is asked for it; {address} stands for it"
+        ));
+    }
     resolved.inspect_err(|error| output::warn(&format!("cannot resolve {host}: {error}"))).unwrap_or_default()
 }
 

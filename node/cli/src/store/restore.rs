@@ -23,7 +23,12 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{NodeId, Wall, WorkloadName};
+use orbweave_platform::{SignalKind, signal};
 use orbweave_trust::SecretKey;
+use std::time::Duration;
+
+/// Exit code after SIGTERM, following the shell convention.
+const EXIT_TERMINATED: u8 = 143;
 
 pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> Result<(), Failure> {
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
@@ -67,7 +72,12 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
         skip_unreadable: false,
         output: output(),
     };
+    // The export replaces the default handler of this signal.
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::new)?;
     export::run(client, reading).await?;
+    if tokio::time::timeout(Duration::from_millis(10), terminate.recv()).await.is_ok() {
+        return Err(Failure::new("terminated: nothing was changed").code(EXIT_TERMINATED));
+    }
     let restore = |is_complete| Restore { from: Wall(mirror.data_id), is_complete };
     if voters.is_some() {
         submit(client, &operator, name, restore(false), voters).await?;
@@ -86,7 +96,10 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
             failure.fix(first + &again())
         })
     };
-    run_until_interrupted(importing, again).await?;
+    tokio::select! {
+        imported = run_until_interrupted(importing, again) => imported?,
+        _ = terminate.recv() => return Err(Failure::new("terminated").fix(again()).code(EXIT_TERMINATED)),
+    };
     submit(client, &operator, name, restore(true), None).await?;
     output::print(&format!("Restored {shown} from its mirror\n"))
 }

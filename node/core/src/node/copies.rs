@@ -87,7 +87,7 @@ impl Node {
         self.node_record_body(node).map(|body| body.keeps_spares).or_else(of_gateway) == Some(true)
     }
 
-    fn can_take_copies(&self, node: NodeId) -> bool {
+    pub(super) fn can_take_copies(&self, node: NodeId) -> bool {
         let can_write = match node == self.ctx.me {
             true => self.ctx.disk.is_writable(),
             false => self.remote_voters.can_write(self.ctx.now.mono, node),

@@ -1,6 +1,7 @@
 //! Gathers the facts about a drain from this node's state and from the reports of other nodes.
 
 use super::Node;
+use super::mirrors::MirrorReport;
 use crate::copies::drain::{
     DrainFacts, DrainReport, Inquiry, KnownNode, PendingCopy, Presence, QueriedNode, REPORTED_NAMES_MAX,
     Reply, SecretAtRisk, Step,
@@ -8,6 +9,7 @@ use crate::copies::drain::{
 use crate::copies::{CopyReport, DataKind};
 use crate::cordon::Service;
 use crate::durability::{NodeStopRiskKind, VoterGroupReport, VoterReport, VoterState};
+use crate::exclusive::Exclusive;
 use crate::messages::Way;
 use crate::schedule::record::Tick;
 use crate::schedules::ScheduleReport;
@@ -19,6 +21,8 @@ use std::time::Duration;
 const QUERIED_PEERS_MAX: usize = 32;
 /// Time after its start for which a voter holds up the drain of another, until it has compared their copies.
 const FIRST_COMPARISON_WAIT: Duration = Duration::from_secs(30);
+/// The lead in age from which a mirror is sure to be followed by another.
+const FOLLOWED_LEAD_MIN: Duration = Duration::from_secs(120);
 
 fn live_voters(groups: &[VoterGroupReport]) -> impl Iterator<Item = &VoterReport> {
     let voters = groups.iter().flat_map(|group| &group.voters);
@@ -191,6 +195,7 @@ impl Node {
             other_node_replies: Vec::new(),
             unconfirmed_workloads: Vec::new(),
             stopped_schedules: self.schedules_needing(id),
+            lone_mirrors: self.lone_mirrors_of(id),
         }
     }
 
@@ -297,12 +302,72 @@ impl Node {
             recipients: of.next_holders.iter().map(|node| self.name(*node)).collect(),
             is_overdue: of.is_overdue,
         });
-        report.pending_copies = Some(pending.take(REPORTED_NAMES_MAX).collect());
+        let (pending_mirrors, lone_mirrors) =
+            if self.is_retiring(me) { self.mirrors_to_hand_over() } else { Default::default() };
+        report.pending_copies = Some(pending.chain(pending_mirrors).take(REPORTED_NAMES_MAX).collect());
         let lone = copies.iter().filter(|of| of.wanted == 0).map(CopyReport::subject);
-        report.lone_copies = Some(lone.take(REPORTED_NAMES_MAX).collect());
+        report.lone_copies = Some(lone.chain(lone_mirrors).take(REPORTED_NAMES_MAX).collect());
         report.is_counting_copies =
             Some(is_retiring && !(self.has_caught_up() && self.spares.has_planned_retirement()));
         report.lone_keys = Some(self.lone_keys().remove(&me).unwrap_or_default());
+    }
+
+    /// Returns the mirrors of this node that other nodes have yet to copy, and those that no node can take although
+    /// they may be the last copy of their data.
+    fn mirrors_to_hand_over(&self) -> (Vec<PendingCopy>, Vec<String>) {
+        let (mirrors, wanted) = (self.mirror_reports(), self.wanted_mirror_holders());
+        let (mut pending, mut lone) = (Vec::new(), Vec::new());
+        for own in mirrors.iter().filter(|of| of.node == self.ctx.me && of.as_of.is_some()) {
+            let has_home = self.has_home(own);
+            // A mirror that is only a little behind cannot tell that another is newer, and does not follow it.
+            let is_settled = |of: &MirrorReport| match of.as_of.filter(|_| of.has_same_data(own)) {
+                None => false,
+                Some(_) if of.is_in_sync => has_home || of.as_of >= own.as_of,
+                Some(as_of) => Some(as_of + FOLLOWED_LEAD_MIN) >= own.as_of,
+            };
+            let voters = self.store_voters(&own.workload).map_or(&[][..], Exclusive::lenders);
+            let is_awaited = |node: &&NodeId| {
+                !voters.contains(node)
+                    && self.can_take_copies(**node)
+                    && !mirrors.iter().any(|of| of.node == **node && is_settled(of))
+            };
+            let holders = wanted.get(&own.workload).filter(|_| own.is_of_current_data).into_iter().flatten();
+            let recipients: Vec<String> = holders.filter(is_awaited).map(|node| self.name(*node)).collect();
+            if !recipients.is_empty() {
+                pending.push(PendingCopy { subject: own.subject(), recipients, is_overdue: false });
+            } else if self.may_be_last_copy(own, &mirrors) {
+                lone.push(own.subject());
+            }
+        }
+        (pending, lone)
+    }
+
+    /// Returns whether a voter in reach has the data of a mirror. A dead voter of another zone may seem to be alive,
+    /// so this node's own mirror must have heard from it.
+    fn has_home(&self, mirror: &MirrorReport) -> bool {
+        mirror.is_of_current_data
+            && (mirror.is_in_sync || mirror.node != self.ctx.me)
+            && self.voter_group_report(&mirror.workload).is_some_and(|group| group.available_copies > 0)
+    }
+
+    /// Returns whether neither its home nor a node in service in this zone is known to have all of a mirror's data.
+    fn may_be_last_copy(&self, mirror: &MirrorReport, all: &[MirrorReport]) -> bool {
+        let is_substitute = |of: &MirrorReport| {
+            of.node != mirror.node
+                && of.has_same_data(mirror)
+                && of.as_of >= mirror.as_of
+                && of.zone == self.zone()
+                && self.counts(of.node)
+                && !self.is_retiring(of.node)
+        };
+        mirror.as_of.is_some() && !self.has_home(mirror) && !all.iter().any(is_substitute)
+    }
+
+    /// Returns the mirrors that a node has published, and that may be the last copy of their data.
+    fn lone_mirrors_of(&self, node: NodeId) -> Vec<String> {
+        let all = self.mirror_reports();
+        let lone = all.iter().filter(|of| of.node == node && self.may_be_last_copy(of, &all));
+        lone.map(MirrorReport::subject).collect()
     }
 
     /// Returns the schedules that this node continues to coordinate, those that would stop without it first. Of the

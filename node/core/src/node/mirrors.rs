@@ -57,6 +57,18 @@ pub struct MirrorReport {
     pub size_bytes: u64,
 }
 
+impl MirrorReport {
+    /// Returns a phrase that names this mirror.
+    pub(super) fn subject(&self) -> String {
+        format!("the mirror of {}", SharedStoreName::format_workload_or_store_name(&self.workload))
+    }
+
+    /// Returns whether both are mirrors of the same stores.
+    pub(super) fn has_same_data(&self, other: &Self) -> bool {
+        (&self.workload, self.data_id) == (&other.workload, other.data_id)
+    }
+}
+
 /// The reasons for which nodes keep a mirror of one workload's stores.
 #[derive(Default)]
 struct Demand {
@@ -64,6 +76,16 @@ struct Demand {
     selectors: Vec<Selector>,
     /// Whether a replica on this node reads it.
     is_read_here: bool,
+}
+
+impl Demand {
+    fn is_for(&self, owner: &DesiredWorkload, labels: &Labels) -> bool {
+        may_mirror(owner, labels) && self.selectors.iter().any(|of| of.matches(labels))
+    }
+}
+
+fn may_mirror(owner: &DesiredWorkload, labels: &Labels) -> bool {
+    labels.get(SITE_LABEL).is_some() && owner.spec.requires.matches_trusted(labels)
 }
 
 impl Node {
@@ -180,28 +202,18 @@ impl Node {
             );
             return (None, unneeded);
         };
-        let is_eligible = |labels: &Labels| {
-            labels.get(SITE_LABEL).is_some() && desired.spec.requires.matches_trusted(labels)
-        };
-        let is_wanted_on =
-            |labels: &Labels| is_eligible(labels) && demand.selectors.iter().any(|of| of.matches(labels));
-        let holds = |node: &NodeId| {
-            self.catalogue.cordon_state(*node) != Service::Drained
-                && self.nodes.get(node).is_some_and(|info| is_wanted_on(&info.labels))
-        };
-        let holders = match self.is_at_home(name) {
-            true => Vec::new(),
-            false => rank::placers(name.as_str(), 0, self.live_site_nodes().filter(holds), TARGET_COPY_COUNT),
-        };
+        let holders = self.mirror_holders(name, desired, &demand);
         let is_needed_here = match self.is_on_scheduled_links() {
-            true => is_wanted_on(&self.own_node_info.labels),
+            true => demand.is_for(desired, &self.own_node_info.labels),
             false => {
                 self.satellite_demand_until.contains_key(name)
                     || (demand.is_read_here && !self.is_at_home(name))
             }
         };
         let others = self.mirrors_in_zone(name);
-        if !(holders.contains(&self.ctx.me) || (is_needed_here && is_eligible(&self.own_node_info.labels))) {
+        if !(holders.contains(&self.ctx.me)
+            || (is_needed_here && may_mirror(desired, &self.own_node_info.labels)))
+        {
             let Some(current) = current else { return (None, unneeded) };
             let is_as_new =
                 |of: &MirrorStatus| of.data_id == data_id && (of.is_in_sync || of.as_of >= current.as_of);
@@ -242,6 +254,28 @@ impl Node {
             .take(2 * TARGET_COPY_COUNT)
             .collect();
         (Some(MirrorPlan { data_id, preferred_mirrors, voters, reaches_all_voters, other_mirrors }), unneeded)
+    }
+
+    /// Returns the nodes of this zone that should keep a mirror of a workload's stores, in the order of their rank.
+    fn mirror_holders(&self, name: &WorkloadName, owner: &DesiredWorkload, demand: &Demand) -> Vec<NodeId> {
+        let holds = |node: &NodeId| {
+            self.catalogue.cordon_state(*node) != Service::Drained
+                && self.nodes.get(node).is_some_and(|info| demand.is_for(owner, &info.labels))
+        };
+        match self.is_at_home(name) {
+            true => Vec::new(),
+            false => rank::placers(name.as_str(), 0, self.live_site_nodes().filter(holds), TARGET_COPY_COUNT),
+        }
+    }
+
+    /// Returns the nodes of this zone that are to take over the mirrors of a workload's current stores.
+    pub(super) fn wanted_mirror_holders(&self) -> BTreeMap<WorkloadName, Vec<NodeId>> {
+        let holders = |(name, demand): (WorkloadName, Demand)| {
+            let owner = self.catalogue.workloads().get(&name).filter(|of| !of.is_being_restored())?;
+            let holders = self.mirror_holders(&name, owner, &demand);
+            Some((name, holders))
+        };
+        self.mirror_demands().into_iter().filter_map(holders).collect()
     }
 
     /// Returns the other nodes of this zone that have published a complete mirror, in the order of their rank.

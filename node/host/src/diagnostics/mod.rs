@@ -87,6 +87,8 @@ pub struct Diagnostics {
     pub link_emulation_fault: SharedFailureReason,
     /// The shared cell that holds the error message while the contacts file is invalid.
     pub contacts_file_fault: SharedFailureReason,
+    /// The shared cell that holds the error message while logs and events cannot be saved.
+    pub journal_fault: SharedFailureReason,
 }
 
 /// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
@@ -292,6 +294,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(plugins::findings(&plugins::list_local(&handle.providers).await));
     found.extend(links::stationless(&facts.satellites_without_station));
     found.extend(handle.contacts_file_fault.get().map(|reason| unusable_file_finding(&reason)));
+    found.extend(handle.journal_fault.get().map(|why| disk::unsaved_journal(&handle.state_dir, &why)));
     found.extend(facts.contact_findings.iter().chain(&facts.program_findings).cloned());
     found.extend(mesh::crowded(&facts.message_queues, facts.has_scheduled_links));
     // The link to a killed process stays up after the watchers have declared the node down. An isolated node

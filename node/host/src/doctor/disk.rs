@@ -74,6 +74,19 @@ pub fn writable(dir: &Path) -> Option<Finding> {
     Some(Finding::error("disk", format!("{} cannot be written to: {error}", dir.display()), fix))
 }
 
+/// Reports that logs and events are kept only in memory.
+pub(crate) fn unsaved_journal(dir: &Path, why: &str) -> Finding {
+    Finding::warning(
+        "journal",
+        format!("logs and events cannot be saved, so a restart would lose the newest ones: {why}"),
+        format!(
+            "make {} a writable directory, or {}",
+            dir.join("journal").display(),
+            advice_to_free_disk_space(dir)
+        ),
+    )
+}
+
 pub use orbweave_platform::{Memory, parse_meminfo as memory};
 
 /// Warns if less than 5 % of memory is available, or if the node offers more memory than the machine has and

@@ -137,7 +137,7 @@ pub fn unresolved_name_of_linked_peer_finding(name: &str) -> Finding {
         "dns",
         format!(
             "the DNS name {name}, given with --peer, did not resolve, but this node is connected to that \
-             peer at another address"
+             peer at another address, or through its proxy"
         ),
     )
 }

@@ -377,7 +377,8 @@ async fn run_node(
     }
     let stop_exports = CancellationToken::new();
     let telemetry = tokio::spawn(telemetry::run(handle.clone(), stop_exports.clone()));
-    let archive = tokio::spawn(archive.save_until(stop_exports.clone()));
+    let archive =
+        tokio::spawn(archive.save_until(stop_exports.clone(), parts.diagnostics.journal_fault.clone()));
     let stop_exports = stop_exports.drop_guard();
     let _ = ready.send(handle);
     let result = actor.run(receivers, events).await;

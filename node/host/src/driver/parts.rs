@@ -165,6 +165,7 @@ impl NodeParts {
             disk_fault: disk_fault.clone(),
             link_emulation_fault: links_fault.clone(),
             contacts_file_fault: SharedFailureReason::default(),
+            journal_fault: SharedFailureReason::default(),
         };
         Self {
             ingress,

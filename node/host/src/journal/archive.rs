@@ -3,7 +3,7 @@
 //! Each has a file with one JSON object per line. New entries are appended periodically. A file that has grown too large
 //! is replaced by the entries that are retained in memory, so the same policy decides what is kept.
 
-use super::{EventLog, GuestLogBuffer};
+use super::{EventLog, GuestLogBuffer, SharedFailureReason};
 use crate::disk::check_free_space;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,8 +56,8 @@ impl Archive {
         Self { events: (events, event_file), logs: (logs, log_file) }
     }
 
-    /// Saves new entries until `stop` is cancelled, and then once more.
-    pub async fn save_until(mut self, stop: CancellationToken) {
+    /// Saves new entries until `stop` is cancelled, and then once more. Sets `fault` while saves fail.
+    pub async fn save_until(mut self, stop: CancellationToken, fault: SharedFailureReason) {
         let mut was_failing = false;
         loop {
             let is_last = timeout(if was_failing { RETRY_INTERVAL } else { SAVE_INTERVAL }, stop.cancelled())
@@ -70,6 +70,7 @@ impl Archive {
                 );
             }
             (self, was_failing) = (archive, result.is_err());
+            fault.set(result.err().map(|error| error.to_string()));
             if is_last {
                 return;
             }

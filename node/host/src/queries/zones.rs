@@ -9,7 +9,9 @@ use crate::clock::{MeshClock, wall_now};
 use crate::inbox::ActorHandle;
 use crate::peers::query;
 use crate::view::{self, sky};
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use minicbor::{Decode, Encode};
 use orbweave_api::types::{InstanceView, ZoneContent};
 use orbweave_core::Node;
@@ -20,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum size of one node's response to a zone query.
 pub const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -36,6 +38,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
 const REFRESH_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Time after which a gateway that has not responded is skipped.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time after which a zone's next gateway is queried as well.
+const NEXT_GATEWAY_DELAY: Duration = Duration::from_millis(750);
+const QUERIED_GATEWAYS_MAX: u32 = 3;
 /// How long the last report of an unresponsive zone stays cached. The report is displayed with its age.
 const REPORT_TTL_MS: u64 = 15 * 60 * 1_000;
 
@@ -125,27 +130,30 @@ async fn build_local_zone_report(handle: &ZoneQueries) -> ZoneContent {
     ZoneContent::new(handle.own_zone_name.clone(), wall_now().0, nodes, instances, sky)
 }
 
-/// Refreshes the cache of remote zones by querying one gateway of each. If this node has no link to any
-/// remote gateway, queries a gateway of its own zone instead.
+/// Refreshes the cache of remote zones by querying the gateways of each. A node that lacks links to them queries a
+/// gateway of its own zone.
 pub async fn refresh_zone_cache(handle: &ZoneQueries) {
-    let zones = handle.actor.query_node(Node::zones).await.unwrap_or_default();
+    let (me, zones) = (handle.actor.id(), handle.actor.query_node(Node::zones).await.unwrap_or_default());
     if zones.len() < 2 {
         handle.remote_zone_cache.lock_state().reports_by_zone.clear();
         return;
     }
-    let is_linked = |node: &&NodeId| handle.net.is_up(**node);
-    let others = zones.iter().filter(|zone| !zone.own).take(REMOTE_ZONES_MAX);
-    let gateways: Vec<NodeId> =
-        others.clone().filter_map(|zone| zone.gateways.iter().find(is_linked)).copied().collect();
-    let reports = if gateways.is_empty() {
-        let own = zones.iter().filter(|zone| zone.own).flat_map(|zone| &zone.gateways);
-        match own.filter(|node| **node != handle.actor.id()).find(is_linked) {
-            Some(gateway) => query_gateway(handle, *gateway, true).await,
-            None => Vec::new(),
-        }
-    } else {
-        join_all(gateways.into_iter().map(|gateway| query_gateway(handle, gateway, false))).await.concat()
+    let linked_gateways = |zone: &orbweave_core::zone::ZoneReport| {
+        let mut gateways = zone.gateways.clone();
+        gateways.retain(|node| *node != me && handle.net.is_up(*node));
+        gateways.sort_by_key(|node| !zone.leaders.contains(node));
+        gateways
     };
+    let others = zones.iter().filter(|zone| !zone.own).take(REMOTE_ZONES_MAX);
+    let remote: Vec<Vec<NodeId>> = others.clone().map(linked_gateways).collect();
+    let lacks_links = |own: &&orbweave_core::zone::ZoneReport| match own.gateways.contains(&me) {
+        true => remote.iter().all(Vec::is_empty),
+        false => remote.iter().any(Vec::is_empty),
+    };
+    let own = zones.iter().find(|zone| zone.own).filter(lacks_links).map(linked_gateways);
+    let queries = own.map(|own| (own, true)).into_iter().chain(remote.into_iter().map(|zone| (zone, false)));
+    let reports =
+        join_all(queries.map(|(gateways, others)| query_gateways(handle, gateways, others))).await.concat();
     let names: BTreeSet<&str> = others.map(|zone| zone.name.as_str()).collect();
     let local_nodes: BTreeSet<NodeId> =
         handle.actor.query_node(|node| node.known().collect()).await.unwrap_or_default();
@@ -158,6 +166,21 @@ pub async fn refresh_zone_cache(handle: &ZoneQueries) {
     state.reports_by_zone.retain(|name, content| {
         names.contains(name.as_str()) && now.saturating_sub(content.at_ms) < REPORT_TTL_MS
     });
+}
+
+/// Returns the first report of any of a zone's gateways. The link to one that has died stays up for a while.
+async fn query_gateways(handle: &ZoneQueries, gateways: Vec<NodeId>, others: bool) -> Vec<ZoneContent> {
+    let query = |(position, gateway): (u32, NodeId)| async move {
+        sleep(NEXT_GATEWAY_DELAY * position).await;
+        query_gateway(handle, gateway, others).await
+    };
+    let mut queries: FuturesUnordered<_> = (0..QUERIED_GATEWAYS_MAX).zip(gateways).map(query).collect();
+    while let Some(reports) = queries.next().await {
+        if !reports.is_empty() {
+            return reports;
+        }
+    }
+    Vec::new()
 }
 
 async fn query_gateway(handle: &ZoneQueries, gateway: NodeId, others: bool) -> Vec<ZoneContent> {

@@ -5,10 +5,13 @@ use super::link::StoreRequestError;
 use crate::connect::{ConnectError, ConnectRequest, WorkloadEgress};
 use crate::limit;
 use crate::login::{self, CredentialsRef, LoginCredentials};
+use crate::policy::is_on_site;
+use crate::proxy;
 use crate::share::ConnectionPermit;
 use crate::tls::TlsClient;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use hyper_util::client::proxy::matcher::Intercept;
 use orbweave_model::Server;
 use orbweave_model::uses::Destination;
 use std::future::Future;
@@ -23,6 +26,13 @@ use tokio::time::timeout;
 const ANNOUNCED_SERVERS_MAX: usize = 32;
 /// Time to wait for a connection attempt before starting the next one in parallel.
 const NEXT_CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+
+/// A way to a server.
+#[derive(Clone)]
+pub(super) enum Route {
+    Direct(IpAddr),
+    Proxy(Box<Intercept>),
+}
 
 pub(super) struct StoreServers {
     pub egress: Arc<WorkloadEgress>,
@@ -98,10 +108,20 @@ impl StoreServers {
         }
     }
 
-    /// Resolves a server, and returns the addresses that the address policy allows.
-    pub async fn resolve_allowed_addresses(&self, server: &Server) -> Result<Vec<IpAddr>, StoreRequestError> {
-        let found =
-            self.egress.resolve(&server.host, limit::STORE_CONNECT).await.map_err(connect_error_to_fault)?;
+    /// Returns the ways to a server that the address policy allows, best first.
+    pub async fn routes_to(&self, server: &Server) -> Result<Vec<Route>, StoreRequestError> {
+        let uri = format!("https://{}", server.authority()).parse().ok();
+        let proxy =
+            uri.and_then(|uri| self.egress.proxy_for(&uri)).map(|proxy| Route::Proxy(Box::new(proxy)));
+        let time_limit = if proxy.is_some() { proxy::LOOKUP_TIMEOUT } else { limit::STORE_CONNECT };
+        let found = match self.egress.resolve(&server.host, time_limit).await {
+            Ok(found) => found,
+            // An announced name could be any host, which takes a lookup to check.
+            Err(_) if proxy.is_some() && self.configured_servers.contains(server) => {
+                return Ok(proxy.into_iter().collect());
+            }
+            Err(error) => return Err(connect_error_to_fault(error)),
+        };
         let Server { host, port, .. } = server;
         let target = ConnectRequest {
             host,
@@ -110,7 +130,11 @@ impl StoreServers {
             destinations: &self.destinations,
             manifest_field: "keyvalue",
         };
-        self.egress.filter_allowed_addresses(target, found).map_err(connect_error_to_fault)
+        let allowed = self.egress.filter_allowed_addresses(target, found).map_err(connect_error_to_fault)?;
+        let proxy = proxy.filter(|_| !allowed.iter().any(|address| is_on_site(*address)));
+        // Many proxies allow only port 443, and close idle tunnels, so a direct connection gets a head start.
+        let mut direct = allowed.into_iter().map(Route::Direct);
+        Ok(direct.next().into_iter().chain(proxy).chain(direct).collect())
     }
 
     /// Acquires a permit for one connection.
@@ -118,17 +142,21 @@ impl StoreServers {
         self.egress.acquire_connection(limit::STORE_CONNECT / 2).await.map_err(connect_error_to_fault)
     }
 
-    /// Connects over TCP, to an address that the policy allows.
+    /// Connects over TCP, on a route that the policy allows.
     pub async fn connect(&self, server: &Server) -> Result<(TcpStream, ConnectionPermit), StoreRequestError> {
-        let addresses = self.resolve_allowed_addresses(server).await?;
+        let routes = self.routes_to(server).await?;
         let permit = self.acquire_connection_permit().await?;
-        let connect = |address| async move {
-            self.egress
-                .connect_to(&server.authority(), &[address], server.port)
-                .await
-                .map_err(connect_error_to_fault)
+        Ok((race_staggered_attempts(routes, |route| self.connect_on(server, route)).await?, permit))
+    }
+
+    pub async fn connect_on(&self, server: &Server, route: Route) -> Result<TcpStream, StoreRequestError> {
+        let stream = match route {
+            Route::Direct(address) => {
+                self.egress.connect_to(&server.authority(), &[address], server.port).await
+            }
+            Route::Proxy(via) => proxy::open(&self.egress, &via, (&server.host, server.port), true).await,
         };
-        Ok((race_staggered_attempts(addresses, connect).await?, permit))
+        stream.map_err(connect_error_to_fault)
     }
 
     /// Returns the servers in the store's URL, followed by those that other servers announced.

@@ -104,7 +104,7 @@ async fn host_that_resolves_to_a_private_address_is_rejected_before_connecting()
 }
 
 /// Starts tinyproxy with the login `user:secret`, and returns its port.
-async fn start_proxy(dir: &std::path::Path) -> (tokio::process::Child, u16) {
+pub async fn start_proxy(dir: &std::path::Path) -> (tokio::process::Child, u16) {
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let settings = format!("Port {port}\nListen 127.0.0.1\nBasicAuth user secret\nLogLevel Critical\n");
     std::fs::write(dir.join("proxy.conf"), settings).unwrap();

@@ -12,6 +12,7 @@ mod names;
 mod nats;
 mod nats_failover;
 mod process;
+mod proxied_stores;
 mod redis;
 mod redis_failover;
 mod secrets;

@@ -18,7 +18,7 @@ const PASSWORD: &str = "battery-staple";
 /// A NATS server with one bucket that requires a login. Killed when dropped.
 pub struct Nats {
     process: Child,
-    port: u16,
+    pub port: u16,
     dir: tempfile::TempDir,
 }
 

@@ -39,7 +39,8 @@ impl Fleet {
         self.start(node, &[&["join", ticket.trim(), "--name", name], flags].concat(), environment).await;
     }
 
-    async fn start(&mut self, mut node: Node, args: &[&str], environment: &[(&str, &str)]) {
+    /// Runs a node with these arguments, in a new or an existing directory.
+    pub async fn start(&mut self, mut node: Node, args: &[&str], environment: &[(&str, &str)]) {
         let mut command = self.internet.command(&node.name, ORBWEAVE);
         command.arg("--dir").arg(node.dir.path()).args(args).arg(format!("--label=at={}", node.name));
         command.envs(environment.iter().copied());

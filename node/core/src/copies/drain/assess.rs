@@ -50,6 +50,8 @@ pub(crate) struct DrainFacts {
     pub unconfirmed_workloads: Vec<WorkloadName>,
     /// If the drained node is not running: the schedules whose other coordinators are no majority.
     pub stopped_schedules: Vec<WorkloadName>,
+    /// If the drained node is not running: its mirrors that may be the last copy of their data.
+    pub lone_mirrors: Vec<String>,
 }
 
 impl DrainFacts {
@@ -327,6 +329,11 @@ impl DrainFacts {
             }
             Reply::NotRunning => {
                 view.needs_disk = true;
+                if !self.lone_mirrors.is_empty() {
+                    let lone = format_name_list(&self.lone_mirrors);
+                    view.notes
+                        .push(format!("no node in reach has the data of {lone}: keep the disk of {name}"));
+                }
                 view.blockers.extend(self.stopped_schedules.iter().map(|schedule| Blocker {
                     text: format!("schedule {schedule}: the coordinators have no quorum without {name}"),
                     fix: Some(format!("start {name} again or, if it is lost, repeat `orbweave schedule set {schedule}` with --force")),

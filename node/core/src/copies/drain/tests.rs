@@ -23,6 +23,7 @@ fn facts(own: DrainReport) -> DrainFacts {
         other_node_replies: Vec::new(),
         unconfirmed_workloads: Vec::new(),
         stopped_schedules: Vec::new(),
+        lone_mirrors: Vec::new(),
     }
 }
 

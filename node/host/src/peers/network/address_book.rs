@@ -3,6 +3,7 @@
 use orbweave_input::address::HostPort;
 use orbweave_model::NodeId;
 use orbweave_model::limit::ADDRESSES_MAX;
+use orbweave_net::traversal::stands_for_name;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -146,12 +147,18 @@ impl AddressBook {
         now: Instant,
         node: NodeId,
         name: &HostPort,
-        result: Result<Vec<SocketAddr>, String>,
+        mut result: Result<Vec<SocketAddr>, String>,
     ) -> Vec<AddressUpdate> {
         let Some(peer) = self.peers.get_mut(&node) else { return Vec::new() };
         let Some(lookup) = peer.lookup_by_name.get_mut(name) else { return Vec::new() };
         (lookup.is_running, lookup.finished_at) = (false, Some(now));
         lookup.error = result.as_ref().err().cloned();
+        if let Ok(found) = &mut result
+            && found.iter().any(|address| stands_for_name(*address))
+        {
+            lookup.error = Some("this machine's lookup failed, so the name is left to the proxy".to_owned());
+            found.extend(lookup.addresses.iter().filter(|address| !stands_for_name(**address)));
+        }
         let Some(addresses) = result.ok().filter(|found| *found != lookup.addresses) else {
             return Vec::new();
         };
@@ -221,6 +228,16 @@ mod tests {
 
     fn parse_addresses(addresses: &[&str]) -> Vec<SocketAddr> {
         addresses.iter().map(|address| address.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn a_name_that_is_left_to_the_proxy_keeps_its_addresses_and_is_reported() {
+        let (mut book, now) = (AddressBook::new(&[(A, vec![name()])].into()), Instant::now());
+        book.on_resolved(now, A, &name(), Ok(parse_addresses(&["192.0.2.1:8081"])));
+        let updates = book.on_resolved(now, A, &name(), Ok(parse_addresses(&["[100:0:0:1::7]:8081"])));
+        let both = parse_addresses(&["[100:0:0:1::7]:8081", "192.0.2.1:8081"]);
+        assert_eq!(updates, [AddressUpdate::ReportResolvedAddresses(A, both)]);
+        assert_eq!(book.unresolved_names().len(), 1);
     }
 
     fn record(addresses: &[&str], is_probed: bool) -> BTreeMap<NodeId, Member> {

@@ -129,7 +129,7 @@ pub(super) async fn resolve_advertised_names_periodically(handle: NetworkHandle,
     let targets = &handle.state.options.advertised_addresses;
     let follow = async |index: usize, target: &HostPort| {
         while target.socket_addr().is_none() {
-            let result = resolve_host_port(target).await.and_then(|found| without_loopback(found, listen));
+            let result = look_up(target).await.and_then(|found| without_loopback(found, listen));
             let pause = if result.is_ok() { LOOKUP_REFRESH_INTERVAL } else { LOOKUP_RETRY_INTERVAL };
             update_own_addresses(&handle, |own| {
                 let Some(resolution) = own.advertised_addresses.get_mut(index) else { return };
@@ -159,9 +159,19 @@ fn without_loopback(mut addresses: Vec<SocketAddr>, listen: SocketAddr) -> io::R
     Ok(addresses)
 }
 
-/// Resolves a host and port to socket addresses, which are sorted and never empty. A DNS name is looked up
-/// with the system resolver.
+/// Resolves a peer's host and port to socket addresses, which are sorted and never empty. A name that this machine
+/// cannot resolve is left to the proxy, if there is one.
 pub async fn resolve_host_port(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    look_up(target).await.or_else(|error| {
+        let HostPort::DnsName(name, port) = target else { return Err(error) };
+        orbweave_net::traversal::address_for_proxied_name(name, *port)
+            .map(|address| vec![address])
+            .ok_or(error)
+    })
+}
+
+/// Resolves a host and port with the system resolver.
+async fn look_up(target: &HostPort) -> io::Result<Vec<SocketAddr>> {
     let name = match target {
         HostPort::Socket(address) => return Ok(vec![*address]),
         HostPort::DnsName(name, port) => (name.clone(), *port),

@@ -6,9 +6,10 @@
 
 use crate::connect::AbortOnDropTask;
 use crate::login::LoginCredentials;
+use crate::proxy;
 use crate::share::ConnectionPermit;
 use crate::stores::link::{StoreDialer, StoreRequestError};
-use crate::stores::servers::{StoreServers, race_staggered_attempts};
+use crate::stores::servers::{Route, StoreServers, race_staggered_attempts};
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Message, ServerError};
 use bytes::Bytes;
 use futures::StreamExt;
@@ -46,11 +47,16 @@ impl StoreDialer for Dialer {
         let login = self.servers.read_login().await?;
         let login = login.as_ref();
         let connect = |server: Server| async move {
-            let (addresses, server) = (self.servers.resolve_allowed_addresses(&server).await?, &server);
-            race_staggered_attempts(addresses, |ip| {
-                self.connect(server, SocketAddr::new(ip, server.port), login)
-            })
-            .await
+            let (mut routes, server) = (self.servers.routes_to(&server).await?, &server);
+            // The handshake takes several round trips and has errors of its own, so only TCP decides for the proxy.
+            if routes.len() > 1 && routes.iter().any(|route| matches!(route, Route::Proxy(_))) {
+                let _permit = self.servers.acquire_connection_permit().await?;
+                let probe = |route: Route| async move {
+                    self.servers.connect_on(server, route.clone()).await.map(|_| route)
+                };
+                routes = vec![race_staggered_attempts(routes, probe).await?];
+            }
+            race_staggered_attempts(routes, |route| self.connect(server, route, login)).await
         };
         race_staggered_attempts(self.servers.all_servers(), connect).await
     }
@@ -64,7 +70,7 @@ impl Dialer {
     async fn connect(
         &self,
         server: &Server,
-        address: SocketAddr,
+        route: Route,
         login: Option<&LoginCredentials>,
     ) -> Result<Connection, StoreRequestError> {
         let (mut attempts, host) =
@@ -80,9 +86,15 @@ impl Dialer {
                 let events = events.clone();
                 async move { drop(events.send(event).await) }
             });
+            let (address, tunnel) = self.address_on(server, &route).await?;
             let error = match options.connect(format!("nats://{address}")).await {
                 Ok(client) => {
-                    return Ok(Connection::new(client, received, Arc::clone(&self.servers), permit));
+                    return Ok(Connection::new(
+                        client,
+                        received,
+                        Arc::clone(&self.servers),
+                        (permit, tunnel),
+                    ));
                 }
                 Err(error) => error,
             };
@@ -113,6 +125,24 @@ impl Dialer {
                 format!("{host} requires a login (Authorization Violation): specify the login in `secret`")
             }
         }))
+    }
+
+    /// Returns the address that the client dials. On a route through the proxy, it works while the task exists.
+    async fn address_on(
+        &self,
+        server: &Server,
+        route: &Route,
+    ) -> Result<(SocketAddr, Option<AbortOnDropTask>), StoreRequestError> {
+        if let Route::Direct(ip) = route {
+            return Ok((SocketAddr::new(*ip, server.port), None));
+        }
+        let tunnel = self.servers.connect_on(server, route.clone()).await?;
+        let (address, task) = proxy::offer_on_loopback(tunnel).await.map_err(|error| {
+            StoreRequestError::Unavailable(format!(
+                "cannot open a loopback port for the proxy's tunnel: {error}"
+            ))
+        })?;
+        Ok((address, Some(task)))
     }
 
     /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
@@ -186,7 +216,7 @@ impl Connection {
         client: Client,
         events: mpsc::Receiver<Event>,
         servers: Arc<StoreServers>,
-        permit: ConnectionPermit,
+        held: (ConnectionPermit, Option<AbortOnDropTask>),
     ) -> Self {
         let (version, inbox) = (client.server_info().version, client.new_inbox());
         let shared = Arc::new(ConnectionState {
@@ -196,7 +226,7 @@ impl Connection {
         });
         let supervised = Arc::clone(&shared);
         let supervisor = tokio::spawn(async move {
-            let _permit = permit;
+            let _held = held;
             let reason = supervise_connection(client, events, &supervised, &servers).await;
             supervised.client.lock().unwrap_or_else(PoisonError::into_inner).take();
             supervised.close_reason.send_replace(Some(reason));

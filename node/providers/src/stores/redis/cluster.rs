@@ -149,9 +149,7 @@ impl Cluster {
     ) -> Result<Self, StoreRequestError> {
         // Reject the whole cluster if the policy forbids a shard. Otherwise only some keys would work.
         for Shard { primary, .. } in shards {
-            if let Err(StoreRequestError::ServerUnusable(reason)) =
-                servers.resolve_allowed_addresses(primary).await
-            {
+            if let Err(StoreRequestError::ServerUnusable(reason)) = servers.routes_to(primary).await {
                 return Err(StoreRequestError::ServerUnusable(format!(
                     "the cluster announces {}: {reason}",
                     primary.authority()
