@@ -1,5 +1,6 @@
 //! The network settings of `up` and `join`, validated for the driver.
 
+use crate::args::node::PeerArg;
 use crate::args::settings::Settings;
 use orbweave_api::types::Ports;
 use orbweave_failure::Failure;
@@ -12,7 +13,11 @@ use std::net::SocketAddr;
 const ADVERTISED_ADDRESSES_MAX: usize = 8;
 
 /// Builds the driver's network options from the settings, and checks that the fallback port can be opened.
-pub fn build_network_options(settings: &Settings, ports: &Ports) -> Result<NetworkOptions, Failure> {
+pub fn build_network_options(
+    settings: &Settings,
+    peers: &[PeerArg],
+    ports: &Ports,
+) -> Result<NetworkOptions, Failure> {
     let mut options = NetworkOptions::default();
     for address in
         settings.advertise.iter().flatten().map(|address| address.with_default_port(ports.mesh.port()))
@@ -28,7 +33,7 @@ pub fn build_network_options(settings: &Settings, ports: &Ports) -> Result<Netwo
         ))
         .fix("advertise a DNS name that has several addresses"));
     }
-    let named = settings.peers.iter().flatten().filter(|peer| peer.address.socket_addr().is_none());
+    let named = peers.iter().filter(|peer| peer.address.socket_addr().is_none());
     options.dns_named_peers = named.map(|peer| (peer.node, peer.address.clone())).collect();
     options.no_relay = settings.relay == Some(false);
     options.relay_bytes_per_s = settings.relay_limit.map(|limit| limit.0);

@@ -67,8 +67,7 @@ pub(super) fn build_driver_options(dir: &StateDir, settings: &Settings) -> Resul
         _ => IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
     let mut peers: Vec<PeerAddress> = Vec::new();
-    let configured = settings.peers.iter().flatten().cloned().chain(load_saved_peers(dir));
-    for peer in configured {
+    for peer in configured_peers(dir, settings) {
         // Host names are resolved by the driver.
         let address = peer.address.socket_addr();
         match peers.iter_mut().find(|p| p.node == peer.node) {
@@ -125,14 +124,12 @@ fn certificate_files(settings: &Settings) -> Result<Option<CertificateFiles>, Fa
     }
 }
 
-/// Returns the peers saved from the join ticket, which let a restarted node find the mesh again.
-fn load_saved_peers(dir: &StateDir) -> Vec<crate::args::node::PeerArg> {
+/// Returns the peers of `--peer`, and those saved from the join ticket, which let a restarted node find the mesh again.
+fn configured_peers(dir: &StateDir, settings: &Settings) -> Vec<crate::args::node::PeerArg> {
     let text = dir.read(&dir.peers()).unwrap_or_default();
-    String::from_utf8_lossy(&text)
-        .lines()
-        .filter_map(|line| line.trim().parse().ok())
-        .take(SAVED_PEERS_MAX)
-        .collect()
+    let text = String::from_utf8_lossy(&text);
+    let saved = text.lines().filter_map(|line| line.trim().parse().ok()).take(SAVED_PEERS_MAX);
+    settings.peers.iter().flatten().cloned().chain(saved).collect()
 }
 
 /// Builds the options that the released [`UpOptions`] has no field for.
@@ -155,7 +152,7 @@ pub(super) fn build_setup(
     setup.listeners = build_front_options(settings, options)?;
     let ports = setup.listeners.listen_addresses(options);
     network::check_distinct_addresses(&ports)?;
-    setup.network = network::build_network_options(settings, &ports)?;
+    setup.network = network::build_network_options(settings, &configured_peers(dir, settings), &ports)?;
     Ok(setup)
 }
 
