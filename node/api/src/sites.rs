@@ -60,7 +60,7 @@ pub struct MirrorView {
     pub node: NodeId,
     /// That node's name.
     pub node_name: String,
-    /// The creation time of the mirrored data.
+    /// The ID of the mirrored data.
     pub data_id: u64,
     /// False if a restore has replaced that data.
     pub current: bool,

@@ -264,7 +264,7 @@ impl Founder<'_> {
         options.drops_stores = None;
         let mut lineage = Lineage::default();
         (lineage.branch, lineage.reachable_nodes) = (self.now.0, 1);
-        lineage.data = Some(DataOrigin { created_at: self.now, reachable_nodes: 1 });
+        lineage.data = Some(DataOrigin::new(self.now, self.now, 1));
         lineage.author_before_restore = self.other_author(record).filter(|_| is_running);
         with_lineage(&spec.encode_with(&options), &lineage.encode_as_field())
     }

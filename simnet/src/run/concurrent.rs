@@ -6,7 +6,7 @@ use crate::schedule::{DataKind, StaleCommand};
 use orbweave_core::WorkloadSpec;
 use orbweave_core::durability::TARGET_COPY_COUNT;
 use orbweave_core::exclusive::{Exclusive, LEASE};
-use orbweave_core::lineage::ChangeIntent;
+use orbweave_core::lineage::{ChangeIntent, new_data_id};
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::{NodeId, WorkloadName};
@@ -26,7 +26,9 @@ impl ActiveRun {
         name: &WorkloadName,
         command: StaleCommand,
     ) -> Option<()> {
-        let (node, current) = (self.cluster.hosts[i].up()?, self.version_on_host(i, name));
+        // A revoked machine is outside the mesh, even if it is cut off and does not know that yet.
+        let node = self.cluster.hosts[i].up().filter(|_| !self.operator_log.revoked_hosts.contains(&i))?;
+        let current = self.version_on_host(i, name);
         let generation = current.as_ref().map_or(1, |(spec, _)| spec.generation + 1);
         let first = |voters: Vec<NodeId>, lease_ms| Exclusive { voters, lease_ms, next: None };
         let (spec, options) = match (command, current) {
@@ -57,7 +59,8 @@ impl ActiveRun {
                     );
                     let voters =
                         first(Some(voters).filter(|all| !all.is_empty())?, LEASE.0.as_millis() as u64);
-                    options.stores.get_or_insert(StoreVoters { voters, since: self.cluster.wall() });
+                    let since = new_data_id(self.cluster.wall(), None, &voters);
+                    options.stores.get_or_insert(StoreVoters { voters, since });
                     options.uses = Some(mesh_storage_declaration());
                 }
                 (spec, options)

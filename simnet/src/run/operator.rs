@@ -11,6 +11,7 @@ use orbweave_core::cordon::Service;
 use orbweave_core::durability::{TARGET_COPY_COUNT, VoterChangeObstacle, VoterChangeRequest};
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::interface::Input;
+use orbweave_core::lineage::new_data_id;
 use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
 use orbweave_model::uses::{ContainerUse, MESH, StoreUse, Uses};
@@ -330,7 +331,10 @@ impl ActiveRun {
                     LEASE.0.as_millis() as u64,
                 )
             });
-            let since = options.stores.as_ref().map_or(self.cluster.wall(), |stores| stores.since);
+            let since = options
+                .stores
+                .as_ref()
+                .map_or(new_data_id(self.cluster.wall(), None, &voters), |stores| stores.since);
             (options.uses, options.stores) =
                 (Some(mesh_storage_declaration()), Some(StoreVoters { voters, since }));
             options.spread_voters_across_zones = across_zones.then_some(true);

@@ -11,10 +11,10 @@ use super::fleet::{CLOUD, FACTORY, MIRROR, SHIP, STORE};
 use super::{Checked, SitesRun, fail};
 use crate::link::Weather;
 use orbweave_core::WorkloadSpec;
-use orbweave_core::lineage::{ChangeIntent, Restore};
+use orbweave_core::lineage::{ChangeIntent, Restore, new_data_id};
 use orbweave_core::register::{StoreOperation, StoreOutcome, StoreVoters};
 use orbweave_core::workload::WorkloadOptions;
-use orbweave_model::{Wall, WorkloadName};
+use orbweave_model::WorkloadName;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -309,8 +309,9 @@ impl SitesRun {
                 if voters != [cluster.hosts[spare].id] {
                     return Ok(Err("the cloud does not choose the new machine as the voter".to_owned()));
                 }
-                let since = cluster.wall().max(Wall(stores.since.0 + 1));
-                *stores = StoreVoters { voters: stores.voters.with_forced_voters(voters), since };
+                let voters = stores.voters.with_forced_voters(voters);
+                *stores =
+                    StoreVoters { since: new_data_id(cluster.wall(), Some(stores.since), &voters), voters };
             }
             Ok(Ok((WorkloadSpec { generation: spec.generation + 1, ..spec }, options)))
         })?;

@@ -9,7 +9,7 @@ use orbweave_core::durability::StoreError;
 use orbweave_core::exclusive::{Exclusive, LEASE};
 use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
-use orbweave_core::lineage::ChangeIntent;
+use orbweave_core::lineage::{ChangeIntent, new_data_id};
 use orbweave_core::register::{STORE_BYTES_MAX, StoreOperation, StoreOutcome, StoreRequest, StoreVoters};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_core::{MirrorReport, WorkloadSpec};
@@ -131,8 +131,10 @@ impl Fleet {
         };
         let (mut options, mut uses) = (WorkloadOptions::default(), Uses::default());
         uses.stores.insert(STORE.into(), store(MESH.into()));
-        (options.uses, options.stores) =
-            (Some(uses.clone()), Some(StoreVoters { voters, since: self.cluster.wall() }));
+        (options.uses, options.stores) = (
+            Some(uses.clone()),
+            Some(StoreVoters { since: new_data_id(self.cluster.wall(), None, &voters), voters }),
+        );
         let spec =
             WorkloadSpec { requires, namespace: Some(Default::default()), ..WorkloadSpec::deletion(1) };
         let prices = self.cluster.submit_change(0, &self.prices, (&spec, &options), ChangeIntent::default());

@@ -16,7 +16,7 @@ use orbweave_api::sites::{MirrorView, SiteView};
 use orbweave_api::store_data::StoreAccess;
 use orbweave_api::types::{NodeState, Status};
 use orbweave_api::voters::{GroupView, Health};
-use orbweave_core::lineage::{ChangeIntent, Restore};
+use orbweave_core::lineage::{ChangeIntent, Restore, new_data_id};
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
@@ -184,8 +184,9 @@ async fn submit(
 ) -> Result<(), Failure> {
     let (current, mut options) = fetch_version(client, name).await?;
     if let Some((stores, voters)) = options.stores.as_mut().zip(voters) {
-        let since = Wall(output::now_ms().max(stores.since.0 + 1));
-        *stores = StoreVoters { voters: stores.voters.with_forced_voters(voters), since };
+        let voters = stores.voters.with_forced_voters(voters);
+        *stores =
+            StoreVoters { since: new_data_id(Wall(output::now_ms()), Some(stores.since), &voters), voters };
     }
     let spec = WorkloadSpec { generation: current.generation + 1, ..current };
     let change =

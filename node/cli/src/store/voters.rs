@@ -13,6 +13,7 @@ use orbweave_api::types::{ExclusiveView, NodeState, NodeView, Service};
 use orbweave_api::voters::{GroupView, VoterState, VoterView};
 use orbweave_core::durability::TARGET_COPY_COUNT;
 use orbweave_core::exclusive::{Exclusive, LEASE};
+use orbweave_core::lineage::new_data_id;
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
@@ -85,13 +86,12 @@ pub async fn choose_store_voters(
     if template.is_some() {
         return Ok(None);
     }
-    let since = Wall(output::now_ms());
     let dropped = existing.stores.as_ref().filter(|_| existing.drops_stores == Some(true));
     match dropped {
         None if existing.stores.is_some() || !needs_voters => return Ok(existing.stores.clone()),
         // A node that runs an older release rejects a restarted voter set.
         Some(dropped) if get_json_if_supported::<IgnoredAny>(client, "/v1/stores").await?.is_none() => {
-            return Ok(Some(StoreVoters { since, ..dropped.clone() }));
+            return Ok(Some(StoreVoters { since: Wall(output::now_ms()), ..dropped.clone() }));
         }
         _ => {}
     }
@@ -108,16 +108,18 @@ pub async fn choose_store_voters(
              {TARGET_COPY_COUNT} copies once {place} has {TARGET_COPY_COUNT} nodes"
         ));
     }
-    Ok(Some(match dropped {
-        Some(dropped) => StoreVoters {
-            voters: dropped.voters.with_forced_voters(chosen),
-            since: since.max(Wall(dropped.since.0 + 1)),
-        },
-        None => {
-            let lease_ms = LEASE.0.as_millis() as u64;
-            StoreVoters { voters: Exclusive { voters: chosen, lease_ms, next: None }, since }
-        }
-    }))
+    let voters = match dropped {
+        Some(dropped) => dropped.voters.with_forced_voters(chosen),
+        None => Exclusive { voters: chosen, lease_ms: LEASE.0.as_millis() as u64, next: None },
+    };
+    // Releases without this route record no creation time beside the ID.
+    let has_lineage = get_json_if_supported::<IgnoredAny>(client, "/v1/site-workloads").await?.is_some();
+    let (now, replaced) = (Wall(output::now_ms()), dropped.map(|dropped| dropped.since));
+    let since = match has_lineage {
+        true => new_data_id(now, replaced, &voters),
+        false => replaced.map_or(now, |id| now.max(Wall(id.0 + 1))),
+    };
+    Ok(Some(StoreVoters { voters, since }))
 }
 
 /// Returns the voters that the node would choose for new stores.

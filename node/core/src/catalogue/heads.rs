@@ -9,7 +9,7 @@ use super::view::CatalogueView;
 use crate::context::Context;
 use crate::io::Write;
 use crate::protocol::body::WorkloadRecordBody;
-use crate::protocol::lineage::{ChangeIntent, DataOrigin, Lineage};
+use crate::protocol::lineage::{ChangeIntent, DataOrigin, Lineage, hash_prefix, new_data_id};
 use crate::protocol::scope::is_author_trusted;
 use orbweave_model::{Hash, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
@@ -121,7 +121,7 @@ impl Catalogue {
         })
     }
 
-    /// Returns whether an operator has deleted the data of a workload that was created at `created_at`.
+    /// Returns whether an operator has deleted the data of a workload that has the ID `created_at`.
     pub fn is_data_deleted(&self, name: &WorkloadName, created_at: Wall) -> bool {
         deleted_data(&self.parents(name)).contains(&created_at)
     }
@@ -158,7 +158,7 @@ impl Catalogue {
                     incarnation,
                     parents.first().map(|parent| parent.record.digest()),
                 )));
-                start.0.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte))
+                hash_prefix(&start)
             }
         };
         parents.iter().for_each(|parent| lineage.add_parent(parent.id(), parent.body.lineage.as_ref()));
@@ -182,11 +182,17 @@ impl Catalogue {
                     None => inherited.and_then(|parent| parent.recovery),
                 };
             }
-            None if next.voters().is_some() => {
-                let created_at = next.store_voters.as_ref().map_or(now, |stores| stores.since);
-                lineage.data = Some(DataOrigin { created_at, reachable_nodes });
+            None => {
+                lineage.data = next.voters().map(|voters| {
+                    let replaced = current.and_then(WorkloadRecordBody::stated_data_id);
+                    let stated = next.store_voters.as_ref().map(|stores| stores.since);
+                    let id = stated.unwrap_or_else(|| new_data_id(now, replaced, voters));
+                    // The data of a concurrent version is older than this change.
+                    let known = parents.iter().find(|parent| parent.body.stated_data_id() == Some(id));
+                    let created_at = known.and_then(|parent| parent.body.data_created_at());
+                    DataOrigin::new(id, created_at.unwrap_or(now), reachable_nodes)
+                });
             }
-            None => {}
         }
         lineage
     }

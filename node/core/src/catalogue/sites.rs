@@ -53,10 +53,12 @@ pub(crate) fn requirements_in_zone(requires: &Selector, zone: &str) -> Option<Se
 
 /// Returns the version that an origin stands for. It follows the deletions that operators signed before it.
 fn version_of(name: &WorkloadName, origin: &SiteOrigin, signed: &[SpecVersion]) -> Option<SpecVersion> {
-    let SiteOrigin { site, generation, created_at, voters, is_exclusive, reachable_nodes } = origin.clone();
+    let SiteOrigin { site, generation, created_at, voters, is_exclusive, reachable_nodes, data_id } =
+        origin.clone();
+    let id = data_id.unwrap_or(created_at);
     let mut lineage = Lineage::default();
-    (lineage.branch, lineage.reachable_nodes) = (created_at.0, reachable_nodes);
-    lineage.data = voters.as_ref().map(|_| DataOrigin { created_at, reachable_nodes });
+    (lineage.branch, lineage.reachable_nodes) = (id.0, reachable_nodes);
+    lineage.data = voters.as_ref().map(|_| DataOrigin::new(id, created_at, reachable_nodes));
     let is_replaced = |of: &&SpecVersion| {
         of.body.spec.generation < generation && (of.body.voters().is_none() || of.body.deletes_data())
     };
@@ -67,7 +69,7 @@ fn version_of(name: &WorkloadName, origin: &SiteOrigin, signed: &[SpecVersion]) 
         exclusive: voters.clone().filter(|_| is_exclusive),
         ..WorkloadSpec::deletion(generation)
     };
-    let stores = voters.filter(|_| !is_exclusive).map(|voters| StoreVoters { voters, since: created_at });
+    let stores = voters.filter(|_| !is_exclusive).map(|voters| StoreVoters { voters, since: id });
     let mut options = WorkloadOptions { stores, ..WorkloadOptions::default() };
     options.uses.get_or_insert_default().site = Some(site);
     let body = with_lineage(&spec.encode_with(&options), &lineage.encode_as_field())?;

@@ -114,10 +114,10 @@ fn sort_by_rank(heads: &mut [SpecVersion]) {
             false => deleted.contains(&id),
         });
         // Exclusive work of an earlier release is at least as old as its record.
-        let created_at = data.map(|_| head.body.stated_data_id().unwrap_or(head.record.hlc().wall));
+        let created_at = data.map(|_| head.body.data_created_at().unwrap_or(head.record.hlc().wall));
         Reverse((
             !is_obsolete,
-            created_at.map(|at| (data_reach(head).filter(|_| knows_data_reach), Reverse(at))),
+            created_at.map(|at| (data_reach(head).filter(|_| knows_data_reach), Reverse((at, data)))),
             deletes,
             head.body.voters().map(|voters| voters.forced_change_count()),
             reach(head).filter(|_| knows_reach),
@@ -127,7 +127,7 @@ fn sort_by_rank(heads: &mut [SpecVersion]) {
     });
 }
 
-/// Returns the creation times of the data that these versions or their ancestors deleted.
+/// Returns the IDs of the data that these versions or their ancestors deleted.
 pub(super) fn deleted_data(heads: &[SpecVersion]) -> BTreeSet<Wall> {
     let earlier = heads.iter().flat_map(|head| &head.body.lineage).flat_map(|lineage| &lineage.deleted_data);
     let current = heads.iter().filter(|head| head.body.deletes_data()).filter_map(|head| head.body.data_id());

@@ -42,7 +42,7 @@ pub(crate) struct DesiredWorkload {
     pub uses: Arc<Uses>,
     /// The voters of the stores that the workload's replicas share.
     pub store_voters: Option<Arc<StoreVoters>>,
-    /// The creation time that identifies the stores or the exclusive data, if the record states it.
+    /// The ID of the stores or the exclusive data, if the record states it.
     pub data_id: Option<Wall>,
     /// The time at which concurrent versions were last replaced by one.
     last_merged_at: Option<Wall>,
@@ -112,6 +112,10 @@ impl DesiredWorkload {
     /// Returns whether this is exclusive work that was deleted with its data, so that any work may take its name.
     pub fn is_exclusive_name_free(&self) -> bool {
         self.spec.exclusive.is_some() && self.deletes_stores_with_workload
+    }
+
+    pub fn data_created_at(&self) -> Option<Wall> {
+        self.body.data_created_at()
     }
 
     pub fn restore(&self) -> Option<Restore> {

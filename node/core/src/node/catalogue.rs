@@ -89,7 +89,7 @@ impl Node {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
         let first_record_time = (desired.spec.generation == 1).then_some(desired.record_hlc.wall);
         if let Some(created_at) =
-            desired.data_id.or(first_record_time).filter(|_| desired.spec.exclusive.is_some())
+            desired.data_created_at().or(first_record_time).filter(|_| desired.spec.exclusive.is_some())
         {
             self.leases.record_workload_creation(&mut self.ctx, name, created_at);
         }

@@ -43,9 +43,12 @@ impl Node {
         let blocking = self.risks_of_stopping(drained).into_iter().filter(|risk| {
             !is_drained_node || risk.kind != NodeStopRiskKind::CopyBeingMoved || risk.obstacle.is_none()
         });
+        // The list may be cut, and the drained node matters most.
+        let others = self.membership.alive().filter(|node| *node != drained);
+        let live_members = self.membership.is_alive(drained).then_some(drained).into_iter().chain(others);
         let mut report = DrainReport {
             cordon_generation: self.cordon(drained).map_or(0, |(cordon, _)| cordon.generation),
-            live_members: Some(self.membership.alive().take(QUERIED_PEERS_MAX).collect()),
+            live_members: Some(live_members.take(QUERIED_PEERS_MAX).collect()),
             workloads_needing_node: Some(
                 blocking.map(|risk| risk.workload).take(REPORTED_NAMES_MAX).collect(),
             ),
@@ -110,6 +113,14 @@ impl Node {
             .filter_map(|node| report_of(*node)?.live_members.as_ref())
             .flatten()
             .any(|node| !is_listed(node));
+        let sees_it_alive = |node: &&NodeId| {
+            report_of(**node)
+                .and_then(|report| report.live_members.as_ref())
+                .is_some_and(|of| of.contains(drained))
+        };
+        if known.is_some_and(|node| node.presence == Presence::Down) {
+            facts.seen_alive_by = replies.keys().find(sees_it_alive).map(|node| self.name(*node));
+        }
         // If a node could not be queried, it may have any component.
         let components: Option<Vec<_>> =
             spares().map(|node| Some(report_of(node)?.stored_components.clone())).collect();
@@ -186,6 +197,7 @@ impl Node {
             has_members_known_only_to_peers: false,
             may_be_running: known.is_some_and(|node| node.presence == Presence::Down)
                 && !self.reaches_most_nodes(id),
+            seen_alive_by: None,
             unreachable_members: in_service()
                 .filter(is_unreachable)
                 .map(|node| (node.id, node.name.clone()))

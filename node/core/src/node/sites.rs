@@ -6,6 +6,7 @@ use crate::catalogue::{DesiredWorkload, requirements_in_zone, site_records, site
 use crate::durability::TARGET_COPY_COUNT;
 use crate::exclusive::{Exclusive, LEASE};
 use crate::protocol::body::WorkloadRecordBody;
+use crate::protocol::lineage::new_data_id;
 use crate::protocol::site::{SiteOrigin, SiteRecord, SiteStatus};
 use crate::summary::Office;
 use crate::workload::WorkloadSpec;
@@ -221,10 +222,12 @@ impl Node {
                 Some(Some(voters).filter(|voters| voters.exceeded_limit(0).is_none())?)
             }
         };
+        let (created_at, replaced) = (self.ctx.wall_time(), head.and_then(|head| head.stated_data_id()));
         Some(SiteOrigin {
             site: site.clone(),
             generation: head.map_or(1, |head| head.spec.generation.saturating_add(1)),
-            created_at: self.ctx.wall_time(),
+            created_at,
+            data_id: voters.as_ref().map(|voters| new_data_id(created_at, replaced, voters)),
             voters,
             is_exclusive: lease_ms.is_some(),
             reachable_nodes: alive as u32,

@@ -122,12 +122,19 @@ impl WorkloadRecordBody {
         self.spec.exclusive.as_ref().or(self.store_voters.as_ref().map(|stores| &stores.voters))
     }
 
-    /// Returns the creation time that identifies the workload's data, if the record states it.
+    /// Returns the ID of the workload's data, if the record states it.
     pub fn stated_data_id(&self) -> Option<Wall> {
         match &self.spec.exclusive {
-            Some(_) => Some(self.lineage.as_ref()?.data?.created_at),
+            Some(_) => Some(self.lineage.as_ref()?.data?.id),
             None => Some(self.store_voters.as_ref()?.since),
         }
+    }
+
+    /// Returns the creation time of the workload's data. Without a lineage it is the ID, which is never later.
+    pub fn data_created_at(&self) -> Option<Wall> {
+        let id = self.stated_data_id()?;
+        let origin = self.lineage.as_ref().and_then(|lineage| lineage.data).filter(|origin| origin.id == id);
+        Some(origin.map_or(id, |origin| origin.created_at()))
     }
 
     /// Like [`Self::stated_data_id`], but exclusive work from an earlier release counts as the oldest.

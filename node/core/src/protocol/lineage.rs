@@ -6,13 +6,33 @@
 //! the other.
 
 use crate::common::concat_cbor_maps;
+use crate::exclusive::Exclusive;
 use minicbor::{Decode, Encode};
-use orbweave_model::{NodeId, PublicKey, Wall, limit, wire};
+use orbweave_model::{Hash, NodeId, PublicKey, Wall, limit, wire};
 
 /// Maximum number of branches in a lineage. Older ones are folded into its horizon.
 const BRANCHES_MAX: usize = 16;
 /// Maximum number of deletions that a lineage remembers. A node that missed an earlier one sets the data aside.
 const DELETIONS_MAX: usize = 16;
+/// Maximum time by which the ID of new data precedes its creation, in milliseconds: about five hours.
+const DATA_ID_LEAD_MS_MAX: u64 = 1 << 24;
+
+/// Returns the ID for stores or exclusive data that are created `now` on `voters`. It is greater than the ID of the
+/// data that they replace.
+///
+/// The time alone would not do: two sides of a partition can create data in the same millisecond, and one side's data
+/// would be taken for an outdated copy of the other's. Earlier releases read the ID as the creation time, so it is an
+/// earlier time that depends on the voters. That only makes those releases more cautious after a loss of state.
+pub fn new_data_id(now: Wall, replaced: Option<Wall>, voters: &Exclusive) -> Wall {
+    let earliest = replaced.map_or(0, |id| id.0).saturating_add(1);
+    let latest = now.0.max(earliest);
+    let hash = hash_prefix(&Hash::of(&wire::encode(&(now, voters))));
+    Wall(latest - hash % ((latest - earliest).min(DATA_ID_LEAD_MS_MAX) + 1))
+}
+
+pub(crate) fn hash_prefix(hash: &Hash) -> u64 {
+    hash.0.iter().take(8).fold(0, |prefix, byte| prefix << 8 | u64::from(*byte))
+}
 
 /// The position of one version in the history of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -31,12 +51,26 @@ pub(crate) struct VersionId {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub(crate) struct DataOrigin {
-    /// The creation time, which identifies the data.
+    /// See [`new_data_id`].
     #[n(0)]
-    pub created_at: Wall,
-    /// The number of nodes that were reachable at that time.
+    pub id: Wall,
+    /// The number of nodes that were reachable when the data was created.
     #[n(1)]
     pub reachable_nodes: u32,
+    /// The creation time, if it is later than the ID.
+    #[n(2)]
+    created_at: Option<Wall>,
+}
+
+impl DataOrigin {
+    pub fn new(id: Wall, now: Wall, reachable_nodes: u32) -> Self {
+        let created_at = now.min(Wall(id.0.saturating_add(DATA_ID_LEAD_MS_MAX)));
+        Self { id, reachable_nodes, created_at: (created_at > id).then_some(created_at) }
+    }
+
+    pub fn created_at(&self) -> Wall {
+        self.created_at.unwrap_or(self.id)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -59,7 +93,7 @@ pub(crate) struct Lineage {
     /// `None` if there is no data, or if an earlier release created it.
     #[n(5)]
     pub data: Option<DataOrigin>,
-    /// The creation times of the data that operators deleted, oldest deletion first.
+    /// The IDs of the data that operators deleted, oldest deletion first.
     #[n(6)]
     pub deleted_data: Vec<Wall>,
     /// The node whose copy the last `store recover` accepted, and the time of that command.
@@ -83,7 +117,7 @@ pub(crate) struct Lineage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
 pub struct Restore {
-    /// The creation time of the stores whose mirror is copied.
+    /// The ID of the stores whose mirror is copied.
     #[n(0)]
     pub from: Wall,
     /// Whether everything has been copied. Until then the new stores serve no guests.
@@ -154,7 +188,7 @@ impl Lineage {
 /// What a change does, beyond what its specification shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ChangeIntent {
-    /// The creation time of data that was set aside, and is to be deleted.
+    /// The ID of data that was set aside, and is to be deleted.
     pub discards: Option<Wall>,
     /// Whether new exclusive work is accepted although most nodes are out of reach.
     pub skips_quorum_check: bool,
@@ -197,12 +231,29 @@ mod tests {
     }
 
     #[test]
+    fn data_that_is_created_at_the_same_time_on_other_voters_gets_another_id() {
+        let now = Wall(1_800_000_000_000);
+        let voters = |n: u8| Exclusive { voters: vec![NodeId([n; 32])], lease_ms: 2_000, next: None };
+        let ids: std::collections::BTreeSet<Wall> =
+            (0..100).map(|n| new_data_id(now, None, &voters(n))).collect();
+        assert_eq!(ids.len(), 100);
+        for id in ids {
+            assert_eq!(DataOrigin::new(id, now, 1).created_at(), now);
+            let successor = new_data_id(Wall(now.0 + 1), Some(id), &voters(0));
+            assert!(id < successor && successor.0 <= now.0 + 1);
+        }
+        assert_eq!(new_data_id(Wall(5), Some(now), &voters(0)), Wall(now.0 + 1), "the clock is behind");
+        let origin = DataOrigin::new(Wall(4), Wall(6), 5);
+        assert_eq!(wire::encode(&origin), [0x83, 4, 5, 6]);
+    }
+
+    #[test]
     fn the_encoding_is_stable_and_leaves_the_specification_readable() {
         let mut lineage = Lineage {
             branch: 1,
             incarnation: 2,
             reachable_nodes: 3,
-            data: Some(DataOrigin { created_at: Wall(4), reachable_nodes: 5 }),
+            data: Some(DataOrigin::new(Wall(4), Wall(4), 5)),
             recovery: Some((NodeId([6; 32]), Wall(7))),
             last_merged_at: Some(Wall(8)),
             ..child_of(

@@ -31,8 +31,8 @@ pub struct StoreVoters {
     /// stores.
     #[n(0)]
     pub voters: Exclusive,
-    /// Time at which the stores' voters were first chosen. A node that lost its state after this time may
-    /// have lost some of the stores' data.
+    /// The ID of the stores: a time that is no later than their creation. A node that lost its state after
+    /// this time may have lost some of the stores' data.
     #[n(1)]
     pub since: Wall,
 }

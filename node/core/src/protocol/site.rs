@@ -37,7 +37,6 @@ pub(crate) struct SiteOrigin {
     pub site: SiteOf,
     #[n(1)]
     pub generation: u64,
-    /// Also the ID of the data.
     #[n(2)]
     pub created_at: Wall,
     /// The first voters, if the workload has data.
@@ -48,6 +47,9 @@ pub(crate) struct SiteOrigin {
     /// The number of the site's nodes that were reachable at that time.
     #[n(5)]
     pub reachable_nodes: u32,
+    /// The ID of the data. It defaults to `created_at`.
+    #[n(6)]
+    pub data_id: Option<Wall>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -120,6 +122,7 @@ mod tests {
             voters: Some(Exclusive { voters: vec![NodeId([3; 32])], lease_ms: 2_000, next: None }),
             is_exclusive: true,
             reachable_nodes: 4,
+            data_id: None,
         };
         let mirror = MirrorStatus {
             data_id: Wall(2),

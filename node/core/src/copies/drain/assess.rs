@@ -35,6 +35,8 @@ pub(crate) struct DrainFacts {
     pub has_members_known_only_to_peers: bool,
     /// Whether the drained node seems down, but only to a node that may itself be cut off.
     pub may_be_running: bool,
+    /// A node that lists the drained node as alive, although it seems down to this one, as after a restart.
+    pub seen_alive_by: Option<String>,
     /// The nodes of the drained node's zone that are in service but out of reach, with their names. Each may be a
     /// spare, or know one.
     pub unreachable_members: Vec<(NodeId, String)>,
@@ -311,6 +313,11 @@ impl DrainFacts {
     fn assess_drained_node_reply(&self, view: &mut Verdict) {
         let name = &self.drained_node_name;
         view.blockers.extend(self.check_drain_record_received(name, &self.drained_node_reply));
+        if let Some(witness) = &self.seen_alive_by {
+            return view.blockers.push(Blocker::new_self_resolving(format!(
+                "{name} seems down from here, but {witness} lists it as alive; if that lasts, drain through {witness}"
+            )));
+        }
         let report = match &self.drained_node_reply {
             Reply::Report(report) => report,
             Reply::Unresponsive => return,

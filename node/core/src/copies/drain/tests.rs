@@ -20,6 +20,7 @@ fn facts(own: DrainReport) -> DrainFacts {
         unreachable_members: Vec::new(),
         lone_keys: Vec::new(),
         drained_node_reply: Reply::Report(own.into()),
+        seen_alive_by: None,
         other_node_replies: Vec::new(),
         unconfirmed_workloads: Vec::new(),
         stopped_schedules: Vec::new(),
@@ -166,6 +167,8 @@ fn a_node_that_may_be_cut_off_does_not_conclude_that_the_drained_node_is_down() 
     assert_eq!(blockers(&facts), [""; 0]);
     facts.may_be_running = true;
     assert!(blockers(&facts)[0].starts_with("a seems down, but this node reaches too few nodes"));
+    (facts.may_be_running, facts.seen_alive_by) = (false, Some("b".to_owned()));
+    assert!(blockers(&facts)[0].starts_with("a seems down from here, but b lists it as alive"));
 }
 
 #[test]
