@@ -113,8 +113,11 @@ fn sort_by_rank(heads: &mut [SpecVersion]) {
             true => deleted_earlier.any(|deleted| *deleted == id),
             false => deleted.contains(&id),
         });
+        // A version without a lineage knows only the ID, which is earlier than the creation.
+        let of_same_data = all.iter().filter(|other| other.body.data_id() == data);
+        let stated = of_same_data.filter_map(|other| other.body.data_created_at()).max();
         // Exclusive work of an earlier release is at least as old as its record.
-        let created_at = data.map(|_| head.body.data_created_at().unwrap_or(head.record.hlc().wall));
+        let created_at = data.map(|_| stated.unwrap_or(head.record.hlc().wall));
         Reverse((
             !is_obsolete,
             created_at.map(|at| (data_reach(head).filter(|_| knows_data_reach), Reverse((at, data)))),

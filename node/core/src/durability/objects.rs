@@ -35,7 +35,7 @@ pub struct ObjectFetch {
     pub workload: WorkloadName,
     /// The container's name in the manifest.
     pub container: String,
-    /// When the workload's stores were created.
+    /// The ID of the workload's stores.
     pub stores_created_at: Wall,
     /// The object's name.
     pub name: String,

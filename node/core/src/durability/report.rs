@@ -82,7 +82,7 @@ pub struct ConcurrentVersion {
 pub struct SetAsideReport {
     /// The workload that wrote the data.
     pub workload: WorkloadName,
-    /// The creation time, which identifies the data.
+    /// The ID of the data.
     pub created_at: Wall,
     /// The nodes that hold it, with their names.
     pub holders: BTreeMap<NodeId, String>,

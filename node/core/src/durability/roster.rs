@@ -66,7 +66,7 @@ pub(crate) struct Roster {
     /// has lost its disk.
     #[n(14)]
     pub incarnation: Option<(Life, u64)>,
-    /// The creation time of the data that the roster and the author's votes are about. Earlier releases omit it.
+    /// The ID of the data that the roster and the author's votes are about. Earlier releases omit it.
     #[n(15)]
     pub data_id: Option<Wall>,
     /// The other stores of the workload that the author has set aside, under their full IDs.

@@ -48,7 +48,7 @@ const NO_SESSION: SlotStoreSessionId = (0, 0);
 pub(crate) enum VoterRole {
     /// The voters grant the leases of exclusive work. Holds the number of slots.
     GrantLeases(u32),
-    /// The voters hold the workload's shared stores. Holds the time at which the stores were created.
+    /// The voters hold the workload's shared stores. Holds their ID.
     HoldSharedStores(Wall),
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct Leases {
     voter_handovers: BTreeMap<WorkloadName, succession::VoterHandover>,
     /// The workloads whose latest voter set another node has joined, so that it may have accepted writes.
     voter_sets_joined_by_others: BTreeSet<WorkloadName>,
-    /// The creation time of each workload's data, if its specification states it.
+    /// The ID of each workload's data, if its specification states it.
     data_ids: BTreeMap<WorkloadName, Wall>,
     state_loss_tracker: StateLossTracker,
     /// The other voters' copies of the slots that this node is restoring.

@@ -14,7 +14,7 @@ use crate::exclusive::{Exclusive, LEASE, voter_lease_duration};
 use minicbor::{Decode, Encode};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Branch, Mono, Wall, WorkloadName};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A persisted record that this node lost its voter state. It also lists the slots and workloads whose data
 /// is known to be complete despite the loss.
@@ -34,6 +34,10 @@ pub(crate) struct VoterStateLoss {
     /// those, so an upgrade must not stop them.
     #[n(3)]
     affects_sole_voter: Option<bool>,
+    /// The stores that were created after the loss although their ID is an earlier time. An earlier release can drop
+    /// the creation time from their specification.
+    #[n(4)]
+    stores_created_after_loss: Option<BTreeMap<WorkloadName, Wall>>,
 }
 
 /// A placeholder slot number for all of a workload's data: its shared stores, or all its slots.
@@ -85,6 +89,7 @@ impl StateLossTracker {
             slots_copied_since_loss: BTreeSet::new(),
             workloads_created_after_loss: None,
             affects_sole_voter: Some(true),
+            stores_created_after_loss: None,
         });
     }
 
@@ -94,6 +99,15 @@ impl StateLossTracker {
         let loss = self.loss.as_mut().filter(|loss| created_at > loss.detected_at);
         loss.is_some_and(|loss| {
             loss.workloads_created_after_loss.get_or_insert_default().insert(workload.clone())
+        })
+    }
+
+    /// Like [`Self::record_workload_creation`], for the stores with the ID `since`.
+    fn record_stores_creation(&mut self, workload: &WorkloadName, since: Wall, created_at: Wall) -> bool {
+        let loss = self.loss.as_mut().filter(|loss| (since..created_at).contains(&loss.detected_at));
+        loss.is_some_and(|loss| {
+            loss.stores_created_after_loss.get_or_insert_default().insert(workload.clone(), since)
+                != Some(since)
         })
     }
 
@@ -122,11 +136,12 @@ impl StateLossTracker {
     }
 
     /// Returns whether this node's replica of a workload's stores may lack writes that this node acknowledged.
-    /// `since` is the time at which the stores were created.
+    /// `since` is the ID of the stores.
     pub fn has_lost_stores(&self, name: &WorkloadName, since: Wall) -> bool {
         self.returned_stores.contains(name)
             || self.loss.as_ref().is_some_and(|loss| {
                 since <= loss.detected_at
+                    && loss.stores_created_after_loss.as_ref().and_then(|ids| ids.get(name)) != Some(&since)
                     && !loss.slots_copied_since_loss.contains(&(name.clone(), ALL_SLOTS))
             })
     }
@@ -233,6 +248,18 @@ impl Leases {
         }
     }
 
+    /// Records when the stores with the ID `since` were created.
+    pub fn record_stores_creation(
+        &mut self,
+        ctx: &mut Context,
+        name: &WorkloadName,
+        since: Wall,
+        created_at: Wall,
+    ) {
+        ctx.is_node_state_entry_dirty |=
+            self.state_loss_tracker.record_stores_creation(name, since, created_at);
+    }
+
     /// Removes the voter set of a workload whose specification is gone because its author's key was revoked.
     /// The workload's data stays valid, because another key may sign the specification again.
     pub fn remove_workload(&mut self, workload: &WorkloadName) {
@@ -254,6 +281,16 @@ impl Leases {
 mod tests {
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn a_loss_spares_the_stores_that_were_created_later_whatever_their_id() {
+        let (name, mut tracker) = ("till".parse().unwrap(), StateLossTracker::new(Mono(0), None));
+        tracker.record_loss(Mono(0), Wall(100));
+        assert!(!tracker.record_stores_creation(&name, Wall(40), Wall(100)));
+        assert!(tracker.record_stores_creation(&name, Wall(50), Wall(101)));
+        let restarted = StateLossTracker::new(Mono(0), tracker.state_loss());
+        assert_eq!([40, 50, 101].map(|id| restarted.has_lost_stores(&name, Wall(id))), [true, false, false]);
+    }
 
     #[test]
     fn replica_is_complete_once_replaced_or_if_the_workload_is_newer_than_the_loss() {

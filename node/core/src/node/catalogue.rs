@@ -64,7 +64,7 @@ impl Node {
             });
         }
         for name in specified {
-            self.record_exclusive_workload_creation_time(&name);
+            self.record_data_creation_time(&name);
             self.align_data_with_spec(&name);
             self.update_voters(&name);
         }
@@ -83,10 +83,13 @@ impl Node {
         }
     }
 
-    /// Records the creation time of an exclusive workload. If this node lost its state before that time, the
+    /// Records the creation time of a workload's data. If this node lost its state before that time, the
     /// loss cannot have affected the workload's data.
-    fn record_exclusive_workload_creation_time(&mut self, name: &WorkloadName) {
+    fn record_data_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
+        if let Some((stores, created_at)) = desired.store_voters.as_ref().zip(desired.data_created_at()) {
+            self.leases.record_stores_creation(&mut self.ctx, name, stores.since, created_at);
+        }
         let first_record_time = (desired.spec.generation == 1).then_some(desired.record_hlc.wall);
         if let Some(created_at) =
             desired.data_created_at().or(first_record_time).filter(|_| desired.spec.exclusive.is_some())

@@ -82,7 +82,7 @@ impl Node {
                 .map(|voters| (voters, VoterRole::GrantLeases(desired.spec.replicas)));
             exclusive.or_else(|| {
                 let stores = desired.store_voters.as_ref()?;
-                Some((stores.voters.clone(), VoterRole::HoldSharedStores(desired.data_created_at()?)))
+                Some((stores.voters.clone(), VoterRole::HoldSharedStores(stores.since)))
             })
         });
         let specified = specified.map(|(first, duty)| {

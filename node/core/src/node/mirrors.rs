@@ -37,7 +37,7 @@ const SATELLITE_DEMAND_DURATION: Duration = Duration::from_secs(7 * 24 * 3_600);
 pub struct MirrorReport {
     /// The workload that owns the stores.
     pub workload: WorkloadName,
-    /// The creation time of the stores.
+    /// The ID of the stores.
     pub data_id: Wall,
     /// Whether the workload uses these stores, and not others that have replaced them.
     pub is_of_current_data: bool,
@@ -476,7 +476,7 @@ impl Node {
         self.catalogue.workloads().get(name).is_some_and(DesiredWorkload::is_being_restored)
     }
 
-    /// Returns the creation time of the data that a read of a mirror returns here, and the nodes that have its objects.
+    /// Returns the ID of the data that a read of a mirror returns here, and the nodes that have its objects.
     pub fn mirror_location(&self, name: &WorkloadName) -> Option<(Wall, Vec<NodeId>)> {
         let (current, others) =
             (self.catalogue.workloads().get(name).and_then(current_data_id), self.mirrors_in_zone(name));
@@ -491,7 +491,7 @@ impl Node {
         Some((id?, others.iter().map(|(node, _)| *node).chain(voters).collect()))
     }
 
-    /// Returns whether this node has a mirror of the stores that were created at `created_at`.
+    /// Returns whether this node has a mirror of the stores with the ID `created_at`.
     pub fn has_mirror(&self, name: &WorkloadName, created_at: Wall) -> bool {
         self.mirrors.has_copy(&(name.clone(), created_at))
     }

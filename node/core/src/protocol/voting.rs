@@ -40,7 +40,7 @@ pub struct Votes {
 #[derive(Debug, Clone, Copy, Default, Encode, Decode)]
 #[cbor(map)]
 pub(crate) struct VoteExtensions {
-    /// The creation time of the data that the votes are about. The voter sets of two stores of one workload can
+    /// The ID of the data that the votes are about. The voter sets of two stores of one workload can
     /// have the same IDs.
     #[n(16)]
     pub data_id: Option<Wall>,

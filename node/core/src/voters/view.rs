@@ -22,7 +22,7 @@ pub(crate) struct PublishedVoterRecords {
 pub(crate) struct VoterGroup<'a> {
     pub workload: &'a WorkloadName,
     pub voters: &'a Exclusive,
-    /// Creation time of the workload's stores. `None` for exclusive work.
+    /// The ID of the workload's stores. `None` for exclusive work.
     pub stores_created_at: Option<Wall>,
     /// Whether the workload's data has been deleted.
     pub is_data_deleted: bool,
