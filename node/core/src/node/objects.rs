@@ -13,7 +13,7 @@ const OLD_OBJECT_READ_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// This node's view of an object container stored on the mesh's nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerReport {
-    /// The time at which the workload's stores were created, or `None` if they were permanently deleted. A
+    /// The ID of the workload's stores, or `None` if they were permanently deleted. A
     /// container with the same name but another ID is a different container.
     pub since: Option<Wall>,
     /// The nodes that store the container. A majority of them must have each object.
