@@ -6,6 +6,7 @@ use super::view::MirrorPlan;
 use super::{DataId, Mirror, send};
 use crate::common::Backoff;
 use crate::context::Context;
+use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{
     Completion, FetchRequest, Key, LogPosition, LogState, MirrorMessage, MirrorState, Page, SourceState,
     Stamp,
@@ -56,10 +57,17 @@ pub(super) struct Follower {
 
 #[derive(Debug)]
 struct Request {
+    /// The ID of the last attempt. Each resend adds one.
     id: u64,
     sent_at: Mono,
     resend_count: u32,
     message: MirrorMessage,
+}
+
+impl Request {
+    fn had_id(&self, id: u64) -> bool {
+        self.id.wrapping_sub(id) <= u64::from(self.resend_count)
+    }
 }
 
 impl Follower {
@@ -170,12 +178,14 @@ impl Mirror {
             follower.timeout_count = follower.timeout_count.saturating_add(1);
             follower.page_bytes = PAGE_BYTES.0.max(follower.page_bytes / 2);
             (request.resend_count, request.sent_at) = (request.resend_count + 1, now);
+            request.id = request.id.wrapping_add(1);
             // Another source would start the comparison again.
             if let Some(source) = follower.source.filter(|_| request.resend_count <= RESENDS_MAX) {
                 if let MirrorMessage::Fetch(fetch) = &mut request.message {
                     fetch.bytes_max = follower.page_bytes;
                 }
-                send(ctx, source, (name, request.id), request.message.clone());
+                // The link may be losing datagrams.
+                ctx.send(source, PeerMessage::Mirror(name.clone(), request.id, request.message.clone()));
                 follower.next_at = now + REQUEST_TIMEOUT.delay_after_failures(follower.timeout_count);
                 return;
             }
@@ -215,25 +225,22 @@ impl Mirror {
             return;
         }
         let Some(request) =
-            follower.request.take_if(|request| request.id == id && follower.source == Some(from))
+            follower.request.take_if(|request| request.had_id(id) && follower.source == Some(from))
         else {
             return;
         };
         follower.next_at = now;
-        if now.since(request.sent_at) < FAST_PAGE_TIME {
-            // After a resend, this may be the slow response to the earlier request.
-            follower.timeout_count =
-                if request.resend_count == 0 { 0 } else { follower.timeout_count.saturating_sub(1) };
+        // A response to an earlier attempt shows that the link is slow, and not that it lost a message.
+        let is_fast = id == request.id && now.since(request.sent_at) < FAST_PAGE_TIME;
+        if is_fast {
+            follower.timeout_count = 0;
         }
         match (request.message, message, self.replica.change_index()) {
             (MirrorMessage::Compare(_, lists), MirrorMessage::Fingerprints(theirs), Some(index)) => {
                 follower.differences.on_fingerprints(index, &lists, theirs);
             }
             (MirrorMessage::Fetch(fetch), MirrorMessage::Page(page), _) => {
-                if now.since(request.sent_at) < FAST_PAGE_TIME
-                    && request.resend_count == 0
-                    && page.log == LogState::HasMore
-                {
+                if is_fast && request.resend_count == 0 && page.log == LogState::HasMore {
                     follower.page_bytes = PAGE_BYTES.1.min(2 * follower.page_bytes);
                 }
                 self.on_page(ctx, data, (from, fetch.ranges.is_empty()), page);
