@@ -76,8 +76,9 @@ pub(crate) struct Leases {
     /// The ID of each workload's data, if its specification states it.
     data_ids: BTreeMap<WorkloadName, Wall>,
     state_loss_tracker: StateLossTracker,
-    /// The other voters' copies of the slots that this node is restoring.
-    restored_copies_by_slot: BTreeMap<SlotKey, BTreeMap<Voter, Copy>>,
+    /// The other voters' copies of the slots that this node is restoring, each with the last ballot that the
+    /// voter granted.
+    restored_copies_by_slot: BTreeMap<SlotKey, BTreeMap<Voter, (u64, Copy)>>,
     /// The slots, among those, whose replica has since come whole from a previous voter.
     slots_inherited_after_loss: BTreeSet<SlotKey>,
     /// The open stores of the slots that this node holds.

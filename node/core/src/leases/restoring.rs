@@ -3,7 +3,7 @@
 use super::replica::newest_agreed_copy;
 use super::succession::UNKNOWN_HOLDER;
 use super::view::LeasesView;
-use super::voter::LeaseGrant;
+use super::voter::{LeaseGrant, highest_plausible_ballot};
 use super::{Leases, SlotKey, SlotStoreSessionId, VoterRole, slot_store_message};
 use crate::common::Quorum;
 use crate::context::Context;
@@ -19,7 +19,7 @@ const CONCURRENT_SLOT_RESTORES_MAX: usize = 8;
 impl Leases {
     /// Requests the data of the slots that this node has lost. Called once per tick.
     pub fn request_lost_slots(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
-        let Some(session) = self.restore_session() else { return };
+        let Some(session) = self.restore_session_number().map(|number| (0, number)) else { return };
         let is_lost =
             |name: &&WorkloadName| self.exclusive_voters(name).is_some() && self.has_lost_slots(name);
         let lost: Vec<WorkloadName> = self.voter_sets.keys().filter(is_lost).cloned().collect();
@@ -56,9 +56,9 @@ impl Leases {
         }
     }
 
-    /// Returns the session ID that matches responses to the current loss.
-    fn restore_session(&self) -> Option<SlotStoreSessionId> {
-        Some((0, self.loss_detected_at()?.0))
+    /// Returns the session number that matches responses to the current loss.
+    fn restore_session_number(&self) -> Option<u64> {
+        Some(self.loss_detected_at()?.0)
     }
 
     /// Handles another voter's request for the data of a slot that it has lost.
@@ -74,6 +74,7 @@ impl Leases {
             && self.is_active_voter(ctx.me, &key.0, voters)
             && self.is_replica_complete(ctx, key)
         {
+            let session = (self.latest_grant(key).map_or(0, |(_, ballot)| ballot), session.1);
             let response = slot_store_message(key, session, Words::Inherited(self.replica_snapshot(key)));
             ctx.send(from, VaultMessage { change: Some(voters.change()), ..response });
         }
@@ -83,7 +84,7 @@ impl Leases {
         &mut self,
         ctx: &mut Context,
         from: (Change, NodeId),
-        (key, session): (&SlotKey, SlotStoreSessionId),
+        (key, (granted_ballot, session_number)): (&SlotKey, SlotStoreSessionId),
         copy: Copy,
     ) {
         let Some(voters) =
@@ -92,29 +93,34 @@ impl Leases {
             return;
         };
         // This many of the others share a voter with every quorum that included this node.
-        let needed = voters.lenders().len() - Quorum(voters.lenders()).majority_size() + 1;
-        let is_wanted =
-            Some(session) == self.restore_session() && self.has_lost_slot(key) && ctx.disk.is_writable();
+        let voter_count = voters.lenders().len();
+        let needed = voter_count - Quorum(voters.lenders()).majority_size() + 1;
+        let is_wanted = Some(session_number) == self.restore_session_number()
+            && self.has_lost_slot(key)
+            && ctx.disk.is_writable();
         let Some(received) = self.restored_copies_by_slot.get_mut(key).filter(|_| is_wanted) else { return };
-        received.insert(from, copy);
-        let Some(newest) =
-            newest_agreed_copy(received.values()).filter(|_| received.len() >= needed).cloned()
+        received.insert(from, (granted_ballot, copy));
+        let Some(newest) = newest_agreed_copy(received.values().map(|(_, copy)| copy))
+            .filter(|_| received.len() >= needed)
+            .cloned()
         else {
             return;
         };
+        let granted = highest_plausible_ballot(received.values().map(|(ballot, _)| *ballot), voter_count);
         self.restored_copies_by_slot.remove(key);
         let has_newer =
             self.slots_inherited_after_loss.remove(key) && self.replica_version(key) > newest.version;
         if has_newer || self.overwrite_replica(ctx, key, newest) {
-            self.raise_grant_to_replica(ctx, key);
+            self.refuse_forgotten_ballots(ctx, key, granted);
             self.on_replica_copied_after_loss(ctx, key);
         }
     }
 
-    /// Makes this node refuse the ballots up to that of its data, because it may have forgotten that grant.
-    fn raise_grant_to_replica(&mut self, ctx: &mut Context, key: &SlotKey) {
-        let (ballot, grant) = (self.replica_version(key).0, self.granted_leases.get(key));
-        if grant.map_or(0, |grant| grant.vote.ballot) < ballot {
+    /// Makes this node refuse the ballots up to `granted` and that of its data, because it may have forgotten those
+    /// grants. If it has granted such a ballot since the loss, two holders could write under the same version.
+    fn refuse_forgotten_ballots(&mut self, ctx: &mut Context, key: &SlotKey, granted: u64) {
+        let (ballot, grant) = (self.replica_version(key).0.max(granted), self.granted_leases.get(key));
+        if ballot > 0 && grant.map_or(0, |grant| grant.vote.ballot) <= ballot && self.has_lost_slot(key) {
             let expires_at = grant.map_or(Mono(0), |grant| grant.expires_at);
             let lease = self.exclusive_voters(&key.0).map(|voters| voter_lease_duration(voters.lease()));
             let expires_at =
@@ -132,7 +138,7 @@ impl Leases {
         if self.loss_detected_at().is_some_and(|lost_at| lost_at < recovered_at) && self.has_lost_slots(name)
         {
             for key in self.slots_with_data(name) {
-                self.raise_grant_to_replica(ctx, &key);
+                self.refuse_forgotten_ballots(ctx, &key, 0);
             }
             self.on_workload_restored(ctx, name);
         }

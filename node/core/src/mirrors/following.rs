@@ -360,7 +360,31 @@ impl Follower {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::TestMesh;
     use orbweave_model::Wall;
+
+    /// Sends a request three times, responds to one attempt at once, and returns the timeout of the next request.
+    fn timeout_after_response_to(attempt: usize) -> Duration {
+        let (mut ctx, source) = (TestMesh::new().context(1), NodeId([2; 32]));
+        let (data, mut follower) = (("prices".parse().unwrap(), Wall(1)), Follower::new(ctx.now.mono));
+        follower.set_plan(ctx.now.mono, MirrorPlan { voters: vec![source], ..MirrorPlan::default() });
+        let mut mirror = Mirror { follower: Some(follower), ..Mirror::default() };
+        let send_next = |mirror: &mut Mirror, ctx: &mut Context| {
+            ctx.now.mono = mirror.follower.as_ref().unwrap().next_due();
+            mirror.send_due_request(ctx, &data);
+            mirror.follower.as_ref().unwrap().request.as_ref().map(|request| request.id)
+        };
+        let ids = [(); 3].map(|()| send_next(&mut mirror, &mut ctx).unwrap());
+        mirror.on_response(&mut ctx, &data, (source, ids[attempt]), &MirrorMessage::Unavailable);
+        assert_eq!(send_next(&mut mirror, &mut ctx), None, "the response counts");
+        send_next(&mut mirror, &mut ctx).unwrap();
+        mirror.follower.unwrap().next_due().since(ctx.now.mono)
+    }
+
+    #[test]
+    fn timeouts_stay_long_on_a_slow_link_but_not_after_lost_messages() {
+        assert_eq!([0, 2].map(|attempt| timeout_after_response_to(attempt).as_secs()), [20, 5]);
+    }
 
     #[test]
     fn a_mirror_follows_another_only_if_no_key_can_go_back() {

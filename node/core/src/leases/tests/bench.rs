@@ -119,6 +119,13 @@ impl Bench {
         }
     }
 
+    /// Restarts a node with an empty disk. The other nodes lose all vote records.
+    pub fn wipe(&mut self, i: usize) {
+        self.zone.votes.clear();
+        self.restart(i);
+        self.with_node(i, |leases, ctx, _| leases.on_state_lost(ctx));
+    }
+
     pub fn exclusive(&self, i: usize) -> Exclusive {
         self.members[i].leases.exclusive_voters(&self.slot.0).unwrap().clone()
     }
@@ -192,7 +199,7 @@ impl Bench {
         self.settle();
     }
 
-    fn settle(&mut self) {
+    pub fn settle(&mut self) {
         while (0..self.members.len()).any(|i| self.step(i)) {}
     }
 

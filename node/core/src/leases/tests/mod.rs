@@ -151,3 +151,25 @@ fn a_voter_that_lost_its_state_grants_nothing_for_one_lease_duration() {
     bench.run_for_ms(10_000);
     assert_eq!(bench.holders(), [4]);
 }
+
+#[test]
+fn a_ballot_that_a_wiped_voter_granted_twice_loses_no_write() {
+    let mut bench = Bench::new(5);
+    bench.zone.offline = [bench.id(0)].into();
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    ["a", "b", "c"].into_iter().for_each(|text| bench.submit(3, set(text)));
+    assert_eq!(bench.members[3].results.len(), 3);
+    bench.zone.offline = [bench.id(1), bench.id(3)].into();
+    bench.wipe(2);
+    bench.members[4].wants_lease = true;
+    bench.run_for_ms(6_000);
+    assert_eq!(bench.holders(), [4]);
+    bench.zone.offline.remove(&bench.id(1));
+    bench.with_node(2, super::Leases::request_lost_slots);
+    bench.settle();
+    bench.submit(4, set("new"));
+    bench.run_for_ms(6_000);
+    bench.submit(4, get());
+    assert_eq!(bench.members[4].results, [Ok(Outcome::Done), value("new")]);
+}

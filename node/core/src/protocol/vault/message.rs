@@ -34,7 +34,7 @@ pub struct VaultMessage {
     /// The number of the slot whose store the message concerns.
     #[n(1)]
     pub slot: u32,
-    /// The ballot of the holder's lease on the slot.
+    /// The ballot of the holder's lease on the slot. A voter that lost its state is sent the last one granted.
     #[n(2)]
     pub ballot: u64,
     /// The session number, which increases each time the holder opens the store.
