@@ -25,19 +25,14 @@ impl Leases {
         let lost: Vec<WorkloadName> = self.voter_sets.keys().filter(is_lost).cloned().collect();
         self.restored_copies_by_slot.retain(|(name, _), _| lost.contains(name));
         for name in lost {
-            let Some((voters, VoterRole::GrantLeases(replicas))) = self.voter_sets.get(&name).cloned() else {
-                continue;
-            };
+            let Some(voters) = self.exclusive_voters(&name).cloned() else { continue };
             // A write that this node acknowledged before the loss may still be on its way to another voter.
             let settled_at =
                 self.state_loss_tracker.grants_complete_since() + voter_lease_duration(voters.lease());
             if ctx.now.mono < settled_at || !self.is_active_voter(ctx.me, &name, &voters) {
                 continue;
             }
-            let granted = view.queries.votes_of(&name).into_iter().filter(|(voter, _)| voters.names(voter));
-            let granted = granted.flat_map(|(_, votes)| votes.votes).map(|vote| vote.slot);
-            let slots: BTreeSet<u32> =
-                (0..replicas.max(1)).chain(granted).filter(|slot| *slot < EXCLUSIVE_REPLICAS_MAX).collect();
+            let slots = self.slots_in_use(view, &name);
             let missing =
                 slots.into_iter().map(|slot| (name.clone(), slot)).filter(|key| self.has_lost_slot(key));
             let missing: Vec<SlotKey> = missing.take(CONCURRENT_SLOT_RESTORES_MAX).collect();
@@ -54,6 +49,16 @@ impl Leases {
                 }
             }
         }
+    }
+
+    /// Returns the slots of exclusive work that may have data: the current ones, and all that a voter has granted.
+    pub(super) fn slots_in_use(&self, view: &LeasesView<'_>, name: &WorkloadName) -> BTreeSet<u32> {
+        let Some((voters, VoterRole::GrantLeases(replicas))) = self.voter_sets.get(name) else {
+            return BTreeSet::new();
+        };
+        let granted = view.queries.votes_of(name).into_iter().filter(|(voter, _)| voters.names(voter));
+        let granted = granted.flat_map(|(_, votes)| votes.votes).map(|vote| vote.slot);
+        (0..(*replicas).max(1)).chain(granted).filter(|slot| *slot < EXCLUSIVE_REPLICAS_MAX).collect()
     }
 
     /// Returns the session number that matches responses to the current loss.

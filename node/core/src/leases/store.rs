@@ -72,8 +72,9 @@ pub(crate) struct SlotStore {
     /// Sequence number of the last committed write.
     committed_sequence: u64,
     pending_write: Option<PendingWrite>,
-    /// Replicas that have persisted the pending write, or the copy that is being written back.
-    acknowledging_replicas: BTreeSet<Voter>,
+    /// When each replica last confirmed the pending write, or the copy that is being written back. That counts for
+    /// one lease duration: after that, a replica that lost its disk may have been restored without the write.
+    acknowledging_replicas: BTreeMap<Voter, Mono>,
     /// Replicas that rejected this holder because they follow another holder or ballot.
     rejecting_replicas: BTreeSet<Voter>,
     queued_operations: VecDeque<(CommandId, Operation)>,
@@ -93,7 +94,7 @@ impl SlotStore {
             entries: BTreeMap::new(),
             committed_sequence: 0,
             pending_write: None,
-            acknowledging_replicas: BTreeSet::new(),
+            acknowledging_replicas: BTreeMap::new(),
             rejecting_replicas: BTreeSet::new(),
             queued_operations: VecDeque::new(),
             last_request_at: now,
@@ -105,6 +106,10 @@ impl SlotStore {
     /// Returns whether the store is waiting for responses from its replicas.
     fn is_awaiting_replicas(&self) -> bool {
         self.pending_write.is_some() || !matches!(self.stage, SlotStoreOpeningStage::Ready)
+    }
+
+    fn has_ack_within(&self, replica: &Voter, now: Mono, age: Duration) -> bool {
+        self.acknowledging_replicas.get(replica).is_some_and(|at| now < *at + age)
     }
 
     /// Resolves a write that was interrupted by reopening the store, and returns the results of its
@@ -350,6 +355,7 @@ impl Leases {
     fn send_to_replicas(&mut self, ctx: &mut Context, key: &SlotKey) {
         let now = ctx.now.mono;
         let Some(exclusive) = self.exclusive_voters(&key.0) else { return };
+        let ack_renewal_age = exclusive.lease() / 2;
         let replicas: Vec<Voter> =
             self.voters_to_contact(ctx, key).iter().map(|node| exclusive.voter(*node)).collect();
         let Some(store) = self.slot_stores.get_mut(key) else { return };
@@ -364,7 +370,7 @@ impl Leases {
         };
         let has_responded = |replica: &Voter| match &store.stage {
             SlotStoreOpeningStage::ReadingReplicas(copies) => copies.contains_key(replica),
-            _ => store.acknowledging_replicas.contains(replica),
+            _ => store.has_ack_within(replica, now, ack_renewal_age),
         };
         let pending: Vec<Voter> = replicas.into_iter().filter(|replica| !has_responded(replica)).collect();
         let opening = store.session;
@@ -434,11 +440,12 @@ impl Leases {
         exclusive: &Exclusive,
     ) {
         let Some(store) = self.slot_stores.get_mut(key) else { return };
+        let now = ctx.now.mono;
         store.rejecting_replicas.remove(&from);
         match (&store.stage, &store.pending_write) {
             (SlotStoreOpeningStage::WritingBackNewestCopy, _) => {
-                store.acknowledging_replicas.insert(from);
-                if exclusive.is_most(|replica| store.acknowledging_replicas.contains(&replica)) {
+                store.acknowledging_replicas.insert(from, now);
+                if exclusive.is_most(|replica| store.has_ack_within(&replica, now, exclusive.lease())) {
                     store.stage = SlotStoreOpeningStage::Ready;
                     let carried = store.interrupted_write.take();
                     let answers =
@@ -456,8 +463,8 @@ impl Leases {
                 ctx.send(from.1, slot_store_message(key, opening, payload));
             }
             (SlotStoreOpeningStage::Ready, Some(writing)) if number == writing.sequence_number => {
-                store.acknowledging_replicas.insert(from);
-                if !exclusive.is_most(|replica| store.acknowledging_replicas.contains(&replica)) {
+                store.acknowledging_replicas.insert(from, now);
+                if !exclusive.is_most(|replica| store.has_ack_within(&replica, now, exclusive.lease())) {
                     return;
                 }
                 let Some(writing) = store.pending_write.take() else { return };

@@ -353,7 +353,9 @@ impl Leases {
         }
         let lacks =
             |slot: &u32| succession.data_senders_by_slot.get(slot).map_or(0, BTreeSet::len) < majority;
-        let missing_slots: Vec<u32> = granted.keys().copied().filter(lacks).collect();
+        // The seal of a voter that lost its state names no slots, although they may have data.
+        let slots = if has_inherited { self.slots_in_use(view, name) } else { BTreeSet::new() };
+        let missing_slots: Vec<u32> = slots.into_iter().filter(lacks).collect();
         if !missing_slots.is_empty() {
             return self.request_slot_data(ctx, name, &missing_slots, &sealed);
         }

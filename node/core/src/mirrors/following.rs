@@ -383,7 +383,7 @@ mod tests {
 
     #[test]
     fn timeouts_stay_long_on_a_slow_link_but_not_after_lost_messages() {
-        assert_eq!([0, 2].map(|attempt| timeout_after_response_to(attempt).as_secs()), [20, 5]);
+        assert_eq!([0, 2].map(|attempt| timeout_after_response_to(attempt).as_secs()), [40, 10]);
     }
 
     #[test]

@@ -78,9 +78,9 @@ impl Leases {
         let sealed = self.votes_of_voters_that_stopped_granting(view, name, &voters, &next);
         // No data can have been written under a ballot that was never granted.
         let was_granted =
-            latest_grants(&sealed, voters.len()).get(slot).is_some_and(|vote| copy.version.0 <= vote.ballot);
+            copy.version.0 <= latest_grants(&sealed, voters.len()).get(slot).map_or(0, |vote| vote.ballot);
         if was_requested
-            && was_granted
+            && (was_granted || from == ctx.me)
             && sealed.contains_key(&from)
             && self.replace_replica_if_newer(ctx, key, copy)
             && let Some(succession) = self.voter_handovers.get_mut(name)

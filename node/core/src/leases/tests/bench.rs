@@ -32,6 +32,8 @@ pub struct Member {
 #[derive(Default)]
 pub struct Zone {
     pub offline: BTreeSet<NodeId>,
+    /// The nodes that receive datagrams, but no messages about stores.
+    pub stalled: BTreeSet<NodeId>,
     /// The latest vote record of each node.
     votes: BTreeMap<NodeId, Votes>,
 }
@@ -254,6 +256,9 @@ impl Bench {
 
     fn deliver(&mut self, from: NodeId, i: usize, bytes: &[u8]) {
         if let Ok(PeerMessage::SlotStore(message, _)) = PeerMessage::decode(bytes) {
+            if self.zone.stalled.contains(&self.id(i)) {
+                return;
+            }
             return self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, from, message));
         }
         match Datagram::decode(bytes) {

@@ -173,3 +173,40 @@ fn a_ballot_that_a_wiped_voter_granted_twice_loses_no_write() {
     bench.submit(4, get());
     assert_eq!(bench.members[4].results, [Ok(Outcome::Done), value("new")]);
 }
+
+#[test]
+fn successors_wait_for_data_that_only_an_absent_voter_and_a_wiped_voter_had() {
+    let mut bench = Bench::new(7);
+    bench.zone.offline = [bench.id(0)].into();
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    bench.submit(3, set("kept"));
+    bench.members[3].wants_lease = false;
+    bench.zone.offline = [bench.id(1)].into();
+    bench.wipe(2);
+    bench.apply_spec(&bench.exclusive(0).followed_by((4..7).map(|i| bench.id(i)).collect()));
+    bench.run_for_ms(10_000);
+    bench.zone.offline.clear();
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(10_000);
+    bench.submit(3, get());
+    assert_eq!(bench.members[3].results, [Ok(Outcome::Done), value("kept")]);
+}
+
+#[test]
+fn an_acknowledgement_stops_counting_before_its_voter_can_be_restored() {
+    let mut bench = Bench::new(4);
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    bench.submit(3, get());
+    bench.zone.stalled = [bench.id(0), bench.id(1)].into();
+    bench.submit(3, set("new"));
+    bench.zone.offline.insert(bench.id(2));
+    bench.run_for_ms(3_000);
+    bench.zone.stalled.remove(&bench.id(1));
+    bench.run_for_ms(1_000);
+    assert_eq!(bench.members[3].results.len(), 1, "only one voter is known to have the write");
+    bench.zone.offline.clear();
+    bench.run_for_ms(1_000);
+    assert_eq!(bench.members[3].results[1], Ok(Outcome::Done));
+}
