@@ -260,7 +260,7 @@ async fn track_and_buffer_response(
             broken.into_body()
         }
     };
-    traffic.record_response(&call.workload, node, started.elapsed());
+    traffic.record_response(&call.workload, node, parts.status, started.elapsed());
     Ok(Response::from_parts(parts, body))
 }
 

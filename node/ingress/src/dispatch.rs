@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use http::Response;
-use orbweave_model::NodeId;
+use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
 use std::pin::pin;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ pub async fn send_at_most_once<M: Mesh>(
         };
         let failure = match result {
             Ok(response) => return Ok(Answer { response, target, attempt }),
-            Err(failure) => record_failure(mesh, target, failure),
+            Err(failure) => record_failure(mesh, &call.workload, target, failure),
         };
         if is_only_target || !(failure.untouched() && (bodiless || body.is_some())) {
             return Err(DispatchError { failure, attempt_count: attempt });
@@ -324,7 +324,7 @@ impl<'m, M: Mesh> RetryState<'m, M> {
                 }
                 return Ok(Some(Answer { response, target: active.target, attempt: active.number }));
             }
-            Err(failure) => record_failure(self.mesh, active.target, failure),
+            Err(failure) => record_failure(self.mesh, &self.call.workload, active.target, failure),
         };
         self.failed_node_and_reason = Some((active.target.node(), failure.to_string()));
         if !failure.worth_repeating() {
@@ -360,7 +360,15 @@ impl<'m, M: Mesh> RetryState<'m, M> {
 
 /// Records a failure so that later requests can avoid the node, and returns the failure to report to the
 /// caller.
-pub fn record_failure<M: Mesh>(mesh: &M, target: Target, failure: CallFailure) -> CallFailure {
+pub fn record_failure<M: Mesh>(
+    mesh: &M,
+    workload: &WorkloadName,
+    target: Target,
+    failure: CallFailure,
+) -> CallFailure {
+    if matches!(failure, CallFailure::Trapped(_) | CallFailure::DeadlineExceeded(_)) {
+        mesh.traffic().record_guest_failure(workload, target.node());
+    }
     let avoid_for = match (&failure, target) {
         // The failure may be in the relay itself or in a node after it.
         (CallFailure::Broken { .. }, Target::Beyond { .. }) => Some(MISSING_REPLICA_AVOID_DURATION),

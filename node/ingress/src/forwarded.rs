@@ -90,8 +90,11 @@ fn only_element(address: &str, host: Option<&str>, https: bool) -> String {
 
 /// Returns the nearest sender that is not a trusted proxy, according to `X-Forwarded-For`.
 pub fn client_address(headers: &HeaderMap, sender: RemoteClient, proxies: &TrustedProxies) -> IpAddr {
-    let mut earlier: Vec<&str> = comma_separated_header_items(headers, &FORWARDED_FOR).collect();
     let mut client = sender.address.to_canonical();
+    if !proxies.contains(client) {
+        return client;
+    }
+    let mut earlier: Vec<&str> = comma_separated_header_items(headers, &FORWARDED_FOR).collect();
     while proxies.contains(client)
         && let Some(Ok(address)) = earlier.pop().map(str::parse)
     {

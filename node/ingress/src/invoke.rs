@@ -83,11 +83,11 @@ pub(super) async fn call_with_failover<M: Mesh>(
                 if attempt > 1 {
                     mesh.traffic().increment_counter(TrafficCounter::Retry);
                 }
-                mesh.traffic().mark_node_healthy(target.node());
+                mesh.traffic().mark_node_healthy(workload, target.node());
                 return Ok(called);
             }
             Err(failure) => {
-                let failure = record_failure(mesh, target, failure);
+                let failure = record_failure(mesh, workload, target, failure);
                 if !failure.untouched() {
                     return Err(failure);
                 }

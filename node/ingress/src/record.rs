@@ -2,6 +2,7 @@
 
 use super::body::{self, BodyError, BodyObserver, IngressBody};
 use super::failure::CallFailure;
+use super::fair_permits::FairPermit;
 use super::table::RouteEntry;
 use http::header::HOST;
 use http::request::Parts;
@@ -15,7 +16,6 @@ use orbweave_telemetry::{
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The status that proxies conventionally log if the client left before the response.
 const CLIENT_LEFT: StatusCode = match StatusCode::from_u16(499) {
@@ -23,14 +23,24 @@ const CLIENT_LEFT: StatusCode = match StatusCode::from_u16(499) {
     Err(_) => unreachable!(),
 };
 
-/// A request extension with the client's address, for the access log.
+/// A request extension with the client's address.
 #[derive(Clone, Copy)]
 pub struct ClientAddress(pub IpAddr);
+
+impl ClientAddress {
+    /// Returns the address by which the client's share is counted. An IPv6 client can use a whole /64.
+    pub fn network(self) -> IpAddr {
+        match self.0.to_canonical() {
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+            address => address,
+        }
+    }
+}
 
 /// A request in progress. It is recorded when this is dropped, which is when its response has ended.
 pub struct RequestRecord {
     /// The request's share of the node's limit on concurrent requests.
-    pub permit: Option<OwnedSemaphorePermit>,
+    pub permit: Option<FairPermit>,
     started: Instant,
     span: Span,
     method: &'static str,

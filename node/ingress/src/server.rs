@@ -24,7 +24,6 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Uri, Version}
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use orbweave_model::limit;
-use orbweave_telemetry::Signal;
 use std::net::Ipv4Addr;
 use std::ops::ControlFlow;
 use std::pin::pin;
@@ -79,13 +78,7 @@ fn admit_request<M: Mesh>(
     let own_response = mesh.traffic().health().respond(&parts).or_else(|| {
         let validated = admission::validate_and_prepare_request(&mut parts, sender, proxies);
         let telemetry = mesh.traffic().telemetry();
-        if telemetry.sink().is_enabled(Signal::AccessLog) {
-            parts.extensions.insert(ClientAddress(forwarded::client_address(
-                &parts.headers,
-                sender,
-                proxies,
-            )));
-        }
+        parts.extensions.insert(ClientAddress(forwarded::client_address(&parts.headers, sender, proxies)));
         let response = match validated {
             Ok(()) if parts.extensions.get() == Some(&Scheme::HTTPS) => return None,
             Ok(()) => redirect_response(redirect?.location(&parts)),
@@ -205,7 +198,9 @@ fn route_request<'r, M: Mesh>(
         return Err(RequestError::InvalidRequest(StatusCode::FORBIDDEN, denial.to_string()));
     }
     record.set_route(mesh.traffic().telemetry(), entry);
-    record.permit = mesh.traffic().client_request_permits.clone().try_acquire_owned().ok();
+    let (namespace, name) = routes.isolation().split(entry.name.as_str());
+    let sender = (caller, parts.extensions.get().copied().map(ClientAddress::network));
+    record.permit = mesh.traffic().client_request_permits.try_acquire(namespace, name, sender);
     if record.permit.is_none() {
         let failure = CallFailure::NoCapacity("this node has too many concurrent requests".to_owned());
         return Err(DispatchError { failure, attempt_count: 0 }.into());

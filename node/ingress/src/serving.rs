@@ -7,6 +7,7 @@ use super::body::{self, BODY_TIME_MAX, IngressBody};
 use super::call_context::{WithContext, set_caller};
 use super::dispatch::{self, Answer};
 use super::failure::CallFailure;
+use super::fair_permits::FairPermit;
 use super::frame::{
     self, HEAD_BYTES_MAX, INVOKE_BYTES_MAX, InvokeAnswer, InvokeHead, RequestHead, ResponseHead, WireFailure,
 };
@@ -17,7 +18,7 @@ use super::routing::RoutingState;
 use super::traffic::TrafficCounter;
 use http::{Method, Response};
 use http_body_util::BodyExt;
-use orbweave_model::NodeId;
+use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::StreamKind;
 use orbweave_telemetry::Traced;
 use std::io;
@@ -49,7 +50,7 @@ pub async fn serve_stream<M: Mesh>(mesh: M, peer: NodeId, kind: StreamKind, send
 async fn serve_http<M: Mesh>(mesh: &M, peer: NodeId, mut send: M::Send, mut recv: M::Recv) -> io::Result<()> {
     let WithContext::<RequestHead> { head, caller, .. } =
         timeout(HEAD_READ_TIMEOUT, frame::read_head("a request", &mut recv, HEAD_BYTES_MAX)).await??;
-    let Ok(_permit) = mesh.traffic().peer_request_permits.clone().try_acquire_owned() else {
+    let Some(_permit) = acquire_permit(mesh, peer, &head.workload) else {
         return send_http_failure(&mut send, &too_many_requests_failure()).await;
     };
     let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_REQUEST_TIMEOUT_MAX);
@@ -187,11 +188,12 @@ async fn serve_invoke<M: Mesh>(
     mut recv: M::Recv,
 ) -> io::Result<()> {
     // Acquire the permit before reading the frame, so that the limit also covers the memory of the arguments.
-    let response = match mesh.traffic().peer_request_permits.clone().try_acquire_owned() {
-        Ok(_permit) => {
+    let response = match mesh.traffic().peer_request_permits.try_acquire("", "", peer) {
+        Some(permit_for_reading) => {
             // The call's own deadline is inside the frame, so use a fixed timeout to read it.
             let reading = frame::read_sole_head("a call", &mut recv, INVOKE_BYTES_MAX);
             let WithContext { head, trace, caller } = timeout(HEAD_READ_TIMEOUT, reading).await??;
+            drop(permit_for_reading);
             let call = pin!(execute_peer_call(mesh, peer, head));
             tokio::select! {
                 biased;
@@ -199,7 +201,7 @@ async fn serve_invoke<M: Mesh>(
                 () = send.cancelled() => return Err(cancelled_error()),
             }
         }
-        Err(_) => Err(too_many_requests_failure()),
+        None => Err(too_many_requests_failure()),
     };
     let response = response.unwrap_or_else(|failure| InvokeAnswer {
         failure: Some(to_wire_failure(&failure)),
@@ -222,6 +224,7 @@ async fn execute_peer_call<M: Mesh>(
     peer: NodeId,
     head: InvokeHead,
 ) -> Result<InvokeAnswer, CallFailure> {
+    let _permit = acquire_permit(mesh, peer, &head.workload).ok_or_else(too_many_requests_failure)?;
     let time_limit = Duration::from_millis(head.deadline_ms).min(PEER_REQUEST_TIMEOUT_MAX);
     let Some(service) = mesh.local(&head.workload) else {
         let routing = RoutingState::from_peer(peer, head.relays).ok_or(CallFailure::NotHere)?;
@@ -268,6 +271,11 @@ async fn relay_call<M: Mesh>(
         Values::Encoded(bytes) => InvokeAnswer { encoded: Some(bytes.into()), ..response },
         Values::Wave(text) => InvokeAnswer { wave: Some(text), ..response },
     })
+}
+
+fn acquire_permit<M: Mesh>(mesh: &M, peer: NodeId, workload: &WorkloadName) -> Option<FairPermit> {
+    let (namespace, name) = mesh.routes().isolation().split(workload.as_str());
+    mesh.traffic().peer_request_permits.try_acquire(namespace, name, peer)
 }
 
 fn cancelled_error() -> io::Error {

@@ -290,9 +290,26 @@ async fn oversized_bodies_and_requests_over_capacity_are_rejected() {
     let response = handle_validated_request(&ingress, request(vec![0; limit::BODY_BYTES_MAX + 1])).await;
     assert_eq!(response.status(), StatusCode::PAYLOAD_TOO_LARGE);
     drop(response);
-    let all = u32::try_from(ingress.traffic.client_request_permits.available_permits()).unwrap();
-    let _permits = ingress.traffic.client_request_permits.clone().acquire_many_owned(all).await.unwrap();
+    let permits = &ingress.traffic.client_request_permits;
+    let _of_neighbour: Vec<_> =
+        (0..).map_while(|client| permits.try_acquire("default", "other", client)).collect();
+    assert_eq!(send_request(&ingress).await.status(), StatusCode::OK);
+    let _rest: Vec<_> = (0..).map_while(|n| permits.try_acquire(&format!("other-{n}"), "other", 0)).collect();
     assert_eq!(send_request(&ingress).await.status(), StatusCode::SERVICE_UNAVAILABLE);
+}
+
+#[tokio::test]
+async fn a_replica_that_keeps_failing_is_ejected_while_another_works() {
+    for idempotent in [true, false] {
+        let ingress = new_mesh(idempotent, &[Behavior::Traps, RESPONDS]);
+        let mut failures = 0;
+        for _ in 0..100 {
+            failures += u32::from(send_request(&ingress).await.status() != StatusCode::OK);
+        }
+        assert_eq!(failures, 10);
+        let routes = crate::mesh::Mesh::routes(&ingress);
+        assert_eq!(ingress.traffic.ejected_replicas(&routes), [("hello".parse().unwrap(), node(1))]);
+    }
 }
 
 #[tokio::test]

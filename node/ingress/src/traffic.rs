@@ -1,9 +1,12 @@
 //! The traffic state of this node's ingress: in-flight requests per node, recently failed nodes, typical
 //! latency per route, and counters.
 
+use super::ejection::Ejections;
+use super::fair_permits::FairPermits;
 use super::health::Health;
-use super::table::{Replica, RouteEntry};
+use super::table::{Replica, RouteEntry, RouteTable};
 use super::target::Target;
+use http::StatusCode;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::balance::{self, Candidate, Typical};
 use orbweave_telemetry::Telemetry;
@@ -14,9 +17,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Maximum number of concurrent HTTP requests from clients.
+/// Maximum number of concurrent HTTP requests from one client to one workload.
 pub const CLIENT_REQUESTS_MAX: usize = 1_024;
-/// Maximum number of concurrent requests and calls served for other nodes.
+/// Maximum number of concurrent requests and calls from one other node to one workload.
 pub const PEER_REQUESTS_MAX: usize = 2_048;
 /// Maximum number of concurrent HTTP connections.
 pub const CONNECTIONS_MAX: usize = 4_096;
@@ -70,8 +73,8 @@ pub struct Counters {
 /// A node's ingress limits, load-balancing state and counters. One instance is shared by all of the node's
 /// listeners and callers.
 pub struct Traffic {
-    pub(super) client_request_permits: Arc<Semaphore>,
-    pub(super) peer_request_permits: Arc<Semaphore>,
+    pub(super) client_request_permits: Arc<FairPermits>,
+    pub(super) peer_request_permits: Arc<FairPermits>,
     pub(super) connection_permits: Arc<Semaphore>,
     pub(super) hedge_permits: Arc<Semaphore>,
     pub(super) body_buffer_budget_kib: Arc<Semaphore>,
@@ -90,6 +93,7 @@ pub struct Traffic {
 struct RoutingStats {
     in_flight_by_workload: BTreeMap<WorkloadName, BTreeMap<NodeId, u32>>,
     avoided_until_by_node: BTreeMap<NodeId, Instant>,
+    ejections: Ejections,
     typical_latency: BTreeMap<WorkloadName, Typical>,
     workloads_with_first_response_sent: BTreeSet<WorkloadName>,
     tried_replicas_by_workload: BTreeMap<WorkloadName, BTreeSet<(NodeId, u32)>>,
@@ -126,9 +130,9 @@ impl RoutingStats {
         }
     }
 
-    /// Forgets that a replica was tried if `entry` does not list that replica. A replica that returns then
-    /// counts as untried.
-    fn prune_tried_replicas(&mut self, entry: &RouteEntry) {
+    /// Forgets the replicas that `entry` does not list. A replica that returns then counts as untried.
+    fn prune_replicas(&mut self, entry: &RouteEntry) {
+        self.ejections.prune(entry);
         if let Some(tried) = self.tried_replicas_by_workload.get_mut(&entry.name)
             && !tried.iter().all(|&(node, slot)| entry.has(node, slot))
         {
@@ -157,8 +161,8 @@ impl Traffic {
             connections_max,
             telemetry,
             health: Health::default(),
-            client_request_permits: Arc::new(Semaphore::new(CLIENT_REQUESTS_MAX)),
-            peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX)),
+            client_request_permits: FairPermits::new(CLIENT_REQUESTS_MAX),
+            peer_request_permits: FairPermits::new(PEER_REQUESTS_MAX),
             connection_permits: Arc::new(Semaphore::new(connections_max)),
             hedge_permits: Arc::new(Semaphore::new(HEDGED_ATTEMPTS_MAX)),
             body_buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_BODIES_KIB_MAX)),
@@ -185,6 +189,12 @@ impl Traffic {
     #[doc(hidden)]
     pub fn reached_connection_limit(&self) -> Option<usize> {
         (self.connection_permits.available_permits() == 0).then_some(self.connections_max)
+    }
+
+    /// Returns the replicas that this node has ejected from load balancing, because they keep failing.
+    #[doc(hidden)]
+    pub fn ejected_replicas(&self, routes: &RouteTable) -> Vec<(WorkloadName, NodeId)> {
+        self.lock_stats().ejections.list(Instant::now(), |workload| routes.workload(workload))
     }
 
     /// Returns the counters since the node started.
@@ -242,31 +252,34 @@ impl Traffic {
         is_eligible: impl Fn(NodeId) -> bool,
     ) -> Option<Replica> {
         if let [only] = entry.replicas[..] {
-            self.lock_stats().prune_tried_replicas(entry);
+            self.lock_stats().prune_replicas(entry);
             return is_eligible(only.node).then_some(only);
         }
         let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| is_eligible(r.node)).collect();
         let now = Instant::now();
         let candidates: Vec<Candidate> = {
             let mut stats = self.lock_stats();
-            stats.prune_tried_replicas(entry);
+            stats.prune_replicas(entry);
             let stats = &*stats;
             let tried = stats.tried_replicas_by_workload.get(&entry.name);
             let by_node = stats.in_flight_by_workload.get(&entry.name);
             let outstanding = |node| by_node.and_then(|by_node| by_node.get(&node)).copied().unwrap_or(0);
             let avoided = |node| stats.avoided_until_by_node.get(&node).is_some_and(|&until| until > now);
+            let ejected = stats.ejections.skipped_nodes(now, entry);
             replicas
                 .iter()
                 .map(|r| Candidate {
                     rtt_us: if r.node == local_node { 0 } else { r.rtt_us },
                     outstanding: outstanding(r.node),
                     local: r.node == local_node,
-                    failed_recently: avoided(r.node),
+                    failed_recently: avoided(r.node) || ejected.contains(&r.node),
                     untried: !tried.is_some_and(|tried| tried.contains(&(r.node, r.slot))),
                 })
                 .collect()
         };
-        balance::pick(&candidates, self.next_random()).and_then(|i| replicas.get(i).copied())
+        let replica = *replicas.get(balance::pick(&candidates, self.next_random())?)?;
+        self.lock_stats().ejections.record_request(now, &entry.name, replica.node);
+        Some(replica)
     }
 
     /// Returns the first of `nodes` that has not failed recently, or the first node if all have.
@@ -304,15 +317,32 @@ impl Traffic {
         *until = (*until).max(now + duration);
     }
 
-    /// Stops avoiding `node` after a successful response.
-    pub(super) fn mark_node_healthy(&self, node: NodeId) {
-        self.lock_stats().avoided_until_by_node.remove(&node);
-    }
-
-    /// Records the latency of a response, and stops avoiding the node that sent it.
-    pub(super) fn record_response(&self, workload: &WorkloadName, node: NodeId, duration: Duration) {
+    /// Stops avoiding `node` after a successful call.
+    pub(super) fn mark_node_healthy(&self, workload: &WorkloadName, node: NodeId) {
         let mut stats = self.lock_stats();
         stats.avoided_until_by_node.remove(&node);
+        stats.ejections.record_success(workload, node);
+    }
+
+    /// Records that a guest trapped or timed out.
+    pub(super) fn record_guest_failure(&self, workload: &WorkloadName, node: NodeId) {
+        self.lock_stats().ejections.record_failure(Instant::now(), workload, node);
+    }
+
+    /// Records the status and latency of a response, and stops avoiding the node that sent it.
+    pub(super) fn record_response(
+        &self,
+        workload: &WorkloadName,
+        node: NodeId,
+        status: StatusCode,
+        duration: Duration,
+    ) {
+        let mut stats = self.lock_stats();
+        stats.avoided_until_by_node.remove(&node);
+        match status.is_server_error() {
+            true => stats.ejections.record_failure(Instant::now(), workload, node),
+            false => stats.ejections.record_success(workload, node),
+        }
         if let Some(typical) = stats.typical_latency.get_mut(workload) {
             return typical.observe(duration);
         }
@@ -424,7 +454,7 @@ mod tests {
         assert_eq!(chosen(&traffic), BTreeSet::from([nodes[1]]));
         assert_eq!(traffic.first_healthy_node(&nodes), Some(nodes[1]));
         assert_eq!(traffic.first_healthy_node(&nodes[..1]), Some(nodes[0]), "there is no other node");
-        traffic.mark_node_healthy(nodes[0]);
+        traffic.mark_node_healthy(&entry.name, nodes[0]);
         assert_eq!(chosen(&traffic).len(), 2);
         traffic.avoid_node(nodes[0], Duration::ZERO);
         assert_eq!(chosen(&traffic).len(), 2);

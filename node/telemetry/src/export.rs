@@ -6,6 +6,7 @@ use crate::sink::Sink;
 use crate::{access_log, otlp};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use http::HeaderMap;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use prost::Message;
@@ -13,13 +14,17 @@ use reqwest::{Certificate, Client};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// Maximum time for which a record waits for its batch to fill.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(15);
+/// Maximum delay that a collector can request.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// Time for which a stopping node tries to export the remaining records.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -177,14 +182,8 @@ impl Exporter<'_> {
         match response.status().as_u16() {
             200..300 => {}
             429 | 502..=504 => {
-                let seconds = response
-                    .headers()
-                    .get(RETRY_AFTER)
-                    .and_then(|value| value.to_str().ok()?.parse::<u8>().ok());
-                return Err(ExportError::Temporary(
-                    refusal,
-                    Duration::from_secs(seconds.unwrap_or(0).into()),
-                ));
+                let delay = retry_after(response.headers(), SystemTime::now());
+                return Err(ExportError::Temporary(refusal, delay.unwrap_or_default()));
             }
             _ => return Err(ExportError::Rejected(refusal, u64::MAX)),
         }
@@ -201,6 +200,14 @@ impl Exporter<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the delay that the collector requests, as a number of seconds or as a date.
+fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    let until_date =
+        || SystemTime::from(OffsetDateTime::parse(text, &Rfc2822).ok()?).duration_since(now).ok();
+    Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(RETRY_AFTER_MAX))
 }
 
 fn create_client(collector: &Collector) -> Result<Client, ExportError> {
@@ -230,6 +237,16 @@ fn create_client(collector: &Collector) -> Result<Client, ExportError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_collector_can_request_a_delay_of_up_to_an_hour() {
+        let seconds = |value: &str| {
+            let headers = [(RETRY_AFTER, value.parse().unwrap())].into_iter().collect();
+            retry_after(&headers, SystemTime::UNIX_EPOCH).map(|delay| delay.as_secs())
+        };
+        let values = ["300", "86400", "Thu, 01 Jan 1970 00:10:00 GMT", "soon"];
+        assert_eq!(values.map(seconds), [Some(300), Some(3_600), Some(600), None]);
+    }
 
     #[test]
     fn a_pass_carries_no_more_than_the_size_of_the_buffer() {

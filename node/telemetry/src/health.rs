@@ -14,6 +14,9 @@ pub const CALLER_TIMEOUT_MIN: Duration = Duration::from_millis(900);
 /// Number of requests that a window needs to decide, unless it is the longest.
 const REQUESTS_MIN: u64 = 8;
 const FAILURES_MIN: u64 = 3;
+/// Number of requests that a window needs to decide about a partial failure, unless it is the longest.
+const PARTIAL_REQUESTS_MIN: u64 = 100;
+const PARTIAL_FAILURES_MIN: u64 = 10;
 /// Maximum number of different errors that a window counts.
 const ERRORS_MAX: usize = 4;
 
@@ -64,11 +67,18 @@ impl Window {
     }
 }
 
-/// Returns the deciding window and its length in seconds, if more than half of its requests failed.
+/// Returns the deciding window and its length in seconds, if more than half of its requests failed, or more than a
+/// tenth of a larger sample while the failures continue. The shipped alert has the same threshold of a tenth.
 pub fn failing_window(windows: &Windows) -> Option<(&Window, u64)> {
-    let index =
-        windows.iter().position(|window| window.requests >= REQUESTS_MIN).unwrap_or(windows.len() - 1);
-    let window = &windows[index];
-    (window.failures >= FAILURES_MIN && window.failures > window.requests / 2)
-        .then_some((window, WINDOW_SECONDS[index]))
+    let shortest_with = |requests_min| {
+        let index = windows.iter().position(|window| window.requests >= requests_min);
+        let index = index.unwrap_or(windows.len() - 1);
+        (&windows[index], WINDOW_SECONDS[index])
+    };
+    let (latest, sample) = (shortest_with(REQUESTS_MIN), shortest_with(PARTIAL_REQUESTS_MIN));
+    if latest.0.failures >= FAILURES_MIN && latest.0.failures > latest.0.requests / 2 {
+        return Some(latest);
+    }
+    let is_partial = sample.0.failures >= PARTIAL_FAILURES_MIN && sample.0.failures > sample.0.requests / 10;
+    (is_partial && latest.0.failures > 0).then_some(sample)
 }

@@ -37,10 +37,16 @@ fn degraded_seconds(traffic: impl Fn(u64) -> (u32, u32)) -> Vec<u64> {
 #[test]
 fn health_follows_a_busy_workload_within_seconds_and_a_quiet_one_within_minutes() {
     let busy = degraded_seconds(|s| if (100..200).contains(&s) { (0, 20) } else { (20, 0) });
-    assert_eq!(busy, Vec::from_iter(102..202));
+    assert_eq!(busy, Vec::from_iter(100..204));
     assert_eq!(degraded_seconds(|s| (0, u32::from(s % 60 == 0))), Vec::from_iter(120..1_000));
     assert_eq!(degraded_seconds(|s| (0, if s == 0 { 74 } else { 0 })), Vec::from_iter(0..300));
-    assert!(degraded_seconds(|_| (6, 4)).is_empty());
+}
+
+#[test]
+fn a_workload_is_degraded_if_more_than_a_tenth_of_its_requests_keep_failing() {
+    assert_eq!(degraded_seconds(|_| (6, 4)), Vec::from_iter(2..1_000));
+    assert_eq!(degraded_seconds(|s| (8, if s < 100 { 2 } else { 0 })), Vec::from_iter(4..104));
+    assert!(degraded_seconds(|_| (18, 2)).is_empty());
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub struct InstanceLimits {
     pub memory_bytes: u64,
     /// Maximum duration of one call, including time spent waiting. A caller may request a shorter timeout.
     pub call_time: Duration,
-    /// Maximum number of concurrent calls. Further calls wait for a permit until their deadline.
+    /// Maximum number of concurrent calls. Further calls wait for a permit while they could still finish.
     pub concurrent: u32,
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod fair;
 pub(crate) mod offload;
+pub(crate) mod recent;
 pub(crate) mod slice;
 pub(crate) mod stopwatch;
 pub(crate) mod ticker;

@@ -123,8 +123,10 @@ pub enum CallError {
         /// The instance's memory limit.
         limit_bytes: u64,
     },
-    /// No instance became available before the deadline. No guest code has run.
-    #[error("no capacity: every instance was busy until the deadline; try again, or run more replicas")]
+    /// The call could not start early enough to finish before its deadline. No guest code has run.
+    #[error(
+        "no capacity: the service is too busy to respond before the deadline; try again, or run more replicas"
+    )]
     NoCapacity,
     /// The component returned an error code instead of an HTTP response.
     #[error("the component refused the request: {0}")]

@@ -10,6 +10,7 @@ pub(crate) mod pool;
 pub(crate) mod quotas;
 pub(crate) mod run;
 pub(crate) mod shared;
+pub(crate) mod shedding;
 pub(crate) mod sockets;
 pub(crate) mod state;
 mod survival;

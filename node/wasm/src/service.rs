@@ -14,6 +14,7 @@ use crate::config::InstanceLimits;
 use crate::cpu::offload::CallThreadPolicy;
 use crate::error::CallError;
 use crate::files::{PackedAssets, ReplicaFiles};
+use crate::instance::admission::CallQueue;
 use crate::instance::pool::InstancePool;
 use crate::instance::shared::{RuntimeResources, ServiceState};
 use crate::instance::state::InstanceState;
@@ -103,6 +104,7 @@ impl Service {
             providers,
             files: ReplicaFiles::new(assets),
             call_permits,
+            queue: CallQueue::default(),
             outstanding_call_count: outstanding,
             cpu_usage: share,
             call_thread_policy: CallThreadPolicy::default(),

@@ -1,11 +1,9 @@
 //! HTTP health checks. A guest must respond on the configured path before its instance counts as running, and
 //! periodically afterwards.
 
-use bytes::Bytes;
 use http::{Request, StatusCode};
-use http_body_util::Empty;
 use orbweave_model::WorkloadName;
-use orbweave_wasm::Service;
+use orbweave_wasm::{CallError, Service};
 use std::time::Duration;
 
 /// Interval between health checks of a running instance.
@@ -15,17 +13,32 @@ const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of consecutive failed health checks after which a running instance counts as failed.
 const CONSECUTIVE_FAILURES_MAX: u32 = 3;
 
-/// Sends a health check request to a guest, and checks that the response has a status below 400. The check
-/// waits for a concurrency permit like any request, and may fail if no permit is available.
+/// A health check that did not succeed.
+struct CheckFailure {
+    reason: String,
+    /// Whether load prevented the check. Restarting a busy instance would only add to the load.
+    is_due_to_load: bool,
+}
+
+/// Sends a health check request to a guest, and checks that the response has a status below 400.
 pub async fn check(service: &Service, workload: &WorkloadName, path: &str) -> Result<(), String> {
-    let request = Request::get(format!("http://{workload}.mesh{path}")).body(Empty::<Bytes>::new());
-    let request = request.map_err(|e| format!("the health check {path} is not a valid request: {e}"))?;
-    let failed = |why: String| Err(format!("the health check {path} {why}"));
-    match tokio::time::timeout(HEALTH_CHECK_TIMEOUT, service.http(request, HEALTH_CHECK_TIMEOUT)).await {
-        Ok(Ok(response)) if response.status() < StatusCode::BAD_REQUEST => Ok(()),
-        Ok(Ok(response)) => failed(format!("returned {}", response.status())),
-        Ok(Err(error)) => failed(format!("failed: {error}")),
-        Err(_) => failed(format!("did not respond within {HEALTH_CHECK_TIMEOUT:?}")),
+    run_check(service, workload, path).await.map_err(|failure| failure.reason)
+}
+
+async fn run_check(service: &Service, workload: &WorkloadName, path: &str) -> Result<(), CheckFailure> {
+    let failed = |why: String, is_due_to_load| {
+        Err(CheckFailure { reason: format!("the health check {path} {why}"), is_due_to_load })
+    };
+    let request = match Request::get(format!("http://{workload}.mesh{path}")).body(()) {
+        Ok(request) => request,
+        Err(error) => return failed(format!("is not a valid request: {error}"), false),
+    };
+    let timeout = HEALTH_CHECK_TIMEOUT.min(service.call_time());
+    match service.check_health(request, timeout).await {
+        Ok(status) if status < StatusCode::BAD_REQUEST => Ok(()),
+        Ok(status) => failed(format!("returned {status}"), false),
+        Err(CallError::DeadlineExceeded) => failed(format!("did not respond within {timeout:?}"), false),
+        Err(error) => failed(format!("failed: {error}"), error == CallError::NoCapacity),
     }
 }
 
@@ -34,12 +47,13 @@ pub async fn monitor_until_failure(service: &Service, workload: &WorkloadName, p
     let mut failures = 0;
     loop {
         tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
-        match check(service, workload, path).await {
+        match run_check(service, workload, path).await {
             Ok(()) => failures = 0,
-            Err(why) => {
+            Err(CheckFailure { is_due_to_load: true, .. }) => {}
+            Err(CheckFailure { reason, .. }) => {
                 failures += 1;
                 if failures >= CONSECUTIVE_FAILURES_MAX {
-                    return format!("{why}, {failures} times in a row");
+                    return format!("{reason}, {failures} times in a row");
                 }
             }
         }

@@ -1,8 +1,8 @@
-//! The health checks of the ingress: its certificates, its limit on connections, and its local replicas.
+//! The health checks of the ingress: its certificates, its limit on connections, and the replicas that it uses.
 
 use orbweave_api::finding::{Finding, format_names};
 use orbweave_ingress::tls::CertificateReport;
-use orbweave_model::WorkloadName;
+use orbweave_model::{NodeId, WorkloadName};
 use std::time::SystemTime;
 
 const CERTIFICATE_FINDING_CODE: &str = "tls-certificate";
@@ -46,6 +46,20 @@ pub fn failed_reuse_finding(workload: &WorkloadName) -> Finding {
         format!(
             "find the cause with `orbweave logs {workload}` and deploy a fixed component, or remove `reuse` \
              from the manifest"
+        ),
+    )
+}
+
+/// Reports a replica that this node has ejected from load balancing.
+pub fn ejection_finding((workload, node): &(WorkloadName, NodeId)) -> Finding {
+    Finding::warning(
+        "replica-ejected",
+        format!(
+            "the replica of {workload} on node {} keeps failing, so this node sends its requests to the others",
+            node.short()
+        ),
+        format!(
+            "find the cause with `orbweave logs {workload}`; the replica returns after one successful request"
         ),
     )
 }

@@ -62,7 +62,9 @@ impl IngressHandle {
         let certificates = reports.map(|report| findings::certificate_finding(&report, SystemTime::now()));
         let limit = self.traffic().reached_connection_limit().map(findings::connection_limit_finding);
         let workloads = self.0.local_replicas.workloads_with_failed_reuse();
-        certificates.chain(limit).chain(workloads.iter().map(findings::failed_reuse_finding)).collect()
+        let reuse = workloads.iter().map(findings::failed_reuse_finding);
+        let ejected = self.traffic().ejected_replicas(&self.routes());
+        certificates.chain(limit).chain(reuse).chain(ejected.iter().map(findings::ejection_finding)).collect()
     }
 }
 

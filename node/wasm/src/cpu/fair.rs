@@ -13,13 +13,14 @@
 
 mod results;
 
+use super::recent::RecentDurations;
 use crate::limit;
 use results::{Delivery, HeldResults};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
@@ -45,10 +46,30 @@ pub(crate) struct CpuUsage {
     used_ns: AtomicU64,
     /// One task for each of the service's turns in the run queue. Locked only while the run queue is.
     ready_tasks: Mutex<VecDeque<Arc<GuestTask>>>,
+    /// The length of `ready_tasks`, for readers that do not hold the run queue.
+    ready_count: AtomicUsize,
     prefers_started_calls: AtomicBool,
+    call_costs: Mutex<RecentDurations>,
+}
+
+/// A service's competition for the pool's threads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CpuBacklog {
+    /// Number of the service's calls that are waiting for a thread.
+    pub(crate) ready_calls: u32,
+    pub(crate) threads: u32,
+    /// Number of services that have such calls.
+    pub(crate) busy_services: u32,
+    /// The time for which a typical call of the service occupies a thread.
+    pub(crate) call_cost: Duration,
 }
 
 impl CpuUsage {
+    /// Returns whether any of the service's calls is waiting for a thread.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.ready_count.load(SeqCst) > 0
+    }
+
     /// Sets whether short calls that have started run before the service's other calls.
     pub(crate) fn set_prefers_started_calls(&self, prefers: bool) {
         self.prefers_started_calls.store(prefers, SeqCst);
@@ -59,6 +80,7 @@ struct PoolState {
     queue: Mutex<RunQueue>,
     queue_changed: Condvar,
     thread_count: usize,
+    busy_service_count: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -105,6 +127,7 @@ pub(crate) struct GuestTaskHandle<T> {
     result_receiver: oneshot::Receiver<T>,
     delivered: oneshot::Receiver<()>,
     task: Arc<GuestTask>,
+    has_finished: bool,
 }
 
 impl FairThreadPool {
@@ -113,6 +136,7 @@ impl FairThreadPool {
             queue: Mutex::default(),
             queue_changed: Condvar::new(),
             thread_count: threads,
+            busy_service_count: AtomicUsize::new(0),
         });
         let pool = Self { pool_state: Arc::clone(&shared) };
         for n in 0..threads {
@@ -127,6 +151,15 @@ impl FairThreadPool {
 
     pub(crate) fn thread_count(&self) -> usize {
         self.pool_state.thread_count
+    }
+
+    pub(crate) fn backlog(&self, usage: &CpuUsage) -> CpuBacklog {
+        CpuBacklog {
+            ready_calls: usage.ready_count.load(SeqCst) as u32,
+            threads: self.thread_count() as u32,
+            busy_services: self.pool_state.busy_service_count.load(SeqCst) as u32,
+            call_cost: lock(&usage.call_costs).typical(),
+        }
     }
 
     /// Continues running a guest on the pool. Must be called within a tokio runtime, which keeps driving the
@@ -150,7 +183,7 @@ impl FairThreadPool {
             pool: Arc::clone(&self.pool_state),
         });
         GuestTask::schedule(&task);
-        GuestTaskHandle { result_receiver: result, delivered, task }
+        GuestTaskHandle { result_receiver: result, delivered, task, has_finished: false }
     }
 }
 
@@ -205,6 +238,9 @@ impl PoolState {
                     }
                     if let Some(((used, _), service)) = queue.turns.pop_first() {
                         let Some(task) = lock(&service.ready_tasks).pop_front() else { continue };
+                        if service.ready_count.fetch_sub(1, SeqCst) == 1 {
+                            self.busy_service_count.fetch_sub(1, SeqCst);
+                        }
                         queue.cpu_usage_floor_ns = queue.cpu_usage_floor_ns.max(used);
                         break task;
                     }
@@ -271,6 +307,9 @@ impl GuestTask {
         let arrival = queue.last_enqueue_sequence;
         let service = &task.service_cpu_usage;
         queue.turns.insert((used, arrival), Arc::clone(service));
+        if service.ready_count.fetch_add(1, SeqCst) == 0 {
+            task.pool.busy_service_count.fetch_add(1, SeqCst);
+        }
         if service.prefers_started_calls.load(SeqCst)
             && (1..STARTED_CALL_PRECEDENCE_NS).contains(&task.used_ns.load(SeqCst))
         {
@@ -336,7 +375,10 @@ impl<T> Future for GuestTaskHandle<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let delivered = Pin::new(&mut self.delivered).poll(cx);
         match self.result_receiver.try_recv() {
-            Ok(result) => Poll::Ready(Some(result)),
+            Ok(result) => {
+                self.has_finished = true;
+                Poll::Ready(Some(result))
+            }
             Err(_) => delivered.map(|_| None),
         }
     }
@@ -344,6 +386,9 @@ impl<T> Future for GuestTaskHandle<T> {
 
 impl<T> Drop for GuestTaskHandle<T> {
     fn drop(&mut self) {
+        // An aborted call would have cost more. If all calls time out, the estimate thus grows until some finish.
+        let used = Duration::from_nanos(self.task.used_ns.load(SeqCst));
+        lock(&self.task.service_cpu_usage.call_costs).record(if self.has_finished { used } else { 2 * used });
         self.task.is_cancelled.store(true, SeqCst);
         self.task.drop_future_unless_running();
     }

@@ -3,12 +3,32 @@
 
 use super::pool::SlotPermit;
 use super::shared::ServiceState;
+use super::shedding::{Load, LoadShedder};
 use crate::error::CallError;
 use crate::limit;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
+
+/// Interval at which the first call that waits for the CPU checks the load again.
+const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The queue of a service's requests and calls.
+#[derive(Default)]
+pub(crate) struct CallQueue {
+    shedder: Mutex<LoadShedder>,
+    waiting_count: AtomicU32,
+    /// Held by the first of the calls that wait for the CPU.
+    cpu_turn: tokio::sync::Mutex<()>,
+}
+
+impl CallQueue {
+    pub(crate) fn shedder(&self) -> MutexGuard<'_, LoadShedder> {
+        self.shedder.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Guard that counts a call as outstanding while it is waiting or running.
 pub(crate) struct OutstandingCallGuard {
@@ -18,6 +38,8 @@ pub(crate) struct OutstandingCallGuard {
 /// A permit to run one instance. Must outlive the instance's store.
 pub(crate) struct InstancePermit {
     outstanding_call: OutstandingCallGuard,
+    /// When the service's permit was acquired. A health check has none.
+    held_since: Option<Instant>,
     /// Whether the runtime's permit is still held, and has not passed to an idle instance.
     has_slot: bool,
 }
@@ -31,19 +53,162 @@ impl OutstandingCallGuard {
         if before >= max_outstanding { Err(CallError::NoCapacity) } else { Ok(this) }
     }
 
-    /// Waits for an instance permit. Returns `NoCapacity` if the deadline passes first.
+    /// Waits for an instance permit for a message or a program. Returns `NoCapacity` if the deadline passes
+    /// first.
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
         let service = &self.service;
         let service_permit = acquire_before_deadline(&service.call_permits, service, deadline).await?;
-        let pool_permit = match service.runtime_resources.instance_permits.try_acquire() {
-            Ok(permit) => permit,
-            Err(_) => evict_or_wait(service, deadline).await?,
-        };
-        // Forget the permits only once both are held, so that a caller cancelled while waiting leaks neither.
+        acquire_slot(service, || deadline).await?;
         service_permit.forget();
-        pool_permit.forget();
-        service.runtime_resources.epoch_ticker.record_guest_start();
-        Ok(InstancePermit { outstanding_call: self, has_slot: true })
+        Ok(self.into_permit(Some(Instant::now())))
+    }
+
+    fn into_permit(self, held_since: Option<Instant>) -> InstancePermit {
+        self.service.runtime_resources.epoch_ticker.record_guest_start();
+        InstancePermit { outstanding_call: self, held_since, has_slot: true }
+    }
+}
+
+/// Admits a health check beside the service's other calls, regardless of its `concurrency`.
+pub(crate) async fn admit_health_check(
+    service: &Arc<ServiceState>,
+    deadline: Instant,
+) -> Result<InstancePermit, CallError> {
+    if service.call_permits.is_closed() {
+        return Err(CallError::NoCapacity);
+    }
+    service.outstanding_call_count.fetch_add(1, Relaxed);
+    let outstanding_call = OutstandingCallGuard { service: Arc::clone(service) };
+    acquire_slot(service, || deadline).await?;
+    Ok(outstanding_call.into_permit(None))
+}
+
+/// A request or function call, from its arrival until its response. The service's [`LoadShedder`] learns from it
+/// when it is dropped.
+pub(crate) struct PendingCall<'a> {
+    service: &'a Arc<ServiceState>,
+    arrived_at: Instant,
+    timeout: Duration,
+    has_queued: bool,
+    started_at: Option<Instant>,
+    /// `None` if the caller has left.
+    has_succeeded: Option<bool>,
+}
+
+impl<'a> PendingCall<'a> {
+    pub(crate) fn new(service: &'a Arc<ServiceState>, deadline: Instant) -> Self {
+        let arrived_at = Instant::now();
+        let timeout = deadline.saturating_duration_since(arrived_at);
+        Self { service, arrived_at, timeout, has_queued: false, started_at: None, has_succeeded: None }
+    }
+
+    /// Waits for an instance permit. Returns `NoCapacity` as soon as the call could no longer finish in time.
+    pub(crate) async fn admit(&mut self) -> Result<InstancePermit, CallError> {
+        let admitted = self.acquire_permits().await;
+        self.has_succeeded = admitted.is_err().then_some(false);
+        admitted
+    }
+
+    /// Records that the caller gets a response or an error.
+    pub(crate) fn finish<T>(mut self, result: Result<T, CallError>) -> Result<T, CallError> {
+        self.has_succeeded = Some(result.is_ok());
+        result
+    }
+
+    async fn acquire_permits(&mut self) -> Result<InstancePermit, CallError> {
+        let service = self.service;
+        let outstanding_call = OutstandingCallGuard::new(service)?;
+        let (service_permit, held_since) = match service.call_permits.try_acquire() {
+            Ok(permit) if !self.is_cpu_saturated() => (permit, self.arrived_at),
+            // Boxed, so that calls that start immediately do not pay for copying this future.
+            permit => Box::pin(self.wait_in_queue(permit.ok())).await?,
+        };
+        let has_waited_for_slot = acquire_slot(service, || self.latest_start()).await?;
+        // Forget the permit only once both are held, so that a caller cancelled while waiting leaks neither.
+        service_permit.forget();
+        self.started_at =
+            Some(if self.has_queued || has_waited_for_slot { Instant::now() } else { held_since });
+        Ok(outstanding_call.into_permit(Some(held_since)))
+    }
+
+    /// Waits for the service's permit, and then for the CPU. Returns the permit, and when it was acquired.
+    async fn wait_in_queue(
+        &mut self,
+        permit: Option<SemaphorePermit<'a>>,
+    ) -> Result<(SemaphorePermit<'a>, Instant), CallError> {
+        let (service, load) = (self.service, self.load());
+        if service.queue.shedder().is_queue_too_long(self.arrived_at, self.timeout, &load) {
+            return Err(CallError::NoCapacity);
+        }
+        self.has_queued = true;
+        let _waiting = (WaitingCall::new(&service.queue), service.providers.usage.enqueue());
+        let waiting = async {
+            let permit = match permit {
+                Some(permit) => permit,
+                None => service.call_permits.acquire().await.ok()?,
+            };
+            let held_since = Instant::now();
+            let _turn = service.queue.cpu_turn.lock().await;
+            while self.is_cpu_saturated() {
+                tokio::time::sleep(CPU_CHECK_INTERVAL).await;
+            }
+            Some((permit, held_since))
+        };
+        let admitted = tokio::time::timeout_at(self.latest_start().into(), waiting).await.ok().flatten();
+        // The estimates may have changed meanwhile.
+        let may_start = Instant::now() <= self.latest_start() && !service.call_permits.is_closed();
+        admitted.filter(|_| may_start).ok_or(CallError::NoCapacity)
+    }
+
+    fn latest_start(&self) -> Instant {
+        self.arrived_at + self.service.queue.shedder().queue_time_max(Instant::now(), self.timeout)
+    }
+
+    fn is_cpu_saturated(&self) -> bool {
+        self.service.cpu_usage.has_backlog() && {
+            let load = self.load();
+            self.service.queue.shedder().is_cpu_saturated(Instant::now(), self.timeout, &load)
+        }
+    }
+
+    fn load(&self) -> Load {
+        let service = self.service;
+        Load {
+            waiting_calls: service.queue.waiting_count.load(Relaxed),
+            concurrency: service.limits.concurrent,
+            call_time: service.limits.call_time,
+            cpu: service.runtime_resources.guest_thread_pool.backlog(&service.cpu_usage),
+        }
+    }
+}
+
+impl Drop for PendingCall<'_> {
+    fn drop(&mut self) {
+        let (now, mut shedder) = (Instant::now(), self.service.queue.shedder());
+        if let Some(started_at) = self.started_at {
+            shedder.record_response_time(now - started_at);
+        }
+        match self.has_succeeded {
+            Some(true) => shedder.record_response(now, self.has_queued),
+            None if self.has_queued => shedder.record_abandoned_call(now, now - self.arrived_at),
+            _ => {}
+        }
+    }
+}
+
+/// Guard that counts a call as waiting.
+struct WaitingCall<'a>(&'a CallQueue);
+
+impl<'a> WaitingCall<'a> {
+    fn new(queue: &'a CallQueue) -> Self {
+        queue.waiting_count.fetch_add(1, Relaxed);
+        Self(queue)
+    }
+}
+
+impl Drop for WaitingCall<'_> {
+    fn drop(&mut self) {
+        self.0.waiting_count.fetch_sub(1, Relaxed);
     }
 }
 
@@ -53,6 +218,17 @@ impl InstancePermit {
         self.has_slot = false;
         SlotPermit(Arc::clone(&self.outstanding_call.service.runtime_resources))
     }
+}
+
+/// Takes one of the runtime's permits, which the caller must pass to an [`InstancePermit`] without waiting again.
+/// Returns whether none was free.
+async fn acquire_slot(service: &ServiceState, deadline: impl FnOnce() -> Instant) -> Result<bool, CallError> {
+    let (permit, has_waited) = match service.runtime_resources.instance_permits.try_acquire() {
+        Ok(permit) => (permit, false),
+        Err(_) => (evict_or_wait(service, deadline()).await?, true),
+    };
+    permit.forget();
+    Ok(has_waited)
 }
 
 /// Acquires one of the runtime's permits from an idle instance or, if there is none, from a call that ends.
@@ -91,7 +267,10 @@ impl Drop for InstancePermit {
         if self.has_slot {
             service.runtime_resources.instance_permits.add_permits(1);
         }
-        service.call_permits.add_permits(1);
+        if let Some(held_since) = self.held_since {
+            service.queue.shedder().record_hold_time(held_since.elapsed());
+            service.call_permits.add_permits(1);
+        }
     }
 }
 

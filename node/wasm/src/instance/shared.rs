@@ -1,5 +1,6 @@
 //! The state that instances share: per service, and per runtime.
 
+use super::admission::CallQueue;
 use super::pool::{InstancePool, InstancePools};
 use super::state::InstanceState;
 use crate::component::exports::ExportTable;
@@ -48,6 +49,7 @@ pub(crate) struct ServiceState {
     pub(crate) providers: Providers,
     pub(crate) files: ReplicaFiles,
     pub(crate) call_permits: Semaphore,
+    pub(crate) queue: CallQueue,
     pub(crate) outstanding_call_count: AtomicU32,
     pub(crate) cpu_usage: Arc<CpuUsage>,
     pub(crate) call_thread_policy: CallThreadPolicy,

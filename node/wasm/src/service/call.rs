@@ -5,7 +5,7 @@ use crate::codec::{self, CodecError, Reader, encode_length};
 use crate::component::exports::{ExportedFunction, FunctionId, TypedCallSignature};
 use crate::component::wave;
 use crate::error::CallError;
-use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
+use crate::instance::admission::{InstancePermit, PendingCall};
 use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
@@ -67,13 +67,14 @@ impl Service {
     ) -> Result<CallOutput, CallError> {
         let shared = &self.state;
         let deadline = shared.call_deadline(timeout);
-        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
+        let mut call = PendingCall::new(shared, deadline);
+        let permit = call.admit().await?;
         let starts_inline = shared.should_start_on_caller_thread();
         let use_fast_path = starts_inline && shared.has_no_imports && shared.reuse_settings().is_none();
         if use_fast_path
             && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)
         {
-            return result.inspect_err(|error| shared.log_failure(error));
+            return call.finish(result).inspect_err(|error| shared.log_failure(error));
         }
         let arguments = arguments.into_owned();
         let guest = run::guest_future(run_call(Arc::clone(shared), permit, function, arguments, deadline));
@@ -84,7 +85,7 @@ impl Service {
             run::run_on_pool(shared, deadline, guest).await
         };
         let result = ended.unwrap_or_else(|_| Err(shared.aborted_guest_error()));
-        result.inspect_err(|error| shared.log_failure(error))
+        call.finish(result).inspect_err(|error| shared.log_failure(error))
     }
 }
 

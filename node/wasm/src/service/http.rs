@@ -12,16 +12,16 @@ use super::Service;
 use super::completion::{self, HttpInstance, TerminationState};
 use super::entry::HttpHandler;
 use crate::error::CallError;
-use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
+use crate::instance::admission::{self, InstancePermit, PendingCall};
 use crate::instance::handover::{PendingResponse, ResponseResult, is_bodiless};
 use crate::instance::lease::InstanceLease;
 use crate::instance::run::{self, GuestFuture};
 use crate::instance::shared::ServiceState;
 use crate::stdio::log::ServiceLog;
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, Empty, Limited};
 use orbweave_model::limit::BODY_BYTES_MAX;
 use std::error::Error as StdError;
 use std::pin::{Pin, pin};
@@ -68,22 +68,56 @@ impl Service {
         self.serve_request(prepare_request(request, &self.state.logs), head_deadline, body_deadline).await
     }
 
+    /// Handles a health check like [`Service::http`], but does not queue it behind other calls. Returns
+    /// `NoCapacity` if load prevented the check, which then shows nothing about the service's health.
+    #[doc(hidden)]
+    pub async fn check_health(
+        &self,
+        request: Request<()>,
+        timeout: Duration,
+    ) -> Result<StatusCode, CallError> {
+        let (shared, handler) = (&self.state, self.http_handler()?);
+        let (started_at, deadline) = (Instant::now(), shared.call_deadline(timeout));
+        let request = prepare_request(request.map(|()| Empty::<Bytes>::new()), &shared.logs)?;
+        let permit = admission::admit_health_check(shared, deadline).await?;
+        let is_busy =
+            || shared.cpu_usage.has_backlog() && shared.queue.shedder().has_responded_since(started_at);
+        match self.run_request(handler, request, permit, deadline, deadline).await {
+            Err(CallError::DeadlineExceeded) if is_busy() => Err(CallError::NoCapacity),
+            response => response.map(|response| response.status()),
+        }
+    }
+
+    fn http_handler(&self) -> Result<&HttpHandler, CallError> {
+        self.entry_points.http_handler.as_ref().ok_or_else(|| {
+            let name = &self.state.release_name;
+            CallError::NoSuchFunction(format!("{name} does not export wasi:http/incoming-handler"))
+        })
+    }
+
     async fn serve_request(
         &self,
         request: Result<GuestRequest, CallError>,
         head_deadline: Instant,
         body_deadline: Instant,
     ) -> Result<Response<Body>, CallError> {
+        let (handler, request) = (self.http_handler()?, request?);
+        let mut call = PendingCall::new(&self.state, head_deadline);
+        let permit = call.admit().await?;
+        let response = self.run_request(handler, request, permit, head_deadline, body_deadline).await;
+        call.finish(response)
+    }
+
+    async fn run_request(
+        &self,
+        proxy: &HttpHandler,
+        request: GuestRequest,
+        permit: InstancePermit,
+        head_deadline: Instant,
+        body_deadline: Instant,
+    ) -> Result<Response<Body>, CallError> {
         let shared = &self.state;
-        let Some(proxy) = &self.entry_points.http_handler else {
-            let name = &shared.release_name;
-            return Err(CallError::NoSuchFunction(format!(
-                "{name} does not export wasi:http/incoming-handler"
-            )));
-        };
-        let request = request?;
         let method = request.method().clone();
-        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(head_deadline).await?;
         let (respond, mut head) = oneshot::channel();
         let ending = Arc::new(TerminationState::new(shared));
         let handover = PendingResponse::new(head_deadline, &method, respond);

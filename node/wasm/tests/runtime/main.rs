@@ -11,6 +11,7 @@ mod limits;
 mod links;
 mod loading;
 mod messages;
+mod overload;
 mod programs;
 mod responses;
 mod reuse;
