@@ -29,6 +29,18 @@ pub fn views(node: &Node) -> Vec<ScheduleView> {
             missed: if plan.runs_missed_tick { "latest" } else { "skip" }.to_owned(),
             overlap: if plan.allows_overlap { "allow" } else { "skip" }.to_owned(),
         });
+        let failed_job = term
+            .filter(|_| timing.is_some())
+            .and_then(|term| node.failed_job_of_schedule(&name, term.starts_after));
+        let failure = failed_job.map(|job| {
+            Finding::error(
+                "schedule-failed",
+                format!("the last job of the schedule {name} failed"),
+                format!(
+                    "see `orbweave job logs {job}`; a job that succeeds, or a new `schedule set`, clears this"
+                ),
+            )
+        });
         ScheduleView {
             generation: signed_generation,
             zone: term
@@ -43,7 +55,7 @@ pub fn views(node: &Node) -> Vec<ScheduleView> {
             confirmed: is_confirmed,
             next_tick_ms: next_tick.map(|tick| tick.0),
             last_job: last_started.and_then(|tick| job_of_tick(&name, tick)),
-            problems: problems.iter().map(|problem| finding(node, &name, problem)).collect(),
+            problems: problems.iter().map(|problem| finding(node, &name, problem)).chain(failure).collect(),
             name,
         }
     };

@@ -99,6 +99,17 @@ pub fn serve(
     Box::pin(serve_connection(handler, config, socket, from, closing))
 }
 
+/// Closes the connection of a client that has too many. Waiting for its request would take one more.
+pub fn refuse(socket: TcpStream, config: &Door) {
+    const RESPONSE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\norbweave-error: no-capacity\r\nretry-after: 1\r\n\
+        connection: close\r\n\r\nyour address has too many connections to this node: close some, and try again\n";
+    if let (None, Ok(mut socket)) = (&config.tls, socket.into_std()) {
+        // Closing a socket with unread data resets the connection. Neither call blocks.
+        let _ = io::Read::read(&mut socket, &mut [0; 4_096]);
+        let _ = io::Write::write(&mut socket, RESPONSE);
+    }
+}
+
 async fn serve_connection(
     handler: Handler,
     config: Arc<Door>,

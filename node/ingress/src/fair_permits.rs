@@ -1,20 +1,22 @@
-//! Shares a limit on concurrent requests between namespaces, workloads and senders.
+//! Shares a limit on concurrent requests or connections between namespaces, workloads and senders.
 //!
 //! A holder may take a permit while it has fewer than a multiple of the free ones (dynamic thresholds, as in the
 //! buffers of switches). A holder that is alone thus gets most permits, and every holder leaves some for the others.
 
+use super::record::ClientAddress;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The multiple of the free permits that a namespace, a workload and one sender of a workload may hold.
 const SHARE_FACTORS: [usize; 3] = [8, 4, 2];
 
 /// The hashes of a namespace, a workload in it, and a sender of that workload.
-type Holders = [u64; 3];
+type Holders = [Option<u64>; 3];
 
-/// A limit on concurrent requests.
+/// A limit on concurrent requests or connections.
 pub struct FairPermits {
     capacity: usize,
     /// Has a random key, so that a client cannot choose an address that collides with another.
@@ -28,7 +30,7 @@ struct HeldPermits {
     by_holder: HashMap<u64, usize>,
 }
 
-/// A request's share of a [`FairPermits`], until it is dropped.
+/// A share of a [`FairPermits`], until it is dropped.
 pub struct FairPermit {
     permits: Arc<FairPermits>,
     holders: Holders,
@@ -37,11 +39,22 @@ pub struct FairPermit {
 impl FairPermits {
     /// Creates a limit at which one sender can have `sender_max` requests. Half as many again remain for others.
     pub fn new(sender_max: usize) -> Arc<Self> {
-        let (capacity, hasher) =
-            (sender_max + sender_max / SHARE_FACTORS[2], RandomState::new().build_hasher());
-        Arc::new(Self { capacity, hasher, held: Mutex::default() })
+        Self::with_capacity(sender_max + sender_max / SHARE_FACTORS[2])
     }
 
+    /// Creates a limit of `capacity` permits in total.
+    pub fn with_capacity(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { capacity, hasher: RandomState::new().build_hasher(), held: Mutex::default() })
+    }
+
+    /// Takes a permit for a connection. One client can have eight ninths of them.
+    pub fn try_acquire_for_client(self: &Arc<Self>, address: IpAddr) -> Option<FairPermit> {
+        let mut hasher = self.hasher.clone();
+        ClientAddress(address).network().hash(&mut hasher);
+        self.try_acquire_for([Some(hasher.finish()), None, None])
+    }
+
+    /// Takes a permit for a request.
     pub fn try_acquire(
         self: &Arc<Self>,
         namespace: &str,
@@ -54,20 +67,23 @@ impl FairPermits {
             hasher.finish()
         });
         sender.hash(&mut hasher);
-        let holders = [namespace, workload, hasher.finish()];
+        self.try_acquire_for([namespace, workload, hasher.finish()].map(Some))
+    }
+
+    fn try_acquire_for(self: &Arc<Self>, holders: Holders) -> Option<FairPermit> {
         let mut held = self.lock();
         let free = self.capacity - held.total;
         let is_within_share = |(holder, factor)| held.by_holder.get(holder).unwrap_or(&0) < &(factor * free);
-        if !holders.iter().zip(SHARE_FACTORS).all(is_within_share) {
+        if !holders.iter().flatten().zip(SHARE_FACTORS).all(is_within_share) {
             return None;
         }
         held.total += 1;
-        holders.iter().for_each(|holder| *held.by_holder.entry(*holder).or_default() += 1);
+        holders.iter().flatten().for_each(|holder| *held.by_holder.entry(*holder).or_default() += 1);
         Some(FairPermit { permits: Arc::clone(self), holders })
     }
 
     #[cfg(test)]
-    pub fn available_permits(&self) -> usize {
+    pub(crate) fn available_permits(&self) -> usize {
         self.capacity - self.lock().total
     }
 
@@ -80,7 +96,7 @@ impl Drop for FairPermit {
     fn drop(&mut self) {
         let mut held = self.permits.lock();
         held.total -= 1;
-        for holder in self.holders {
+        for holder in self.holders.into_iter().flatten() {
             match held.by_holder.entry(holder) {
                 Entry::Occupied(count) if *count.get() == 1 => drop(count.remove()),
                 count => drop(count.and_modify(|count| *count -= 1)),

@@ -51,6 +51,8 @@ mod validity;
 
 pub use failure::{CallFailure, without_backtrace};
 #[doc(hidden)]
+pub use fair_permits::FairPermits;
+#[doc(hidden)]
 pub use node::LocalReplica;
 pub use server::{ATTEMPTS_HEADER, REPLICA_HEADER};
 #[doc(hidden)]

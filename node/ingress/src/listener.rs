@@ -55,10 +55,17 @@ pub async fn serve_with_redirect<M: Mesh>(
         };
         match accepted {
             Ok((socket, from)) => {
+                let is_proxy = config.proxies.contains(from.ip());
+                let share =
+                    (!is_proxy).then(|| mesh.traffic().connection_shares.try_acquire_for_client(from.ip()));
+                if matches!(share, Some(None)) {
+                    connection::refuse(socket, &config);
+                    continue;
+                }
                 let connection =
                     connection::serve(handler.clone(), config.clone(), socket, from, closing.clone());
                 tasks.spawn(async move {
-                    let _permit = permit;
+                    let _permits = (share, permit);
                     connection.await;
                 });
             }

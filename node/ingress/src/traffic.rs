@@ -76,6 +76,8 @@ pub struct Traffic {
     pub(super) client_request_permits: Arc<FairPermits>,
     pub(super) peer_request_permits: Arc<FairPermits>,
     pub(super) connection_permits: Arc<Semaphore>,
+    /// The connections of all clients except trusted proxies.
+    pub(super) connection_shares: Arc<FairPermits>,
     pub(super) hedge_permits: Arc<Semaphore>,
     pub(super) body_buffer_budget_kib: Arc<Semaphore>,
     connections_max: usize,
@@ -164,6 +166,7 @@ impl Traffic {
             client_request_permits: FairPermits::new(CLIENT_REQUESTS_MAX),
             peer_request_permits: FairPermits::new(PEER_REQUESTS_MAX),
             connection_permits: Arc::new(Semaphore::new(connections_max)),
+            connection_shares: FairPermits::with_capacity(connections_max),
             hedge_permits: Arc::new(Semaphore::new(HEDGED_ATTEMPTS_MAX)),
             body_buffer_budget_kib: Arc::new(Semaphore::new(BUFFERED_BODIES_KIB_MAX)),
             stats: Mutex::default(),

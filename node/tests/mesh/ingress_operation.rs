@@ -269,9 +269,21 @@ async fn idle_clients_leave_descriptors_for_the_admin_api_and_the_mesh() {
     let command = node.command(&["sh", "-c", &limit, "sh"], &["up", "--listen=127.0.0.1", "--no-mdns"]);
     node.spawn_command(command);
     node.wait_until_ready().await;
+    let connect_from = async |client: u8| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 9, 9, client], 0).into()).unwrap();
+        socket.connect(node.ingress().to_string().parse().unwrap()).await.unwrap()
+    };
     let mut clients = Vec::new();
-    for _ in 0..OPEN_FILES_MAX {
-        clients.push(TcpStream::connect(node.ingress()).await.unwrap());
+    for _ in 0..57 {
+        clients.push(connect_from(1).await);
+    }
+    let mut refusal = String::new();
+    let mut one_too_many = connect_from(1).await;
+    timeout(secs(20), one_too_many.read_to_string(&mut refusal)).await.unwrap().unwrap();
+    assert!(refusal.starts_with("HTTP/1.1 503") && refusal.contains("too many connections"), "{refusal}");
+    for index in clients.len()..OPEN_FILES_MAX {
+        clients.push(connect_from(index as u8 - 55).await);
     }
     wait_for("status reports the limit", secs(20), async || {
         let status = timeout(secs(20), node.run(&["status", "-o", "json"])).await.expect("status hangs").ok();

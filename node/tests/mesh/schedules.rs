@@ -23,6 +23,7 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
     let flags = ["--cron", "* * * * *", "--time-zone", "Asia/Kathmandu", "--missed", "latest", "-o", "json"];
     let created: Value = mesh.nodes[0].run(&[&set[..], &flags].concat()).await.json();
     assert_eq!(created["coordinators"].as_array().unwrap().len(), 3, "{created}");
+    mesh.nodes[0].run(&["schedule", "set", "broken", set[3], "--cron", "* * * * *", "--", "fail"]).await.ok();
     mesh.nodes[0].kill();
 
     let list =
@@ -35,6 +36,12 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
     .await;
     let digest = data_encoding::HEXLOWER.encode(&Sha256::digest("scheduled"));
     assert_eq!(mesh.nodes[2].run(&["job", "logs", job.name.as_str()]).await.ok(), format!("{digest}\n"));
+    let doctor = wait_for("doctor reports the failed job", secs(200), async || {
+        let output = mesh.nodes[1].run(&["doctor"]).await;
+        output.stdout.contains("the last job of the schedule broken failed").then_some(output)
+    })
+    .await;
+    assert!(doctor.code != Some(0) && !doctor.stdout.contains("digest failed"), "{}", doctor.stdout);
     wait_for("doctor reports the lost coordinator", secs(60), async || {
         let findings = mesh.nodes[1].run_raw(&["doctor"]).await.stdout;
         String::from_utf8_lossy(&findings).contains("a, a coordinator of the schedule digest").then_some(())
@@ -44,14 +51,16 @@ async fn tick_runs_without_the_node_that_received_the_schedule() {
         let output = String::from_utf8(mesh.nodes[1].run_raw(command).await.stdout).unwrap();
         assert!(output.contains("a, a coordinator of the schedule digest"), "{output}");
     }
-    assert_eq!(list(&mesh.nodes[1]).await[0]["timing"]["timeZone"], "Asia/Kathmandu");
+    assert_eq!(list(&mesh.nodes[1]).await[1]["timing"]["timeZone"], "Asia/Kathmandu");
 
     mesh.nodes[0].up().await;
     mesh.wait_until_connected(secs(60)).await;
-    wait_for("the schedule is removed", secs(60), async || {
-        mesh.nodes[0].run_raw(&["schedule", "rm", "digest"]).await.status.success().then_some(())
-    })
-    .await;
+    for name in ["digest", "broken"] {
+        wait_for("the schedule is removed", secs(60), async || {
+            mesh.nodes[0].run_raw(&["schedule", "rm", name]).await.status.success().then_some(())
+        })
+        .await;
+    }
     assert_eq!(list(&mesh.nodes[0]).await, serde_json::json!([]));
     let error = mesh.nodes[0].run(&["schedule", "rm", "digest"]).await.failed();
     assert!(error.contains("there is no schedule named digest"), "{error}");

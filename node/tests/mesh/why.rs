@@ -203,6 +203,8 @@ async fn replicas_over_quota_are_not_placed_until_the_quota_allows_them() {
     assert_eq!(output.code, Some(1), "{}{}", output.stdout, output.stderr);
     assert!(output.stdout.contains(quota_reason), "{}", output.stdout);
     node.run(&["deploy", "-f", path]).await.ok();
+    let error = node.run(&["deploy", "-f", path, "--wait", "--timeout=1s"]).await.failed();
+    assert!(error.contains(quota_reason), "{error}");
     for node in [node, other] {
         let expected = format!("greeter/2 is not running: {quota_reason}");
         wait_for(&format!("the placement reason on {}", node.name), secs(30), async || {

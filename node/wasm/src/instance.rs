@@ -5,6 +5,7 @@ pub(crate) mod files;
 pub(crate) mod handover;
 pub(crate) mod lease;
 pub(crate) mod leftovers;
+pub(crate) mod memory;
 pub(crate) mod outbound;
 pub(crate) mod pool;
 pub(crate) mod quotas;

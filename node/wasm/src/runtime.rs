@@ -14,6 +14,7 @@ use crate::files::PackedAssets;
 use crate::host::bindings::{HostBindings, Surroundings};
 use crate::host::engines::{EngineWithLinker, WasmtimeEngines};
 use crate::host::{linker, links, stubs};
+use crate::instance::memory::NodeMemory;
 use crate::instance::shared::RuntimeResources;
 use crate::instance::sockets;
 use crate::limit;
@@ -74,6 +75,7 @@ impl Runtime {
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
                 instance_pools: Default::default(),
+                memory: NodeMemory::unlimited(),
                 socket_permits: sockets::new_socket_semaphore(),
                 guest_thread_pool: FairThreadPool::start(cores).map_err(RuntimeError::Thread)?,
                 epoch_ticker: EpochTicker::start(&hosts.non_concurrent_engine().engine)
@@ -81,6 +83,12 @@ impl Runtime {
             }),
             engines: hosts,
         }))
+    }
+
+    /// Limits the memory of all guests together. Each service can still use its own limit.
+    #[doc(hidden)]
+    pub fn limit_memory(&self, bytes: u64) {
+        self.resources.memory.set_limit(bytes);
     }
 
     /// Loads a verified component from the cache, or compiles it in a child process.

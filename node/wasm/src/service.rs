@@ -15,6 +15,7 @@ use crate::cpu::offload::CallThreadPolicy;
 use crate::error::CallError;
 use crate::files::{PackedAssets, ReplicaFiles};
 use crate::instance::admission::CallQueue;
+use crate::instance::memory::ServiceMemory;
 use crate::instance::pool::InstancePool;
 use crate::instance::shared::{RuntimeResources, ServiceState};
 use crate::instance::state::InstanceState;
@@ -105,6 +106,7 @@ impl Service {
             files: ReplicaFiles::new(assets),
             call_permits,
             queue: CallQueue::default(),
+            memory: ServiceMemory::new(limits.memory_bytes),
             outstanding_call_count: outstanding,
             cpu_usage: share,
             call_thread_policy: CallThreadPolicy::default(),

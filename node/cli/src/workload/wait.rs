@@ -9,7 +9,7 @@ use crate::output::{
 use indicatif::ProgressBar;
 use orbweave_api::Client;
 use orbweave_api::event::NodeEvent;
-use orbweave_api::types::{InstanceView, Phase, RolloutState, WorkloadDetails};
+use orbweave_api::types::{InstanceView, Phase, RolloutState, Why, WorkloadDetails};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::{NodeId, WorkloadName};
@@ -99,7 +99,8 @@ async fn poll_until_running(
             // running.
             let description =
                 fetch_workload_details_from_all_holders(client, name).await.ok().flatten().or(description);
-            return Err(timeout_error(name, description.as_ref(), oldest, timeout));
+            let unlisted = explain_unlisted_slot(client, name, description.as_ref()).await;
+            return Err(timeout_error(name, description.as_ref(), unlisted, oldest, timeout));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -200,11 +201,24 @@ impl DeployProgress {
     }
 }
 
+/// Explains the first replica that the node does not even try to place, as when a quota does not cover it.
+async fn explain_unlisted_slot(
+    client: &Client,
+    name: &WorkloadName,
+    description: Option<&WorkloadDetails>,
+) -> Option<Why> {
+    let description = description.filter(|description| !description.workload.on_each_node)?;
+    let listed: BTreeSet<u32> = description.instances.iter().map(|instance| instance.slot).collect();
+    let slot = (0..description.workload.replicas).find(|slot| !listed.contains(slot))?;
+    client.get(&format!("/v1/workloads/{name}/why?slot={slot}")).await.ok()
+}
+
 /// Builds the timeout error: how many replicas are running, which slots are not, and why each node is
 /// ineligible.
 fn timeout_error(
     name: &WorkloadName,
     description: Option<&WorkloadDetails>,
+    unlisted: Option<Why>,
     generation: u64,
     timeout: Duration,
 ) -> Failure {
@@ -233,6 +247,9 @@ fn timeout_error(
         let why = Some(&instance.note).filter(|note| is_here && !note.is_empty());
         let why = why.map(|note| format!(": {}", sanitise_for_terminal(note))).unwrap_or_default();
         text.push_str(&format!("\n  slot {}: {phase}{on}{why}", instance.slot));
+    }
+    if let Some(why) = unlisted {
+        text.push_str(&format!("\n  {}", sanitise_for_terminal(&why.answer)));
     }
     for verdict in description.verdicts.iter().filter(|v| !v.eligible).take(ERROR_LIST_ENTRIES_MAX) {
         let node =

@@ -181,7 +181,7 @@ impl JobCoordinator {
                 >= self.spec.lots() as usize
     }
 
-    fn durable_batch_reports(&self) -> Vec<LotReport> {
+    pub fn durable_batch_reports(&self) -> Vec<LotReport> {
         let durable = self.registers_by_batch.iter().filter(|(_, register)| register.is_durable);
         let report = |(batch, register): (&u32, &BatchRegister)| LotReport {
             lot: *batch,

@@ -1,17 +1,33 @@
 //! Connects schedules to the records and the jobs of the node.
 
 use crate::job::message::JobMessage;
+use crate::job::outcome::{Conclusion, LotReport, Receipt};
 use crate::jobs::{JobCoordinator, Jobs};
 use crate::node::Node;
-use crate::schedule::record::{Tick, job_of_tick};
+use crate::schedule::record::{Tick, job_of_tick, tick_of_job};
 use crate::schedules::{ChangeError, LocalJob, ScheduleChange, ScheduleReport, SchedulesView, Term};
-use orbweave_model::{Hash, NodeId, WorkloadName};
+use orbweave_model::{Hash, NodeId, Wall, WorkloadName};
 
 impl Node {
     /// Describes all schedules, including removed ones.
     #[doc(hidden)]
     pub fn schedule_reports(&self) -> Vec<ScheduleReport> {
         self.with_schedules_view(|view| self.schedules.reports(&self.ctx, view))
+    }
+
+    /// Returns the last finished job of a schedule's ticks after `after`, if it failed and this node coordinates it.
+    #[doc(hidden)]
+    pub fn failed_job_of_schedule(&self, schedule: &WorkloadName, after: Wall) -> Option<&WorkloadName> {
+        let is_finished = |job: &JobCoordinator| job.registers_by_batch.len() >= job.spec.lots() as usize;
+        let finished = self.jobs.coordinated().filter(|(_, job)| is_finished(job));
+        let ticks = finished.filter_map(|(name, job)| Some((tick_of_job(schedule, name)?, name, job)));
+        let (_, name, job) = ticks.filter(|(tick, ..)| *tick > after).max_by_key(|(tick, ..)| *tick)?;
+        let has_failed = |batch: &LotReport| match &batch.conclusion {
+            Conclusion::Ran(receipt) => Receipt::decode_unverified(receipt).is_some_and(|of| of.failed > 0),
+            Conclusion::Cancelled => false,
+            Conclusion::GivenUp(_) | Conclusion::NotRun(_) => true,
+        };
+        job.durable_batch_reports().iter().any(has_failed).then_some(name)
     }
 
     /// Returns the term with which an operator should sign a change of a schedule.

@@ -10,6 +10,7 @@ use http::header::{AUTHORIZATION, CONNECTION};
 use http::{HeaderValue, Method, StatusCode};
 use orbweave_api::error::ApiError;
 use orbweave_failure::Failure;
+use orbweave_ingress::FairPermits;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -84,8 +85,11 @@ pub(super) async fn serve_to_other_machines(
     metrics: Router,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let listener =
-        BoundedListener { listener, connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let listener = BoundedListener {
+        listener,
+        connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+        connection_shares: FairPermits::with_capacity(CONNECTIONS_MAX),
+    };
     let guarded = metrics.layer(middleware::from_fn_with_state(token, require_metrics_token));
     // Not a graceful shutdown, which an unauthenticated client could delay.
     stop.run_until_cancelled(axum::serve(listener, guarded).into_future()).await.unwrap_or(Ok(()))
@@ -118,6 +122,7 @@ async fn require_metrics_token(
 struct BoundedListener {
     listener: TcpListener,
     connection_permits: Arc<Semaphore>,
+    connection_shares: Arc<FairPermits>,
 }
 
 impl Listener for BoundedListener {
@@ -126,10 +131,15 @@ impl Listener for BoundedListener {
 
     async fn accept(&mut self) -> (DuplexStream, SocketAddr) {
         let permit = self.connection_permits.clone().acquire_owned().await;
-        let (mut socket, from) = Listener::accept(&mut self.listener).await;
+        let (mut socket, from, share) = loop {
+            let (socket, from) = Listener::accept(&mut self.listener).await;
+            if let Some(share) = self.connection_shares.try_acquire_for_client(from.ip()) {
+                break (socket, from, share);
+            }
+        };
         let (served, mut relayed) = duplex(CONNECTION_BUFFER_BYTES);
         tokio::spawn(async move {
-            let _permit = permit;
+            let _permits = (share, permit);
             let _ = tokio::time::timeout(CONNECTION_TIME_MAX, copy_bidirectional(&mut socket, &mut relayed))
                 .await;
         });

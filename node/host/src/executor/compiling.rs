@@ -67,6 +67,7 @@ pub(crate) fn create_runtime(
         instances_max: concurrent_instances_wanted(capacity),
     };
     Runtime::with_shared_cache(config, options.cache)
+        .inspect(|runtime| runtime.limit_memory(capacity.memory_bytes))
 }
 
 /// Returns the size of the instance pool for a node's capacity: one instance per MiB, which is about the least

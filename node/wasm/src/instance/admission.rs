@@ -12,16 +12,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError};
 
-/// Interval at which the first call that waits for the CPU checks the load again.
-const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval at which the first call that waits for the CPU or for memory checks the load again.
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The queue of a service's requests and calls.
 #[derive(Default)]
 pub(crate) struct CallQueue {
     shedder: Mutex<LoadShedder>,
     waiting_count: AtomicU32,
-    /// Held by the first of the calls that wait for the CPU.
-    cpu_turn: tokio::sync::Mutex<()>,
+    /// Held by the first of the calls that wait for the CPU or for memory.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl CallQueue {
@@ -42,6 +42,7 @@ pub(crate) struct InstancePermit {
     held_since: Option<Instant>,
     /// Whether the runtime's permit is still held, and has not passed to an idle instance.
     has_slot: bool,
+    promised_memory_bytes: u64,
 }
 
 impl OutstandingCallGuard {
@@ -53,11 +54,30 @@ impl OutstandingCallGuard {
         if before >= max_outstanding { Err(CallError::NoCapacity) } else { Ok(this) }
     }
 
-    /// Waits for an instance permit for a message or a program. Returns `NoCapacity` if the deadline passes
-    /// first.
+    /// Waits for an instance permit for a program, whose memory placement has reserved. Returns `NoCapacity` if
+    /// the deadline passes first.
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
+        self.acquire_permit_when(|_| true, deadline).await
+    }
+
+    /// Like [`Self::acquire_permit`], but also waits for memory.
+    pub(crate) async fn acquire_message_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
+        self.acquire_permit_when(ServiceState::make_room_for_call, deadline).await
+    }
+
+    async fn acquire_permit_when(
+        self,
+        may_start: fn(&ServiceState) -> bool,
+        deadline: Instant,
+    ) -> Result<InstancePermit, CallError> {
         let service = &self.service;
         let service_permit = acquire_before_deadline(&service.call_permits, service, deadline).await?;
+        while !may_start(service) {
+            if Instant::now() >= deadline || service.call_permits.is_closed() {
+                return Err(CallError::NoCapacity);
+            }
+            tokio::time::sleep(LOAD_CHECK_INTERVAL).await;
+        }
         acquire_slot(service, || deadline).await?;
         service_permit.forget();
         Ok(self.into_permit(Some(Instant::now())))
@@ -65,7 +85,8 @@ impl OutstandingCallGuard {
 
     fn into_permit(self, held_since: Option<Instant>) -> InstancePermit {
         self.service.runtime_resources.epoch_ticker.record_guest_start();
-        InstancePermit { outstanding_call: self, held_since, has_slot: true }
+        let promised_memory_bytes = self.service.memory.start_call(&self.service.runtime_resources.memory);
+        InstancePermit { outstanding_call: self, held_since, has_slot: true, promised_memory_bytes }
     }
 }
 
@@ -74,7 +95,7 @@ pub(crate) async fn admit_health_check(
     service: &Arc<ServiceState>,
     deadline: Instant,
 ) -> Result<InstancePermit, CallError> {
-    if service.call_permits.is_closed() {
+    if service.call_permits.is_closed() || !service.make_room_for_call() {
         return Err(CallError::NoCapacity);
     }
     service.outstanding_call_count.fetch_add(1, Relaxed);
@@ -119,7 +140,7 @@ impl<'a> PendingCall<'a> {
         let service = self.service;
         let outstanding_call = OutstandingCallGuard::new(service)?;
         let (service_permit, held_since) = match service.call_permits.try_acquire() {
-            Ok(permit) if !self.is_cpu_saturated() => (permit, self.arrived_at),
+            Ok(permit) if self.has_resources() => (permit, self.arrived_at),
             // Boxed, so that calls that start immediately do not pay for copying this future.
             permit => Box::pin(self.wait_in_queue(permit.ok())).await?,
         };
@@ -131,7 +152,7 @@ impl<'a> PendingCall<'a> {
         Ok(outstanding_call.into_permit(Some(held_since)))
     }
 
-    /// Waits for the service's permit, and then for the CPU. Returns the permit, and when it was acquired.
+    /// Waits for the service's permit, and then for the CPU and memory. Returns the permit, and when it was acquired.
     async fn wait_in_queue(
         &mut self,
         permit: Option<SemaphorePermit<'a>>,
@@ -148,9 +169,9 @@ impl<'a> PendingCall<'a> {
                 None => service.call_permits.acquire().await.ok()?,
             };
             let held_since = Instant::now();
-            let _turn = service.queue.cpu_turn.lock().await;
-            while self.is_cpu_saturated() {
-                tokio::time::sleep(CPU_CHECK_INTERVAL).await;
+            let _turn = service.queue.turn.lock().await;
+            while !self.has_resources() {
+                tokio::time::sleep(LOAD_CHECK_INTERVAL).await;
             }
             Some((permit, held_since))
         };
@@ -162,6 +183,10 @@ impl<'a> PendingCall<'a> {
 
     fn latest_start(&self) -> Instant {
         self.arrived_at + self.service.queue.shedder().queue_time_max(Instant::now(), self.timeout)
+    }
+
+    fn has_resources(&self) -> bool {
+        !self.is_cpu_saturated() && self.service.make_room_for_call()
     }
 
     fn is_cpu_saturated(&self) -> bool {
@@ -214,9 +239,9 @@ impl Drop for WaitingCall<'_> {
 
 impl InstancePermit {
     /// Takes the runtime's permit, for an instance that outlives its call. Call this at most once.
-    pub(super) fn take_slot(&mut self) -> SlotPermit {
+    pub(super) fn take_slot(&mut self, memory_bytes: u64) -> SlotPermit {
         self.has_slot = false;
-        SlotPermit(Arc::clone(&self.outstanding_call.service.runtime_resources))
+        SlotPermit::new(Arc::clone(&self.outstanding_call.service.runtime_resources), memory_bytes)
     }
 }
 
@@ -264,6 +289,7 @@ impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
         service.runtime_resources.epoch_ticker.record_guest_exit();
+        service.memory.end_call(&service.runtime_resources.memory, self.promised_memory_bytes);
         if self.has_slot {
             service.runtime_resources.instance_permits.add_permits(1);
         }

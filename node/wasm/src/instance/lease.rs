@@ -130,7 +130,8 @@ impl<'a> InstanceLease<'a> {
             return survival::log_leftover(service, leftover);
         }
         let Self { guest, mut permit, .. } = self;
-        let idle = IdleInstance { guest, settings, since: now, _slot: permit.take_slot() };
+        let slot = permit.take_slot(guest.store.data().memory_bytes());
+        let idle = IdleInstance { guest, settings, since: now, _slot: slot };
         service.instance_pool.put(service, idle);
     }
 }

@@ -43,12 +43,35 @@ pub(super) struct IdleInstance {
     pub _slot: SlotPermit,
 }
 
-/// One of the runtime's instance permits. Must outlive the instance's store.
-pub(super) struct SlotPermit(pub Arc<RuntimeResources>);
+/// What an idle instance occupies: one of the runtime's instance permits, and memory. Must outlive its store.
+pub(super) struct SlotPermit {
+    runtime: Arc<RuntimeResources>,
+    memory_bytes: u64,
+}
+
+impl SlotPermit {
+    pub(super) fn new(runtime: Arc<RuntimeResources>, memory_bytes: u64) -> Self {
+        runtime.memory.add_idle(memory_bytes);
+        Self { runtime, memory_bytes }
+    }
+}
 
 impl Drop for SlotPermit {
     fn drop(&mut self) {
-        self.0.instance_permits.add_permits(1);
+        self.runtime.memory.remove_idle(self.memory_bytes);
+        self.runtime.instance_permits.add_permits(1);
+    }
+}
+
+/// Drops idle instances while guests exceed the node's memory. Does so in a task, because the caller is a guest.
+pub(super) fn evict_if_memory_is_exceeded(runtime: &Arc<RuntimeResources>) {
+    if runtime.memory.is_exceeded()
+        && let Ok(tasks) = tokio::runtime::Handle::try_current()
+    {
+        let runtime = Arc::clone(runtime);
+        tasks.spawn(
+            async move { while runtime.memory.is_exceeded() && runtime.instance_pools.evict_oldest() {} },
+        );
     }
 }
 

@@ -90,6 +90,7 @@ impl HostState {
 impl InstanceState {
     /// Configures the instance to run as a program with the given streams.
     pub(crate) fn set_program_streams(&mut self, streams: ProgramStreams) {
+        self.memory_budget.is_reserved = true;
         let host = self.host_state();
         host.program_stderr = Some(streams.stderr.clone());
         host.program_streams = Some(Box::new(streams));
@@ -226,6 +227,9 @@ pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Inst
     store
 }
 
+const NODE_MEMORY_EXHAUSTED: &str =
+    "the guests on this node have used up its `--memory`; try again, or lower the workload's `concurrency`";
+
 /// Error for a guest that ran past its deadline.
 #[derive(Debug, thiserror::Error)]
 #[error("the call's deadline passed")]
@@ -252,6 +256,9 @@ pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> 
     if state.memory_budget.was_memory_growth_denied {
         return CallError::OutOfMemory { limit_bytes: state.service.limits.memory_bytes };
     }
+    if state.memory_budget.was_node_memory_exhausted {
+        return CallError::Host(NODE_MEMORY_EXHAUSTED.to_owned());
+    }
     if let Some(I32Exit(status)) = error.downcast_ref() {
         return CallError::Trapped(format!("the guest called exit with status {status}"));
     }
@@ -265,11 +272,16 @@ struct MemoryBudget {
     used_bytes: usize,
     used_bytes_after_first_call: Option<usize>,
     was_memory_growth_denied: bool,
+    was_node_memory_exhausted: bool,
+    /// Whether placement has reserved `limit_bytes` for this instance alone, as for the task of a job.
+    is_reserved: bool,
 }
 
 impl Drop for InstanceState {
     fn drop(&mut self) {
-        self.service.providers.usage.free(self.memory_budget.used_bytes);
+        let (service, used_bytes) = (&self.service, self.memory_budget.used_bytes);
+        service.providers.usage.free(used_bytes);
+        service.memory.record_instance_end(&service.runtime_resources.memory, used_bytes as u64);
     }
 }
 
@@ -286,6 +298,14 @@ impl ResourceLimiter for InstanceState {
             budget.was_memory_growth_denied = true;
             return Ok(false);
         }
+        let (memory, node) = (&self.service.memory, &self.service.runtime_resources.memory);
+        if !budget.is_reserved && !memory.may_grow(node, (used - budget.used_bytes) as u64) {
+            memory.expect_instance_of(used as u64);
+            budget.was_node_memory_exhausted = true;
+            return Ok(false);
+        }
+        memory.record_growth(node, budget.used_bytes as u64, used as u64);
+        super::pool::evict_if_memory_is_exceeded(&self.service.runtime_resources);
         self.service.providers.usage.allocate(used - budget.used_bytes);
         budget.used_bytes = used;
         Ok(true)
@@ -337,6 +357,10 @@ impl WasiHttpView for InstanceState {
 }
 
 impl InstanceState {
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.memory_budget.used_bytes as u64
+    }
+
     /// Returns the view for the functions of `wasi:http` that send no request, without reading the clock.
     pub(crate) fn http_types(&mut self) -> WasiHttpCtxView<'_> {
         let host = self.host_state();

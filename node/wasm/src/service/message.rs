@@ -56,7 +56,7 @@ impl Service {
             )));
         };
         let deadline = shared.call_deadline(within);
-        let permit = OutstandingCallGuard::new(shared)?.acquire_permit(deadline).await?;
+        let permit = OutstandingCallGuard::new(shared)?.acquire_message_permit(deadline).await?;
         let guest = run::guest_future(run_handler(
             Arc::clone(shared),
             handler.clone(),

@@ -71,3 +71,21 @@ async fn a_health_check_does_not_wait_for_busy_instances_and_still_finds_a_slow_
     let beside = get(&service, "/?ms=0", SECOND / 10).await;
     assert_eq!(beside, Err(CallError::NoCapacity), "a check adds no permit");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_downloads_wait_for_the_nodes_memory_and_leave_a_neighbour_its_own() {
+    let bench = bench();
+    bench.runtime.limit_memory(100 << 20);
+    let component = guest("answer-as-asked");
+    let (files, neighbour) = (bench.serve(&component, LIMITS).await, bench.serve(&component, LIMITS).await);
+    let download = async |service: &Service, timeout: Duration| {
+        service.http(request("/?bytes=20000000").map(|()| Empty::<Bytes>::new()), timeout).await
+    };
+    let first = download(&files, 10 * SECOND).await.unwrap();
+    let unread = join_all((0..12).map(|_| download(&files, 3 * SECOND))).await;
+    let refused = unread.iter().filter(|result| matches!(result, Err(CallError::NoCapacity))).count();
+    assert_eq!((unread.iter().filter(|result| result.is_ok()).count(), refused), (3, 9));
+    assert!(download(&neighbour, 10 * SECOND).await.is_ok());
+    drop((first, unread));
+    assert!(download(&files, 10 * SECOND).await.is_ok());
+}
