@@ -198,7 +198,7 @@ fn route_request<'r, M: Mesh>(
         return Err(RequestError::InvalidRequest(StatusCode::FORBIDDEN, denial.to_string()));
     }
     record.set_route(mesh.traffic().telemetry(), entry);
-    let (namespace, name) = routes.isolation().split(entry.name.as_str());
+    let (namespace, name) = routes.isolation().namespaces.split(entry.name.as_str());
     let sender = (caller, parts.extensions.get().copied().map(ClientAddress::network));
     record.permit = mesh.traffic().client_request_permits.try_acquire(namespace, name, sender);
     if record.permit.is_none() {

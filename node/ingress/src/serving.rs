@@ -274,7 +274,7 @@ async fn relay_call<M: Mesh>(
 }
 
 fn acquire_permit<M: Mesh>(mesh: &M, peer: NodeId, workload: &WorkloadName) -> Option<FairPermit> {
-    let (namespace, name) = mesh.routes().isolation().split(workload.as_str());
+    let (namespace, name) = mesh.routes().isolation().namespaces.split(workload.as_str());
     mesh.traffic().peer_request_permits.try_acquire(namespace, name, peer)
 }
 

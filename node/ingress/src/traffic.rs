@@ -197,7 +197,9 @@ impl Traffic {
     /// Returns the replicas that this node has ejected from load balancing, because they keep failing.
     #[doc(hidden)]
     pub fn ejected_replicas(&self, routes: &RouteTable) -> Vec<(WorkloadName, NodeId)> {
-        self.lock_stats().ejections.list(Instant::now(), |workload| routes.workload(workload))
+        self.lock_stats()
+            .ejections
+            .list(Instant::now(), |workload| routes.workload(workload).map(AsRef::as_ref))
     }
 
     /// Returns the counters since the node started.

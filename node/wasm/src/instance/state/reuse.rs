@@ -71,6 +71,10 @@ impl MemoryBudget {
         let first = *self.used_bytes_after_first_call.get_or_insert(self.used_bytes);
         let has_headroom =
             self.used_bytes.saturating_sub(first) <= self.limit_bytes.saturating_sub(first) / 2;
-        if has_headroom && !self.was_memory_growth_denied { Ok(()) } else { Err(Leftover::Memory) }
+        if has_headroom && !self.was_memory_growth_denied && !self.was_node_memory_exhausted {
+            Ok(())
+        } else {
+            Err(Leftover::Memory)
+        }
     }
 }
