@@ -37,7 +37,7 @@ pub struct WorkloadActivity {
     /// The requests as their senders saw them, and the resources that all replicas use.
     #[serde(flatten)]
     pub load: Load,
-    /// Present if most recent requests failed.
+    /// Present if many recent requests failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub degraded: Option<Degraded>,
     /// Number of messages that wait for the workload. A message counts once for each node that stores it.

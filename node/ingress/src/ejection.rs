@@ -3,7 +3,7 @@
 use super::table::RouteEntry;
 use orbweave_model::{NodeId, WorkloadName};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -82,17 +82,17 @@ impl Ejections {
         entries.flat_map(of_entry).collect()
     }
 
-    /// At most half of the replicas are ejected, because the cause may be the requests or a shared backend.
+    /// At most half of the nodes are ejected, because the cause may be the requests or a shared backend.
     fn ejected(&self, entry: &RouteEntry) -> Vec<(NodeId, &Failures)> {
         let Some(by_node) = self.by_workload.get(&entry.name) else { return Vec::new() };
-        let failures =
-            entry.replicas.iter().filter_map(|replica| Some((replica.node, by_node.get(&replica.node)?)));
+        let nodes: BTreeSet<NodeId> = entry.replicas.iter().map(|replica| replica.node).collect();
+        let failures = nodes.iter().filter_map(|node| Some((*node, by_node.get(node)?)));
         let mut ejected: Vec<_> = failures.filter(|(_, of)| of.count >= CONSECUTIVE_FAILURES_MAX).collect();
-        if ejected.len() == entry.replicas.len() {
+        if ejected.len() == nodes.len() {
             return Vec::new();
         }
         ejected.sort_by_key(|(_, failures)| Reverse(failures.count));
-        ejected.truncate(entry.replicas.len() / 2);
+        ejected.truncate(nodes.len() / 2);
         ejected
     }
 }
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn at_most_half_of_the_replicas_are_ejected_and_none_if_all_fail() {
+    fn at_most_half_of_the_nodes_are_ejected_and_none_if_all_fail() {
         let now = Instant::now();
         assert_eq!(after_failures(now, [10, 30, 20, 0]).skipped_nodes(now, &entry()), [NODES[1], NODES[2]]);
         assert_eq!(after_failures(now, [10; 4]).skipped_nodes(now, &entry()), []);

@@ -188,10 +188,11 @@ impl Traffic {
         &self.telemetry
     }
 
-    /// Returns the limit on client connections if it has been reached.
+    /// Returns the limit on client connections if so few are free that a single client could be refused.
     #[doc(hidden)]
     pub fn reached_connection_limit(&self) -> Option<usize> {
-        (self.connection_permits.available_permits() == 0).then_some(self.connections_max)
+        (self.connection_permits.available_permits() <= self.connections_max / 9)
+            .then_some(self.connections_max)
     }
 
     /// Returns the replicas that this node has ejected from load balancing, because they keep failing.
@@ -260,7 +261,8 @@ impl Traffic {
             self.lock_stats().prune_replicas(entry);
             return is_eligible(only.node).then_some(only);
         }
-        let replicas: Vec<Replica> = entry.replicas.iter().copied().filter(|r| is_eligible(r.node)).collect();
+        let mut replicas: Vec<Replica> =
+            entry.replicas.iter().copied().filter(|r| is_eligible(r.node)).collect();
         let now = Instant::now();
         let candidates: Vec<Candidate> = {
             let mut stats = self.lock_stats();
@@ -271,13 +273,16 @@ impl Traffic {
             let outstanding = |node| by_node.and_then(|by_node| by_node.get(&node)).copied().unwrap_or(0);
             let avoided = |node| stats.avoided_until_by_node.get(&node).is_some_and(|&until| until > now);
             let ejected = stats.ejections.skipped_nodes(now, entry);
+            if replicas.iter().any(|replica| !ejected.contains(&replica.node)) {
+                replicas.retain(|replica| !ejected.contains(&replica.node));
+            }
             replicas
                 .iter()
                 .map(|r| Candidate {
                     rtt_us: if r.node == local_node { 0 } else { r.rtt_us },
                     outstanding: outstanding(r.node),
                     local: r.node == local_node,
-                    failed_recently: avoided(r.node) || ejected.contains(&r.node),
+                    failed_recently: avoided(r.node),
                     untried: !tried.is_some_and(|tried| tried.contains(&(r.node, r.slot))),
                 })
                 .collect()

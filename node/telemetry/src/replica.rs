@@ -89,7 +89,8 @@ impl Invocation {
 
     pub fn set_error(&mut self, error: &CallError) {
         let error_type = if error.ended_by_host() { "stopped" } else { error.code() };
-        let is_overload = self.is_behind_queue && *error == CallError::DeadlineExceeded;
+        let is_overload =
+            error.is_node_out_of_memory() || self.is_behind_queue && *error == CallError::DeadlineExceeded;
         self.fail(
             error_type,
             &error.to_string(),

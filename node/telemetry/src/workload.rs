@@ -180,7 +180,7 @@ pub(crate) fn write_metrics(workloads: &[(Labels, &WorkloadTelemetry)], out: &mu
     let degraded = each(|w| failing_window(&w.health()).is_some().into());
     out.gauge(
         "orbweave_workload_degraded",
-        "Whether most recent requests through this node failed",
+        "Whether many recent requests through this node failed",
         degraded,
     );
     out.counter(

@@ -136,7 +136,20 @@ pub enum CallError {
     Host(String),
 }
 
+const NODE_OUT_OF_MEMORY: &str =
+    "the guests on this node have used up its `--memory`; try again, or lower the workload's `concurrency`";
+
 impl CallError {
+    pub(crate) fn node_out_of_memory() -> Self {
+        Self::Host(NODE_OUT_OF_MEMORY.to_owned())
+    }
+
+    /// Returns whether the guest failed because other calls had the node's memory.
+    #[doc(hidden)]
+    pub fn is_node_out_of_memory(&self) -> bool {
+        matches!(self, Self::Host(text) if text == NODE_OUT_OF_MEMORY)
+    }
+
     /// Returns an error code that is stable across versions, for logs, metrics and other nodes.
     pub fn code(&self) -> &'static str {
         match self {

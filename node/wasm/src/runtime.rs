@@ -75,7 +75,7 @@ impl Runtime {
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
                 instance_pools: Default::default(),
-                memory: NodeMemory::unlimited(),
+                memory: Arc::new(NodeMemory::unlimited()),
                 socket_permits: sockets::new_socket_semaphore(),
                 guest_thread_pool: FairThreadPool::start(cores).map_err(RuntimeError::Thread)?,
                 epoch_ticker: EpochTicker::start(&hosts.non_concurrent_engine().engine)

@@ -91,6 +91,7 @@ impl Service {
         let imports = pre.component().component_type().imports(pre.engine()).len();
         let imports_nothing = imports == 0 && !loaded.component_summary.needs_concurrency;
         let shared = ServiceState {
+            memory: ServiceMemory::new(Arc::clone(&runtime.memory), limits.memory_bytes),
             runtime_resources: runtime,
             release_name: loaded.release_name.clone(),
             instance_pre: pre,
@@ -106,7 +107,6 @@ impl Service {
             files: ReplicaFiles::new(assets),
             call_permits,
             queue: CallQueue::default(),
-            memory: ServiceMemory::new(limits.memory_bytes),
             outstanding_call_count: outstanding,
             cpu_usage: share,
             call_thread_policy: CallThreadPolicy::default(),

@@ -106,7 +106,7 @@ struct WorkloadDescription<'a> {
     failing: Vec<OutageView>,
     #[serde(skip_serializing_if = "Option::is_none")]
     load: Option<&'a Load>,
-    /// Present if most recent requests failed.
+    /// Present if many recent requests failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     degraded: Option<&'a Degraded>,
 }

@@ -93,7 +93,7 @@ struct WorkloadRow<'a> {
     /// The reason why the workload is stopped, if a revocation stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     stopped: Option<&'a String>,
-    /// Present if most recent requests failed.
+    /// Present if many recent requests failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     degraded: Option<&'a Degraded>,
 }

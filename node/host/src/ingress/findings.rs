@@ -31,10 +31,10 @@ pub fn connection_limit_finding(connections_max: usize) -> Finding {
     Finding::warning(
         "ingress-connections",
         format!(
-            "the ingress has reached its limit of {connections_max} connections, so new clients must wait"
+            "the ingress is at or near its limit of {connections_max} connections, so new ones may wait or be refused"
         ),
-        "spread the clients over more nodes; if the node's hard limit on open files is below 16384, raise it \
-         (ulimit -Hn, or LimitNOFILE in a systemd unit)",
+        "spread the clients over more nodes, and name a load balancer with --trusted-proxy; if the node's hard limit \
+         on open files is below 16384, raise it (ulimit -Hn, or LimitNOFILE in a systemd unit)",
     )
 }
 

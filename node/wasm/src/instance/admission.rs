@@ -1,9 +1,11 @@
 //! Admission control for calls. A call needs one permit from its service and one from the runtime's instance
 //! pool.
 
+use super::memory::CallMemory;
 use super::pool::SlotPermit;
 use super::shared::ServiceState;
 use super::shedding::{Load, LoadShedder};
+use super::state::InstanceState;
 use crate::error::CallError;
 use crate::limit;
 use std::sync::atomic::AtomicU32;
@@ -42,7 +44,7 @@ pub(crate) struct InstancePermit {
     held_since: Option<Instant>,
     /// Whether the runtime's permit is still held, and has not passed to an idle instance.
     has_slot: bool,
-    promised_memory_bytes: u64,
+    memory: Arc<CallMemory>,
 }
 
 impl OutstandingCallGuard {
@@ -57,7 +59,7 @@ impl OutstandingCallGuard {
     /// Waits for an instance permit for a program, whose memory placement has reserved. Returns `NoCapacity` if
     /// the deadline passes first.
     pub(crate) async fn acquire_permit(self, deadline: Instant) -> Result<InstancePermit, CallError> {
-        self.acquire_permit_when(|_| true, deadline).await
+        self.acquire_permit_when(|_| true, deadline).await.inspect(|permit| permit.memory.settle())
     }
 
     /// Like [`Self::acquire_permit`], but also waits for memory.
@@ -85,8 +87,8 @@ impl OutstandingCallGuard {
 
     fn into_permit(self, held_since: Option<Instant>) -> InstancePermit {
         self.service.runtime_resources.epoch_ticker.record_guest_start();
-        let promised_memory_bytes = self.service.memory.start_call(&self.service.runtime_resources.memory);
-        InstancePermit { outstanding_call: self, held_since, has_slot: true, promised_memory_bytes }
+        let memory = self.service.memory.start_call();
+        InstancePermit { outstanding_call: self, held_since, has_slot: true, memory }
     }
 }
 
@@ -95,7 +97,7 @@ pub(crate) async fn admit_health_check(
     service: &Arc<ServiceState>,
     deadline: Instant,
 ) -> Result<InstancePermit, CallError> {
-    if service.call_permits.is_closed() || !service.make_room_for_call() {
+    if service.call_permits.is_closed() {
         return Err(CallError::NoCapacity);
     }
     service.outstanding_call_count.fetch_add(1, Relaxed);
@@ -112,6 +114,7 @@ pub(crate) struct PendingCall<'a> {
     timeout: Duration,
     has_queued: bool,
     started_at: Option<Instant>,
+    memory: Option<Arc<CallMemory>>,
     /// `None` if the caller has left.
     has_succeeded: Option<bool>,
 }
@@ -120,12 +123,21 @@ impl<'a> PendingCall<'a> {
     pub(crate) fn new(service: &'a Arc<ServiceState>, deadline: Instant) -> Self {
         let arrived_at = Instant::now();
         let timeout = deadline.saturating_duration_since(arrived_at);
-        Self { service, arrived_at, timeout, has_queued: false, started_at: None, has_succeeded: None }
+        Self {
+            service,
+            arrived_at,
+            timeout,
+            has_queued: false,
+            started_at: None,
+            memory: None,
+            has_succeeded: None,
+        }
     }
 
     /// Waits for an instance permit. Returns `NoCapacity` as soon as the call could no longer finish in time.
     pub(crate) async fn admit(&mut self) -> Result<InstancePermit, CallError> {
         let admitted = self.acquire_permits().await;
+        self.memory = admitted.as_ref().ok().map(|permit| Arc::clone(&permit.memory));
         self.has_succeeded = admitted.is_err().then_some(false);
         admitted
     }
@@ -209,12 +221,14 @@ impl<'a> PendingCall<'a> {
 
 impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
+        self.memory.iter().for_each(|memory| memory.settle());
         let (now, mut shedder) = (Instant::now(), self.service.queue.shedder());
         if let Some(started_at) = self.started_at {
             shedder.record_response_time(now - started_at);
         }
         match self.has_succeeded {
             Some(true) => shedder.record_response(now, self.has_queued),
+            Some(false) if self.started_at.is_none() => shedder.record_refusal(now),
             None if self.has_queued => shedder.record_abandoned_call(now, now - self.arrived_at),
             _ => {}
         }
@@ -238,6 +252,11 @@ impl Drop for WaitingCall<'_> {
 }
 
 impl InstancePermit {
+    /// Counts an instance's memory for this call. A health check must run even if the node's memory is used up.
+    pub(crate) fn attach(&self, instance: &mut InstanceState) {
+        instance.set_call_memory(Arc::clone(&self.memory), self.held_since.is_none());
+    }
+
     /// Takes the runtime's permit, for an instance that outlives its call. Call this at most once.
     pub(super) fn take_slot(&mut self, memory_bytes: u64) -> SlotPermit {
         self.has_slot = false;
@@ -289,7 +308,7 @@ impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
         service.runtime_resources.epoch_ticker.record_guest_exit();
-        service.memory.end_call(&service.runtime_resources.memory, self.promised_memory_bytes);
+        self.memory.settle();
         if self.has_slot {
             service.runtime_resources.instance_permits.add_permits(1);
         }

@@ -62,12 +62,15 @@ impl<'a> InstanceLease<'a> {
             history: InstanceHistory::default(),
         };
         let Some(settings) = service.reuse_settings() else {
-            return Self { guest: fresh(), service, reuse: None, permit };
+            let mut guest = fresh();
+            permit.attach(guest.store.data_mut());
+            return Self { guest, service, reuse: None, permit };
         };
         let mut call = ObservedCall::new(service);
         let idle = if call.may_reuse() { service.instance_pool.take(&settings) } else { None };
         call.start(idle.as_ref().map(|guest| guest.history));
         let mut guest = idle.unwrap_or_else(fresh);
+        permit.attach(guest.store.data_mut());
         state::begin_reusable_call(&mut guest.store, deadline);
         Self { guest, service, reuse: Some((settings, call)), permit }
     }
@@ -104,7 +107,7 @@ impl<'a> InstanceLease<'a> {
     /// Ends a call whose guest failed, and returns the error for the caller.
     pub(crate) fn fail(self, error: &wasmtime::Error) -> CallError {
         let error = state::classify_error(self.guest.store.data(), error);
-        self.release(CallEnd::Failed);
+        self.release(if error.is_node_out_of_memory() { CallEnd::Interrupted } else { CallEnd::Failed });
         error
     }
 

@@ -1,20 +1,28 @@
 //! Keeps the linear memories of all guests within the node's memory.
 //!
 //! A service can always use its own memory limit in total, because placement has reserved that much. Its further
-//! instances borrow what is free. A call starts only if an instance as large as the recent ones would fit.
+//! instances borrow what is free. A call starts only if an instance of the usual size would fit, and that much is
+//! promised to it until it has grown or responded.
 
+use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
 
-/// Each instance that ends lowers the expected size by this fraction, unless it was as large.
-const EXPECTED_SIZE_DECAY_DIVISOR: u64 = 16;
+const SAMPLE_COUNT: usize = 16;
 
 #[derive(Default)]
 struct Totals {
     /// The size of all linear memories, including those of idle instances.
     used_bytes: AtomicU64,
-    /// The sizes that the instances of running calls are expected to reach.
+    /// The amount by which the instances of running calls are still expected to grow.
     promised_bytes: AtomicU64,
+}
+
+impl Totals {
+    fn committed_bytes(&self) -> u64 {
+        self.used_bytes.load(Relaxed) + self.promised_bytes.load(Relaxed)
+    }
 }
 
 pub(crate) struct NodeMemory {
@@ -22,21 +30,6 @@ pub(crate) struct NodeMemory {
     /// The part of the used memory that idle instances have.
     idle_bytes: AtomicU64,
     totals: Totals,
-}
-
-pub(crate) struct ServiceMemory {
-    reserved_bytes: u64,
-    expected_instance_bytes: AtomicU64,
-    totals: Totals,
-}
-
-/// Whether another call of a service fits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Room {
-    Free,
-    /// The call fits if idle instances are dropped.
-    AfterEviction,
-    None,
 }
 
 impl NodeMemory {
@@ -53,7 +46,7 @@ impl NodeMemory {
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
-        !self.fits(&self.totals.used_bytes, 0)
+        self.totals.used_bytes.load(Relaxed) > self.limit_bytes.load(Relaxed)
     }
 
     pub(crate) fn add_idle(&self, bytes: u64) {
@@ -63,72 +56,110 @@ impl NodeMemory {
     pub(crate) fn remove_idle(&self, bytes: u64) {
         self.idle_bytes.fetch_sub(bytes, Relaxed);
     }
+}
 
-    fn fits(&self, total: &AtomicU64, bytes: u64) -> bool {
-        total.load(Relaxed).saturating_add(bytes) <= self.limit_bytes.load(Relaxed)
-    }
+pub(crate) struct ServiceMemory {
+    node: Arc<NodeMemory>,
+    reserved_bytes: u64,
+    /// The sizes that the instances of the latest calls reached.
+    recent_sizes: Mutex<VecDeque<u64>>,
+    /// Their upper quartile, or the limit while there are none.
+    usual_bytes: AtomicU64,
+    totals: Totals,
 }
 
 impl ServiceMemory {
-    pub(crate) fn new(reserved_bytes: u64) -> Self {
-        Self { reserved_bytes, expected_instance_bytes: AtomicU64::new(0), totals: Totals::default() }
+    pub(crate) fn new(node: Arc<NodeMemory>, reserved_bytes: u64) -> Arc<Self> {
+        // The sums must not overflow if the limit is meant as none.
+        let usual_bytes = AtomicU64::new(reserved_bytes.min(u32::MAX.into()));
+        let (recent_sizes, totals) = Default::default();
+        Arc::new(Self { node, reserved_bytes, recent_sizes, usual_bytes, totals })
     }
 
-    pub(crate) fn room_for_call(&self, node: &NodeMemory) -> Room {
-        let bytes = self.expected_instance_bytes.load(Relaxed);
-        if !node.fits(&node.totals.used_bytes, bytes) {
-            Room::AfterEviction
-        } else if node.fits(&node.totals.promised_bytes, bytes) {
-            Room::Free
-        } else {
-            Room::None
-        }
+    /// Returns whether another call fits into the node's free memory.
+    pub(crate) fn has_free_room(&self) -> bool {
+        self.node.totals.committed_bytes() + self.usual_bytes.load(Relaxed)
+            <= self.node.limit_bytes.load(Relaxed)
     }
 
     /// Returns whether another call fits into what placement has reserved for the service.
-    pub(crate) fn has_reserved_room_for_call(&self) -> bool {
-        self.totals.promised_bytes.load(Relaxed) + self.expected_instance_bytes.load(Relaxed)
-            <= self.reserved_bytes
+    pub(crate) fn has_reserved_room(&self) -> bool {
+        self.totals.committed_bytes() + self.usual_bytes.load(Relaxed) <= self.reserved_bytes
     }
 
-    /// Counts a call that starts. Returns the size to pass to [`Self::end_call`].
-    pub(crate) fn start_call(&self, node: &NodeMemory) -> u64 {
-        let bytes = self.expected_instance_bytes.load(Relaxed);
-        self.totals.promised_bytes.fetch_add(bytes, Relaxed);
-        node.totals.promised_bytes.fetch_add(bytes, Relaxed);
-        bytes
-    }
-
-    pub(crate) fn end_call(&self, node: &NodeMemory, promised_bytes: u64) {
-        self.totals.promised_bytes.fetch_sub(promised_bytes, Relaxed);
-        node.totals.promised_bytes.fetch_sub(promised_bytes, Relaxed);
+    pub(crate) fn start_call(self: &Arc<Self>) -> Arc<CallMemory> {
+        let bytes = self.usual_bytes.load(Relaxed);
+        self.both_totals().into_iter().for_each(|of| _ = of.promised_bytes.fetch_add(bytes, Relaxed));
+        let (size_bytes, sampled_bytes) = Default::default();
+        Arc::new(CallMemory {
+            service: Arc::clone(self),
+            promised_bytes: bytes.into(),
+            size_bytes,
+            sampled_bytes,
+        })
     }
 
     /// Returns whether an instance may grow by `bytes`, at the expense of idle ones if necessary. This stops calls
-    /// that are far larger than expected.
-    pub(crate) fn may_grow(&self, node: &NodeMemory, bytes: u64) -> bool {
+    /// that are far larger than usual.
+    pub(crate) fn may_grow(&self, bytes: u64) -> bool {
+        let node = &self.node;
         let active_bytes = node.totals.used_bytes.load(Relaxed).saturating_sub(node.idle_bytes.load(Relaxed));
-        active_bytes.saturating_add(bytes) <= node.limit_bytes.load(Relaxed)
+        active_bytes + bytes <= node.limit_bytes.load(Relaxed)
             || self.totals.used_bytes.load(Relaxed) + bytes <= self.reserved_bytes
     }
 
-    pub(crate) fn record_growth(&self, node: &NodeMemory, from_bytes: u64, to_bytes: u64) {
-        self.totals.used_bytes.fetch_add(to_bytes - from_bytes, Relaxed);
-        node.totals.used_bytes.fetch_add(to_bytes - from_bytes, Relaxed);
-        self.expect_instance_of(to_bytes);
+    pub(crate) fn allocate(&self, bytes: u64) {
+        self.both_totals().into_iter().for_each(|of| _ = of.used_bytes.fetch_add(bytes, Relaxed));
     }
 
-    pub(crate) fn expect_instance_of(&self, bytes: u64) {
-        self.expected_instance_bytes.fetch_max(bytes, Relaxed);
+    pub(crate) fn free(&self, bytes: u64) {
+        self.both_totals().into_iter().for_each(|of| _ = of.used_bytes.fetch_sub(bytes, Relaxed));
     }
 
-    pub(crate) fn record_instance_end(&self, node: &NodeMemory, bytes: u64) {
-        self.totals.used_bytes.fetch_sub(bytes, Relaxed);
-        node.totals.used_bytes.fetch_sub(bytes, Relaxed);
-        let expected = self.expected_instance_bytes.load(Relaxed);
-        if bytes < expected {
-            let lowered = bytes.max(expected - expected / EXPECTED_SIZE_DECAY_DIVISOR);
-            let _ = self.expected_instance_bytes.compare_exchange(expected, lowered, Relaxed, Relaxed);
+    fn both_totals(&self) -> [&Totals; 2] {
+        [&self.totals, &self.node.totals]
+    }
+
+    fn record_size(&self, bytes: u64) {
+        let mut recent = self.recent_sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.truncate(SAMPLE_COUNT - 1);
+        recent.push_front(bytes);
+        let mut buffer = [0; SAMPLE_COUNT];
+        buffer.iter_mut().zip(&*recent).for_each(|(to, size)| *to = *size);
+        let quartile = buffer[..recent.len()].select_nth_unstable((recent.len() - 1) * 3 / 4).1;
+        self.usual_bytes.store(*quartile, Relaxed);
+    }
+}
+
+/// The memory of one call.
+pub(crate) struct CallMemory {
+    service: Arc<ServiceMemory>,
+    promised_bytes: AtomicU64,
+    size_bytes: AtomicU64,
+    sampled_bytes: AtomicU64,
+}
+
+impl CallMemory {
+    /// Records the size that the call's instance has, or was denied.
+    pub(crate) fn record_size(&self, bytes: u64) {
+        self.reduce_promise(bytes.saturating_sub(self.size_bytes.fetch_max(bytes, Relaxed)));
+    }
+
+    /// Ends the promise, and lets the service learn from the size. Called at the response, and at the end.
+    pub(crate) fn settle(&self) {
+        let bytes = self.size_bytes.load(Relaxed);
+        if self.sampled_bytes.swap(bytes, Relaxed) != bytes {
+            self.service.record_size(bytes);
+        }
+        self.reduce_promise(u64::MAX);
+    }
+
+    fn reduce_promise(&self, bytes: u64) {
+        let reduce = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
+        if let Ok(left) = self.promised_bytes.fetch_update(Relaxed, Relaxed, reduce) {
+            for totals in self.service.both_totals() {
+                totals.promised_bytes.fetch_sub(left.min(bytes), Relaxed);
+            }
         }
     }
 }
@@ -137,35 +168,45 @@ impl ServiceMemory {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_service_borrows_free_memory_and_cannot_take_what_another_has_reserved() {
-        let (node, [large, small]) = (NodeMemory::unlimited(), [400, 200].map(ServiceMemory::new));
+    fn services(reserved: [u64; 2]) -> [Arc<ServiceMemory>; 2] {
+        let node = Arc::new(NodeMemory::unlimited());
         node.set_limit(1_000);
-        large.expect_instance_of(300);
-        let promised = [(); 3].map(|()| {
-            assert_eq!(large.room_for_call(&node), Room::Free);
-            large.start_call(&node)
-        });
-        assert_eq!((large.room_for_call(&node), large.has_reserved_room_for_call()), (Room::None, false));
-        (0..3).for_each(|_| large.record_growth(&node, 0, 300));
-        assert_eq!([100, 101].map(|bytes| large.may_grow(&node, bytes)), [true, false]);
-        assert_eq!([200, 201].map(|bytes| small.may_grow(&node, bytes)), [true, false]);
-        large.end_call(&node, promised[0]);
-        node.add_idle(300);
-        assert_eq!(large.room_for_call(&node), Room::AfterEviction);
-        assert_eq!([400, 401].map(|bytes| large.may_grow(&node, bytes)), [true, false]);
-        node.remove_idle(300);
-        large.record_instance_end(&node, 300);
-        assert_eq!(large.room_for_call(&node), Room::Free);
+        reserved.map(|bytes| ServiceMemory::new(Arc::clone(&node), bytes))
+    }
+
+    fn start(service: &Arc<ServiceMemory>, bytes: u64) -> Arc<CallMemory> {
+        let call = service.start_call();
+        service.allocate(bytes);
+        call.record_size(bytes);
+        call
     }
 
     #[test]
-    fn one_large_instance_is_forgotten_after_many_small_ones() {
-        let (node, service) = (NodeMemory::unlimited(), ServiceMemory::new(64_000));
-        for bytes in [64_000].into_iter().chain([1_000; 70]) {
-            service.record_growth(&node, 0, bytes);
-            service.record_instance_end(&node, bytes);
+    fn a_service_borrows_free_memory_and_cannot_take_what_another_has_reserved() {
+        let [large, small] = services([400, 200]);
+        start(&large, 300).settle();
+        let second = start(&large, 10);
+        assert!(large.has_free_room() && !large.has_reserved_room());
+        start(&large, 300).settle();
+        assert!(!large.has_free_room() && small.has_reserved_room(), "the second call may still grow");
+        large.allocate(290);
+        second.record_size(300);
+        assert_eq!(large.node.totals.committed_bytes(), 900);
+        assert_eq!([100, 101].map(|bytes| large.may_grow(bytes)), [true, false]);
+        assert_eq!([200, 201].map(|bytes| small.may_grow(bytes)), [true, false]);
+        large.node.add_idle(300);
+        assert_eq!([400, 401].map(|bytes| large.may_grow(bytes)), [true, false]);
+    }
+
+    #[test]
+    fn small_streams_after_one_large_call_block_nothing() {
+        let [service, _] = services([500, 0]);
+        start(&service, 400).settle();
+        service.free(400);
+        for _ in 0..100 {
+            assert!(service.has_free_room());
+            start(&service, 2).settle();
         }
-        assert_eq!(service.start_call(&node), 1_000);
+        assert_eq!(service.node.totals.committed_bytes(), 200);
     }
 }

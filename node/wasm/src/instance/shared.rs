@@ -1,7 +1,7 @@
 //! The state that instances share: per service, and per runtime.
 
 use super::admission::CallQueue;
-use super::memory::{NodeMemory, Room, ServiceMemory};
+use super::memory::{NodeMemory, ServiceMemory};
 use super::pool::{InstancePool, InstancePools};
 use super::state::InstanceState;
 use crate::component::exports::ExportTable;
@@ -28,7 +28,7 @@ use wasmtime::component::InstancePre;
 pub(crate) struct RuntimeResources {
     pub(crate) instance_permits: Semaphore,
     pub(crate) instance_pools: InstancePools,
-    pub(crate) memory: NodeMemory,
+    pub(crate) memory: Arc<NodeMemory>,
     pub(crate) socket_permits: Arc<Semaphore>,
     pub(crate) guest_thread_pool: FairThreadPool,
     pub(crate) epoch_ticker: EpochTicker,
@@ -52,7 +52,7 @@ pub(crate) struct ServiceState {
     pub(crate) files: ReplicaFiles,
     pub(crate) call_permits: Semaphore,
     pub(crate) queue: CallQueue,
-    pub(crate) memory: ServiceMemory,
+    pub(crate) memory: Arc<ServiceMemory>,
     pub(crate) outstanding_call_count: AtomicU32,
     pub(crate) cpu_usage: Arc<CpuUsage>,
     pub(crate) call_thread_policy: CallThreadPolicy,
@@ -97,14 +97,12 @@ impl ServiceState {
 
     /// Returns whether the memory for another call is there, and drops idle instances if they occupy it.
     pub(crate) fn make_room_for_call(&self) -> bool {
-        let runtime = &self.runtime_resources;
-        loop {
-            match self.memory.room_for_call(&runtime.memory) {
-                Room::Free => return true,
-                Room::AfterEviction if runtime.instance_pools.evict_oldest() => {}
-                Room::AfterEviction | Room::None => return self.memory.has_reserved_room_for_call(),
+        while !self.memory.has_free_room() {
+            if !self.runtime_resources.instance_pools.evict_oldest() {
+                return self.memory.has_reserved_room();
             }
         }
+        true
     }
 
     pub(crate) fn engine(&self) -> &Engine {

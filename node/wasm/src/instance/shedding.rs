@@ -18,6 +18,8 @@ const ABANDONED_CALLS_MIN: u32 = 8;
 const ABANDONMENT_PERIOD_MIN: Duration = Duration::from_secs(1);
 /// Time for which the callers' timeout is assumed.
 const CALLER_TIMEOUT_TTL: Duration = Duration::from_secs(60);
+/// Time without a refused call after which the overload, and that assumption, have ended.
+const OVERLOAD_END_DELAY: Duration = Duration::from_secs(3);
 
 /// What a service has learned from its recent calls.
 #[derive(Debug, Default)]
@@ -27,6 +29,7 @@ pub(crate) struct LoadShedder {
     /// The time from the start of a guest to its result, or to the head of its response.
     response_times: RecentDurations,
     last_response_at: Option<Instant>,
+    last_refusal_at: Option<Instant>,
     abandoned: Option<AbandonedCalls>,
     /// A timeout that callers apply without stating it, and when it was observed.
     caller_timeout: Option<(Duration, Instant)>,
@@ -53,12 +56,16 @@ impl LoadShedder {
     /// Returns how long a call may wait, so that it can still respond within `timeout`.
     pub(crate) fn queue_time_max(&self, now: Instant, timeout: Duration) -> Duration {
         let timeout = self.effective_timeout(now, timeout);
-        timeout.saturating_sub(self.response_times.typical() * 5 / 4 + timeout / 16)
+        // The slow calls may be uploads or long polls, among short ones.
+        timeout.saturating_sub(self.response_times.typical() * 5 / 4 + timeout / 16).max(timeout / 8)
     }
 
     /// Returns whether a new call would wait longer than it may.
     pub(crate) fn is_queue_too_long(&self, now: Instant, timeout: Duration, load: &Load) -> bool {
-        let mut time_per_call = self.hold_times.typical() / load.concurrency.max(1);
+        // Streams make the estimate too long for the short calls between them, so a short queue is always tried.
+        let is_short = load.waiting_calls < load.concurrency;
+        let mut time_per_call =
+            if is_short { Duration::ZERO } else { self.hold_times.typical() / load.concurrency.max(1) };
         if self.is_cpu_saturated(now, timeout, load) {
             time_per_call = time_per_call.max(time_with_share_of_cpu(load.cpu.call_cost, &load.cpu));
         }
@@ -81,6 +88,10 @@ impl LoadShedder {
 
     pub(crate) fn has_responded_since(&self, time: Instant) -> bool {
         self.last_response_at.is_some_and(|at| at >= time)
+    }
+
+    pub(crate) fn record_refusal(&mut self, now: Instant) {
+        self.last_refusal_at = Some(now);
     }
 
     pub(crate) fn record_hold_time(&mut self, duration: Duration) {
@@ -114,10 +125,9 @@ impl LoadShedder {
     }
 
     fn effective_timeout(&self, now: Instant, timeout: Duration) -> Duration {
-        match self.caller_timeout {
-            Some((observed, at)) if now.duration_since(at) < CALLER_TIMEOUT_TTL => observed.min(timeout),
-            _ => timeout,
-        }
+        let Some((observed, at)) = self.caller_timeout else { return timeout };
+        let is_overloaded = now < self.last_refusal_at.unwrap_or(at).max(at) + OVERLOAD_END_DELAY;
+        if is_overloaded && now < at + CALLER_TIMEOUT_TTL { observed.min(timeout) } else { timeout }
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) use reuse::{begin_reusable_call, end_reusable_call};
 use super::files::InstanceFiles;
 use super::handover::PendingResponse;
 use super::leftovers::Leftover;
+use super::memory::CallMemory;
 use super::outbound::{OutboundHttpAccess, OutboundHttpHooks};
 use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
@@ -90,7 +91,7 @@ impl HostState {
 impl InstanceState {
     /// Configures the instance to run as a program with the given streams.
     pub(crate) fn set_program_streams(&mut self, streams: ProgramStreams) {
-        self.memory_budget.is_reserved = true;
+        self.memory_budget.is_exempt = true;
         let host = self.host_state();
         host.program_stderr = Some(streams.stderr.clone());
         host.program_streams = Some(Box::new(streams));
@@ -227,9 +228,6 @@ pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Inst
     store
 }
 
-const NODE_MEMORY_EXHAUSTED: &str =
-    "the guests on this node have used up its `--memory`; try again, or lower the workload's `concurrency`";
-
 /// Error for a guest that ran past its deadline.
 #[derive(Debug, thiserror::Error)]
 #[error("the call's deadline passed")]
@@ -257,7 +255,7 @@ pub(crate) fn classify_error(state: &InstanceState, error: &wasmtime::Error) -> 
         return CallError::OutOfMemory { limit_bytes: state.service.limits.memory_bytes };
     }
     if state.memory_budget.was_node_memory_exhausted {
-        return CallError::Host(NODE_MEMORY_EXHAUSTED.to_owned());
+        return CallError::node_out_of_memory();
     }
     if let Some(I32Exit(status)) = error.downcast_ref() {
         return CallError::Trapped(format!("the guest called exit with status {status}"));
@@ -273,15 +271,16 @@ struct MemoryBudget {
     used_bytes_after_first_call: Option<usize>,
     was_memory_growth_denied: bool,
     was_node_memory_exhausted: bool,
-    /// Whether placement has reserved `limit_bytes` for this instance alone, as for the task of a job.
-    is_reserved: bool,
+    /// Whether the node's limit does not apply: placement has reserved memory for each task of a job.
+    is_exempt: bool,
+    call: Option<Arc<CallMemory>>,
 }
 
 impl Drop for InstanceState {
     fn drop(&mut self) {
         let (service, used_bytes) = (&self.service, self.memory_budget.used_bytes);
         service.providers.usage.free(used_bytes);
-        service.memory.record_instance_end(&service.runtime_resources.memory, used_bytes as u64);
+        service.memory.free(used_bytes as u64);
     }
 }
 
@@ -298,13 +297,16 @@ impl ResourceLimiter for InstanceState {
             budget.was_memory_growth_denied = true;
             return Ok(false);
         }
-        let (memory, node) = (&self.service.memory, &self.service.runtime_resources.memory);
-        if !budget.is_reserved && !memory.may_grow(node, (used - budget.used_bytes) as u64) {
-            memory.expect_instance_of(used as u64);
+        let growth = (used - budget.used_bytes) as u64;
+        let is_allowed = budget.is_exempt || self.service.memory.may_grow(growth);
+        if is_allowed {
+            self.service.memory.allocate(growth);
+        }
+        budget.call.iter().for_each(|call| call.record_size(used as u64));
+        if !is_allowed {
             budget.was_node_memory_exhausted = true;
             return Ok(false);
         }
-        memory.record_growth(node, budget.used_bytes as u64, used as u64);
         super::pool::evict_if_memory_is_exceeded(&self.service.runtime_resources);
         self.service.providers.usage.allocate(used - budget.used_bytes);
         budget.used_bytes = used;
@@ -357,6 +359,12 @@ impl WasiHttpView for InstanceState {
 }
 
 impl InstanceState {
+    pub(super) fn set_call_memory(&mut self, call: Arc<CallMemory>, is_exempt: bool) {
+        // A component without a memory must yield a sample too.
+        call.record_size(self.memory_bytes().max(1));
+        (self.memory_budget.call, self.memory_budget.is_exempt) = (Some(call), is_exempt);
+    }
+
     pub(super) fn memory_bytes(&self) -> u64 {
         self.memory_budget.used_bytes as u64
     }

@@ -72,7 +72,8 @@ impl Service {
         let starts_inline = shared.should_start_on_caller_thread();
         let use_fast_path = starts_inline && shared.has_no_imports && shared.reuse_settings().is_none();
         if use_fast_path
-            && let Some(result) = direct_call::try_call_in_one_slice(shared, function, &arguments, deadline)
+            && let Some(result) =
+                direct_call::try_call_in_one_slice(shared, &permit, function, &arguments, deadline)
         {
             return call.finish(result).inspect_err(|error| shared.log_failure(error));
         }

@@ -8,6 +8,7 @@
 use super::call::{CallArguments, CallOutput, EncodeResult, missing_export_error};
 use crate::component::exports::{ExportedFunction, FunctionId, TypedCallSignature};
 use crate::error::CallError;
+use crate::instance::admission::InstancePermit;
 use crate::instance::shared::ServiceState;
 use crate::instance::state::{self, InstanceState};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use wasmtime::{Store, Trap};
 /// then restart the call.
 pub(crate) fn try_call_in_one_slice(
     shared: &Arc<ServiceState>,
+    permit: &InstancePermit,
     id: FunctionId,
     arguments: &CallArguments<'_>,
     deadline: Instant,
@@ -29,6 +31,7 @@ pub(crate) fn try_call_in_one_slice(
     };
     shared.runtime_resources.epoch_ticker.request_fast_ticks();
     let mut store = state::new_single_slice_store(shared, deadline);
+    permit.attach(store.data_mut());
     // The call never waits, so the elapsed time stands in for CPU time, which takes system calls to read.
     let started = Instant::now();
     let result = instantiate_and_call(shared, &mut store, function, arguments);

@@ -24,14 +24,18 @@ fn the_queue_holds_only_calls_that_can_finish() {
     let is_too_long = |waiting| shedder.is_queue_too_long(now, TIMEOUT, &load(waiting, 0, 0));
     assert_eq!([0, 7 * 16, 9 * 16].map(is_too_long), [false, false, true]);
     assert!((8_000 * MS..9_500 * MS).contains(&shedder.queue_time_max(now, TIMEOUT)));
-    assert_eq!(shedder.queue_time_max(now, 500 * MS), Duration::ZERO);
+    assert_eq!(shedder.queue_time_max(now, 400 * MS), 50 * MS);
 }
 
 #[test]
 fn a_few_calls_that_hung_do_not_shorten_the_queue() {
     let (shedder, now) = (after_calls(4, 10_000, 10_000), Instant::now());
     assert!(!shedder.is_queue_too_long(now, TIMEOUT, &load(1_000, 0, 0)));
-    assert!(after_calls(5, 10_000, 10_000).is_queue_too_long(now, TIMEOUT, &load(1, 0, 0)));
+    let streams = after_calls(5, 10_000, 3_600_000);
+    assert_eq!(
+        [7, 8].map(|waiting| streams.is_queue_too_long(now, TIMEOUT, &load(waiting, 0, 0))),
+        [false, true]
+    );
 }
 
 #[test]
@@ -69,7 +73,7 @@ fn the_queue_follows_callers_that_keep_leaving_early_until_that_expires() {
         shedder.queue_time_max(now + later, TIMEOUT).as_secs()
     };
     assert_eq!(queue_time(100, false, MS), 1);
-    assert_eq!(queue_time(100, false, CALLER_TIMEOUT_TTL), 9);
+    assert_eq!(queue_time(100, false, OVERLOAD_END_DELAY), 9);
     assert_eq!(queue_time(100, true, MS), 9, "other queued calls succeed");
     assert_eq!(queue_time(1, false, MS), 9, "one client has exited");
 }
