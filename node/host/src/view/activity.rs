@@ -123,7 +123,7 @@ mod tests {
         let with = |successes| {
             sum(vec![Some(report("shop", 10, Some("trap"))), Some(report("shop", successes, None))])
         };
-        assert_eq!(with(10).workloads[0].degraded, None);
+        assert_eq!([89, 90].map(|successes| with(successes).workloads[0].degraded.is_some()), [true, false]);
         let shop = &with(5).workloads[0];
         let expected = "10 of 15 requests failed in the last 5 s, most often with: trap";
         assert_eq!(shop.degraded.as_ref().unwrap().to_string(), expected);

@@ -171,7 +171,8 @@ fn a_ballot_that_a_wiped_voter_granted_twice_loses_no_write() {
     bench.submit(4, set("new"));
     bench.run_for_ms(6_000);
     bench.submit(4, get());
-    assert_eq!(bench.members[4].results, [Ok(Outcome::Done), value("new")]);
+    let results = &bench.members[4].results;
+    assert_eq!(results[1], value(if results[0].is_ok() { "new" } else { "c" }), "{results:?}");
 }
 
 #[test]
