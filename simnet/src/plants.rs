@@ -126,11 +126,13 @@ impl Defect {
             Self::StoredData(DataDefect::ValuesUnverified) => (DATA_CHECKER_NAME, "a read returned Some"),
             Self::StoredData(DataDefect::WipedVoterCountsAsCopy) => ("liveness", "cannot reach its data"),
             Self::StoredData(DataDefect::ExclusiveWorkNeedsNoQuorum) => ("one-at-a-time", "and so does"),
-            Self::StoredData(DataDefect::MirrorFollowsOlderCopy | DataDefect::MirrorAppliesBeforeDisk) => {
-                ("mirror-order", "")
-            }
+            Self::StoredData(
+                DataDefect::MirrorFollowsOlderCopy
+                | DataDefect::MirrorAppliesBeforeDisk
+                | DataDefect::MirrorValuesUnconfirmed,
+            ) => ("mirror-order", ""),
             Self::StoredData(DataDefect::MirrorSkipsDigest) => ("mirror-age", ""),
-            Self::StoredData(DataDefect::MirrorValuesUnconfirmed) => ("mirror-truth", ""),
+            Self::StoredData(DataDefect::MirrorServedWithoutQuorum) => ("mirror-truth", ""),
             Self::StoredData(DataDefect::MirrorAcceptsWrites) => ("read-only", ""),
             Self::StoredData(DataDefect::SiteDataLeavesHome) => ("home", ""),
             Self::StoredData(DataDefect::ServesDuringRestore) => ("sales", ""),

@@ -199,6 +199,8 @@ pub enum DataDefect {
     MirrorSkipsDigest,
     /// Injected defect: a voter sends a mirror values that no quorum has confirmed.
     MirrorValuesUnconfirmed,
+    /// Injected defect: a voter that reaches no other sends a mirror its own values.
+    MirrorServedWithoutQuorum,
     /// Injected defect: a mirror shows changes before they are on its disk.
     MirrorAppliesBeforeDisk,
     /// Injected defect: a write to a mirror goes to its home.
@@ -217,6 +219,7 @@ impl DataDefect {
         Self::MirrorFollowsOlderCopy,
         Self::MirrorSkipsDigest,
         Self::MirrorValuesUnconfirmed,
+        Self::MirrorServedWithoutQuorum,
         Self::MirrorAppliesBeforeDisk,
         Self::MirrorAcceptsWrites,
         Self::SiteDataLeavesHome,
@@ -248,6 +251,7 @@ impl DataDefect {
             Self::MirrorFollowsOlderCopy => "mirror-follows-older-copy",
             Self::MirrorSkipsDigest => "mirror-skips-digest",
             Self::MirrorValuesUnconfirmed => "mirror-values-unconfirmed",
+            Self::MirrorServedWithoutQuorum => "mirror-served-without-quorum",
             Self::MirrorAppliesBeforeDisk => "mirror-applies-before-disk",
             Self::MirrorAcceptsWrites => "mirror-accepts-writes",
             Self::SiteDataLeavesHome => "site-data-leaves-home",

@@ -188,7 +188,9 @@ impl Mirrors {
         for voter in &voters {
             send(ctx, *voter, (name, confirmation), MirrorMessage::Confirm(data_id, set, keys.clone()));
         }
-        let (requester, deadline) = ((from, name.clone(), id), ctx.now.mono + CONFIRMATION_TIMEOUT);
+        let is_hasty = DataDefect::MirrorServedWithoutQuorum.is_on();
+        let timeout = if is_hasty { REMAINING_VOTERS_TIMEOUT } else { CONFIRMATION_TIMEOUT };
+        let (requester, deadline) = ((from, name.clone(), id), ctx.now.mono + timeout);
         let waiting =
             UnconfirmedPage { requester, page, values, voters, verdicts: BTreeMap::new(), deadline };
         sources.unconfirmed_pages.insert(confirmation, waiting);
@@ -316,7 +318,8 @@ impl Sources {
     fn respond(&mut self, ctx: &mut Context, view: &MirrorsView<'_>, waiting: UnconfirmedPage) {
         let (to, name, id) = waiting.requester.clone();
         let index = view.voter_replicas.get(&name).and_then(Replica::change_index);
-        let Some(index) = index.filter(|_| waiting.has_quorum(ctx.me)) else {
+        let may_respond = waiting.has_quorum(ctx.me) || DataDefect::MirrorServedWithoutQuorum.is_on();
+        let Some(index) = index.filter(|_| may_respond) else {
             return send(ctx, to, (&name, id), MirrorMessage::Unavailable);
         };
         let abandoned = waiting.abandoned_keys(ballot_time_at(ctx.wall_time() - ABANDONED_WRITE_AGE));
@@ -336,7 +339,9 @@ impl UnconfirmedPage {
     }
 
     fn agreed_verdict(&self, position: usize) -> Option<&Verdict> {
-        if DataDefect::MirrorValuesUnconfirmed.is_on() {
+        if DataDefect::MirrorValuesUnconfirmed.is_on()
+            || DataDefect::MirrorServedWithoutQuorum.is_on() && self.verdicts.len() == 1
+        {
             return Some(&Verdict::Same);
         }
         let count = |one: &Verdict| self.verdicts_on(position).filter(|other| *other == one).count();
