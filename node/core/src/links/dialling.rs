@@ -129,9 +129,12 @@ impl Peer {
 impl Links {
     /// Records that the link to a peer is up. Returns whether it is a reconnection.
     pub fn on_link_up(&mut self, now: Mono, peer: NodeId, rtt: Duration) -> bool {
+        // The first link after an outage may be to a node that has joined meanwhile.
+        let isolated_at =
+            self.is_isolated().then(|| self.peers.values().filter_map(|peer| peer.link_down_at).max());
         let entry = self.peers.entry(peer).or_default();
         let is_reconnect = std::mem::replace(&mut entry.was_ever_linked, true);
-        let down_at = entry.link_down_at.take();
+        let down_at = entry.link_down_at.take().or(isolated_at.flatten());
         let has_failed_often = entry.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST;
         let ends_outage = has_failed_often && entry.is_in_other_zone();
         entry.is_linked = true;

@@ -236,6 +236,18 @@ fn peers_lost_together_are_redialled_when_one_of_them_returns() {
 }
 
 #[test]
+fn a_node_that_was_cut_off_redials_its_peers_when_a_new_node_reaches_it() {
+    let mut bench = Bench::new();
+    bench.publish(HIGH_ID);
+    bench.links.on_link_up(bench.ctx.now.mono, HIGH_ID, RTT);
+    assert!(bench.links.on_link_down(bench.ctx.now.mono, HIGH_ID));
+    bench.dials_within(20);
+    assert_eq!(bench.dialled(), []);
+    bench.links.on_link_up(bench.ctx.now.mono, LOW_ID, RTT);
+    assert_eq!(bench.dialled(), [HIGH_ID]);
+}
+
+#[test]
 fn lost_voters_in_other_zones_are_dialled_in_rotation_until_one_returns() {
     let mut bench = Bench::new();
     let voters: Vec<NodeId> = (1..=10).map(|n| NodeId([n; 32])).collect();

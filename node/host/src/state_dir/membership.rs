@@ -25,6 +25,15 @@ pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     let stored = stored_certificate(dir, authority.mesh(), &key)
         .filter(is_valid)
         .map(|bytes| (bytes, "was restored from the store"));
+    if stored.is_none()
+        && let Some(node) = node_that_ran_here(dir, &authority).filter(|node| *node != key.node_id())
+    {
+        // A damaged key is still a key. With a new certificate, the node would become another one unnoticed.
+        return Ok(Some(Lack::Key(format!(
+            "is damaged, or is not the key of the node {} that ran here",
+            node.short()
+        ))));
+    }
     let found = stored.or_else(|| {
         let issued = reissue_certificate(dir, &authority, key.node_id()).filter(is_valid)?;
         Some((issued, "was reissued with admission.key"))
@@ -33,6 +42,15 @@ pub fn mend(dir: &StateDir) -> Result<Option<Lack>, Failure> {
     dir.write(&dir.certificate(), &bytes)?;
     words::note(&format!("{} {why}: the certificate {outcome}", dir.certificate().display()));
     Ok(None)
+}
+
+/// Returns the node that the certificate names, if the directory has a database.
+fn node_that_ran_here(dir: &StateDir, authority: &Authority) -> Option<NodeId> {
+    let bytes = dir.read(&dir.certificate()).ok().filter(|_| dir.database().exists())?;
+    match Certificate::verify_for_renewal(&bytes, authority, Wall(words::now_ms()), &Strict) {
+        Ok(Certificate { node, .. }) | Err(CertificateError::NotYetValid { node, .. }) => Some(node),
+        Err(_) => None,
+    }
 }
 
 /// Checks that the certificate's issuer may admit, if the genesis document does not give it that role. Files that
