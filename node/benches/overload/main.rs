@@ -1,7 +1,7 @@
 //! Overload benchmark: offers a service multiples of its capacity, and measures its goodput and the failures of
 //! a neighbour.
 //!
-//! Run manually with `cargo bench -p orbweave --bench overload`; results are in docs/reference/PERFORMANCE.md.
+//! Run manually with `cargo bench -p orbweave --bench overload`.
 
 #[allow(dead_code, unused_imports, reason = "this bench uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]

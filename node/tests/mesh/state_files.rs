@@ -178,7 +178,7 @@ async fn cloned_disk_or_node_without_its_key_joins_as_a_new_node() {
     // A lost key cannot be recovered, so the error also recommends `--new-key`.
     mesh.nodes[1].kill();
     let dir = &mesh.nodes[1].dir;
-    let another_key = std::fs::read(mesh.nodes[0].dir.key(KeyFile::Node)).unwrap();
+    let another_key = std::fs::read(mesh.nodes[0].dir.key(KeyFile::Operator)).unwrap();
     dir.write(&dir.key(KeyFile::Node), &another_key).unwrap();
     let output = run_on_loopback(&mesh.nodes[1], &["up", "-d"]).await.failed();
     assert!(output.contains("node.key is damaged") && output.contains("from a backup"), "{output}");
