@@ -143,7 +143,9 @@ fn to_call_failure(error: CallError, time_limit: Duration) -> CallFailure {
             CallFailure::BadRequest(error.to_string())
         }
         CallError::DeadlineExceeded => CallFailure::DeadlineExceeded(time_limit),
-        CallError::NoCapacity => CallFailure::NoCapacity(error.to_string()),
+        CallError::NoCapacity => {
+            CallFailure::NoCapacity(error.to_string().trim_start_matches("no capacity: ").to_owned())
+        }
         // The guest is not at fault: the host stopped it to move the workload.
         ended if ended.ended_by_host() => CallFailure::Ended(ended.to_string()),
         other => CallFailure::Trapped(other.to_string()),

@@ -22,6 +22,7 @@ const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct CallQueue {
     shedder: Mutex<LoadShedder>,
     waiting_count: AtomicU32,
+    running_count: AtomicU32,
     /// Held by the first of the calls that wait for the CPU or for memory.
     turn: tokio::sync::Mutex<()>,
 }
@@ -87,6 +88,7 @@ impl OutstandingCallGuard {
 
     fn into_permit(self, held_since: Option<Instant>) -> InstancePermit {
         self.service.runtime_resources.epoch_ticker.record_guest_start();
+        self.service.queue.running_count.fetch_add(1, Relaxed);
         let memory = self.service.memory.start_call();
         InstancePermit { outstanding_call: self, held_since, has_slot: true, memory }
     }
@@ -212,6 +214,7 @@ impl<'a> PendingCall<'a> {
         let service = self.service;
         Load {
             waiting_calls: service.queue.waiting_count.load(Relaxed),
+            running_calls: service.queue.running_count.load(Relaxed),
             concurrency: service.limits.concurrent,
             call_time: service.limits.call_time,
             cpu: service.runtime_resources.guest_thread_pool.backlog(&service.cpu_usage),
@@ -308,6 +311,7 @@ impl Drop for InstancePermit {
     fn drop(&mut self) {
         let service = &self.outstanding_call.service;
         service.runtime_resources.epoch_ticker.record_guest_exit();
+        service.queue.running_count.fetch_sub(1, Relaxed);
         self.memory.settle();
         if self.has_slot {
             service.runtime_resources.instance_permits.add_permits(1);

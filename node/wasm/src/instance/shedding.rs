@@ -47,6 +47,7 @@ struct AbandonedCalls {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Load {
     pub(crate) waiting_calls: u32,
+    pub(crate) running_calls: u32,
     pub(crate) concurrency: u32,
     pub(crate) call_time: Duration,
     pub(crate) cpu: CpuBacklog,
@@ -81,7 +82,9 @@ impl LoadShedder {
         };
         // A stream does most of its work after the head of its response, where only `call_time` applies.
         let cost_of_response = cpu.call_cost.min(self.response_times.typical());
+        // Every service may run a call per thread, even while one of them waits for a neighbour's time slice.
         cpu.ready_calls > 0
+            && load.running_calls >= cpu.threads
             && (takes_too_long(cost_of_response, self.effective_timeout(now, timeout))
                 || takes_too_long(cpu.call_cost, load.call_time))
     }

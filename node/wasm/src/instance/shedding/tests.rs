@@ -14,7 +14,7 @@ fn after_calls(count: u32, response_ms: u32, hold_ms: u32) -> LoadShedder {
 
 fn load(waiting_calls: u32, ready_calls: u32, cost_ms: u32) -> Load {
     let cpu = CpuBacklog { ready_calls, threads: 2, busy_services: 1, call_cost: MS * cost_ms };
-    Load { waiting_calls, concurrency: 8, call_time: TIMEOUT, cpu }
+    Load { waiting_calls, running_calls: ready_calls + 2, concurrency: 8, call_time: TIMEOUT, cpu }
 }
 
 #[test]
@@ -44,6 +44,8 @@ fn calls_wait_for_the_cpu_only_if_sharing_it_would_make_them_late() {
     let is_saturated = |load: Load| shedder.is_cpu_saturated(now, TIMEOUT, &load);
     assert_eq!([0, 8, 9].map(|ready| is_saturated(load(0, ready, 500))), [false, false, true]);
     assert!(!is_saturated(load(0, 0, 9_000)), "a thread is free");
+    assert!(is_saturated(load(0, 1, 9_000)));
+    assert!(!is_saturated(Load { running_calls: 1, ..load(0, 1, 9_000) }), "fewer calls than threads");
     assert!(!is_saturated(load(0, 1_000, 1)), "the calls are cheap");
     let mut beside_a_neighbour = load(0, 4, 500);
     beside_a_neighbour.cpu.busy_services = 2;
