@@ -70,8 +70,11 @@ async fn guest_that_loops_or_allocates_forever_affects_only_its_caller() {
         );
         for response in [spinning.0, spinning.1] {
             let response = response.unwrap();
-            assert_eq!(response.status, 504, "round {round}: {response:?}");
-            assert_eq!(response.header("orbweave-error"), "deadline-exceeded");
+            // Once five calls have used up their time, one that cannot start immediately is shed.
+            match (response.status.as_u16(), response.header("orbweave-error"), round) {
+                (504, "deadline-exceeded", _) | (503, "no-capacity", 3..) => {}
+                _ => panic!("round {round}: {response:?}"),
+            }
         }
         let response = allocating.unwrap();
         assert_eq!(response.status, 502, "round {round}: {response:?}");
