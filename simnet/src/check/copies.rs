@@ -124,6 +124,19 @@ impl Cluster {
         known.max_by_key(|voters| voters.change())
     }
 
+    /// Returns the number of the last voter set that can have acknowledged a write to a node that knows `known`.
+    /// A forwarded write runs in the set that its voter knows, once a majority has joined that.
+    pub(crate) fn latest_serving_set(&self, workload: &WorkloadName, known: &Exclusive) -> u64 {
+        let Some(newest) = self.newest_voters(workload).filter(|newest| newest.change() > known.change())
+        else {
+            return known.change().number();
+        };
+        let hosts = newest.lenders().iter().filter_map(|voter| self.host_of(voter)).map(|i| &self.hosts[i]);
+        let joined = hosts.filter(|host| self.joined_voter_set_on_disk(host, workload) == newest.change());
+        let is_serving = joined.count() > newest.lenders().len() / 2;
+        known.change().number().max(newest.change().number().saturating_sub(u64::from(!is_serving)))
+    }
+
     /// Returns the newest voter set that a host has joined, according to its disk.
     fn joined_voter_set_on_disk(&self, host: &Host, workload: &WorkloadName) -> Change {
         let records = host.disk.durable_about(RecordKind::VOTE, Some(workload.as_str()));

@@ -534,7 +534,7 @@ impl Cluster {
 
     fn record_acknowledged_write(&mut self, i: usize, workload: &WorkloadName, item: StoredItem) {
         let voters = self.hosts[i].up().and_then(|node| node.current_voters(workload));
-        let set = voters.map_or(u64::MAX, |voters| voters.change().number());
+        let set = voters.map_or(u64::MAX, |voters| self.latest_serving_set(workload, voters));
         let Some(data) = self.storage_clients.as_mut() else { return };
         data.increment_counter(if matches!(item, StoredItem::WriteOnceKey(_)) {
             "keys-written"
