@@ -121,11 +121,19 @@ fn evicted_job_does_not_run_again() {
     cluster.kill(2);
     cluster.expect(secs(60), |c| finished_batches(c, "first").map(drop));
     cluster.run(secs(2));
-    for n in 0..JOBS_MAX {
+    let submit_next = |cluster: &mut Cluster, n: usize| {
         let spec = cluster.job(1, 1, &[0, 1, 3]);
         cluster.submit_job(0, &format!("next-{n}"), &spec);
         cluster.run(std::time::Duration::from_millis(100));
-    }
+    };
+    (0..JOBS_MAX).for_each(|n| submit_next(&mut cluster, n));
+    assert_eq!(coordinator_count(&cluster, "first"), 2, "finished jobs do not count towards JOBS_MAX");
+    cluster
+        .hosts
+        .iter_mut()
+        .flat_map(|host| &mut host.node)
+        .for_each(|node| node.set_kept_jobs_max(JOBS_MAX));
+    submit_next(&mut cluster, JOBS_MAX);
     cluster.expect(secs(60), |c| {
         if coordinator_count(c, "first") == 0 {
             Ok(())

@@ -4,8 +4,8 @@ use super::blobs::Blobs;
 use crate::context::Context;
 use crate::entry::DatabaseEntry;
 use crate::io::{BatchId, Write};
-use crate::job::JOBS_MAX;
 use crate::job::ticket::{JobSpec, Pack};
+use crate::job::{KEPT_BATCHES_MAX, KEPT_JOBS_MAX};
 use crate::protocol::spares::FinishedJob;
 use orbweave_model::{Hash, NodeId, Wall, WorkloadName, wire};
 use orbweave_state::record::Record;
@@ -52,6 +52,7 @@ pub(super) struct SpareJobs {
     incoming: BTreeMap<JobId, (SpareJob, NodeId)>,
     /// The outputs of dropped jobs, which are still shared with members.
     retired_outputs: Vec<Hash>,
+    has_pending_writes: bool,
 }
 
 impl SpareJobs {
@@ -80,6 +81,7 @@ impl SpareJobs {
 
     pub fn restore(&mut self, ctx: &mut Context, id: JobId, job: SpareJob) {
         job.outputs.iter().for_each(|pack| ctx.set_blob_shared(pack.hash, true));
+        self.has_pending_writes |= job.pending_batch.is_some();
         self.stored.insert(id, job);
     }
 
@@ -106,7 +108,7 @@ impl SpareJobs {
         let complete: Vec<_> = self.incoming.extract_if(.., |_, (job, _)| is_complete(job)).collect();
         let mut stored = Vec::new();
         for (id, (job, from)) in complete {
-            if self.stored.len() >= JOBS_MAX {
+            while self.stored.len() >= KEPT_JOBS_MAX || self.batch_count() >= KEPT_BATCHES_MAX {
                 let oldest =
                     self.stored.iter().min_by_key(|(_, job)| job.ticket.hlc()).map(|(id, _)| id.clone());
                 self.remove(ctx, |id, _| Some(id) == oldest.as_ref());
@@ -119,9 +121,16 @@ impl SpareJobs {
         stored
     }
 
+    fn batch_count(&self) -> usize {
+        self.stored.values().map(|job| job.spec.lots() as usize).sum()
+    }
+
     pub fn on_persisted(&mut self, batch: BatchId) {
-        for job in self.stored.values_mut() {
-            job.pending_batch.take_if(|pending| *pending <= batch);
+        if self.has_pending_writes {
+            self.stored
+                .values_mut()
+                .for_each(|job| _ = job.pending_batch.take_if(|pending| *pending <= batch));
+            self.has_pending_writes = self.stored.values().any(|job| job.pending_batch.is_some());
         }
     }
 

@@ -21,12 +21,24 @@ pub mod ticket;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::{Wall, WorkloadName};
-use outcome::LotReport;
+use outcome::{Conclusion, LotReport};
 
-/// Maximum number of jobs that one node coordinates at a time.
+/// Maximum number of unfinished jobs that one node coordinates at a time.
 pub const JOBS_MAX: usize = 1_024;
+/// Maximum number of jobs that one node keeps, and of their batches in total.
+pub(crate) const KEPT_JOBS_MAX: usize = 16_384;
+pub(crate) const KEPT_BATCHES_MAX: usize = JOBS_MAX * ticket::LOTS_MAX as usize;
 /// Maximum number of jobs that a node lists, newest first. Older jobs can still be looked up by name.
 pub const LISTED_MAX: usize = 64;
+
+/// The Paxos register of one batch: the accepted final result and its ballot.
+#[derive(Debug, Clone)]
+pub(crate) struct BatchRegister {
+    pub ballot: u64,
+    pub conclusion: Conclusion,
+    /// Whether the register is persisted. A register is omitted from job reports until it is persisted.
+    pub is_durable: bool,
+}
 
 /// A piece of job state that a job coordinator persists on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

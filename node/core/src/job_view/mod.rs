@@ -2,10 +2,12 @@
 
 mod demand;
 mod describe;
+mod refusals;
 mod tickets;
 mod workers;
 
 pub(crate) use demand::estimate_demand;
+pub(crate) use refusals::JobAdmissionError;
 pub(crate) use tickets::TicketError;
 
 use crate::context::Context;

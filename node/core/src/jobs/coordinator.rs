@@ -14,7 +14,7 @@ use crate::io::Write;
 use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::outcome::{Conclusion, JobReport, LotReport, REASON_BYTES_MAX, Receipt};
 use crate::job::ticket::{JobSpec, LOTS_MAX, Pack, STEWARDS_MAX};
-use crate::job::{Kept, LISTED_MAX};
+use crate::job::{BatchRegister, Kept, LISTED_MAX};
 use crate::job_view::{JOB_RETENTION, JobsView};
 use crate::jobs::Jobs;
 use crate::jobs::leader::Leadership;
@@ -39,15 +39,6 @@ const PENDING_CONCLUSIONS_MAX: usize = 4 * LOTS_MAX as usize;
 /// Time within which peers are expected to correct a local clock that jumped ahead. A node keeps each job for
 /// at least this long, so that a clock jump cannot make it delete the job early.
 const CLOCK_CORRECTION_GRACE_PERIOD: Duration = Duration::from_secs(3_600);
-
-/// The Paxos register of one batch: the accepted final result and its ballot.
-#[derive(Debug, Clone)]
-pub(crate) struct BatchRegister {
-    pub ballot: u64,
-    pub conclusion: Conclusion,
-    /// Whether the register is persisted. A register is omitted from job reports until it is persisted.
-    pub is_durable: bool,
-}
 
 /// This node's state as a coordinator of one job.
 #[derive(Debug)]
@@ -442,16 +433,22 @@ impl Jobs {
     }
 
     pub fn remove_job(&mut self, ctx: &mut Context, view: &JobsView<'_>, name: &WorkloadName) {
-        let Some(coordinator) = self.coordinated_jobs.remove(name) else { return };
-        let mut others: BTreeSet<Hash> =
-            self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes).collect();
-        others.extend(view.mesh_queries.local_output_hashes());
-        for hash in coordinator.blob_hashes().difference(&others) {
-            ctx.set_blob_shared(*hash, false);
+        self.remove_jobs(ctx, view, std::slice::from_ref(name));
+    }
+
+    fn remove_jobs(&mut self, ctx: &mut Context, view: &JobsView<'_>, names: &[WorkloadName]) {
+        let mut unused = BTreeSet::new();
+        for (name, job) in names.iter().filter_map(|name| self.coordinated_jobs.remove_entry(name)) {
+            unused.extend(job.blob_hashes());
+            let batches = job.registers_by_batch.keys().map(ToString::to_string);
+            for suffix in batches.chain(["ticket", "promised", "over"].map(str::to_owned)) {
+                ctx.queue_write(Write::DropEntry { key: Kept::key(&name, &suffix) });
+            }
         }
-        let batches = coordinator.registers_by_batch.keys().map(ToString::to_string);
-        for suffix in batches.chain(["ticket", "promised", "over"].map(str::to_owned)) {
-            ctx.queue_write(Write::DropEntry { key: Kept::key(name, &suffix) });
+        if !unused.is_empty() {
+            let used = self.coordinated_jobs.values().flat_map(JobCoordinator::blob_hashes);
+            used.chain(view.mesh_queries.local_output_hashes()).for_each(|hash| _ = unused.remove(&hash));
+            unused.into_iter().for_each(|hash| ctx.set_blob_shared(hash, false));
         }
     }
 
@@ -475,7 +472,8 @@ impl Jobs {
     /// Returns the persisted state of the named job or, without a name, of the newest jobs that this node
     /// coordinates.
     pub fn job_reports(&self, ctx: &Context, name: Option<&WorkloadName>) -> Vec<JobReport> {
-        let selected = self.coordinated_jobs.iter().filter(|(job, _)| name.is_none_or(|name| *job == name));
+        let selected = self.with_prefix(name.map_or("", WorkloadName::as_str));
+        let selected = selected.take_while(|(job, _)| name.is_none_or(|name| *job == name));
         let mut durable: Vec<&JobCoordinator> =
             selected.map(|(_, job)| job).filter(|job| job.is_durable).collect();
         durable.sort_by_key(|coordinator| std::cmp::Reverse(coordinator.ticket.hlc()));

@@ -36,6 +36,8 @@ pub(crate) struct Jobs {
     /// Minimum time that this node keeps a job before deleting it, even if the job has expired. `None`
     /// selects the default.
     expiry_grace_period: Option<Duration>,
+    /// The limit on kept jobs. `None` selects the default.
+    kept_jobs_max: Option<usize>,
     /// When batches on scheduled links must next be planned.
     planning_at: Option<Mono>,
     /// Submitted tickets whose deadline cannot be checked until more passes are predicted.
@@ -49,6 +51,10 @@ impl Jobs {
         self.expiry_grace_period = Some(grace);
     }
 
+    pub fn set_kept_jobs_max(&mut self, count: usize) {
+        self.kept_jobs_max = Some(count);
+    }
+
     /// Returns the hashes of the components, inputs and outputs of the jobs that this node coordinates or
     /// submits.
     pub fn blob_hashes(&self) -> impl Iterator<Item = Hash> {
@@ -60,6 +66,11 @@ impl Jobs {
     /// Returns the jobs that this node coordinates.
     pub fn coordinated(&self) -> impl Iterator<Item = (&WorkloadName, &JobCoordinator)> {
         self.coordinated_jobs.iter()
+    }
+
+    /// Returns those of them whose names start with `prefix`.
+    pub fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&WorkloadName, &JobCoordinator)> {
+        crate::common::entries_with_prefix(&self.coordinated_jobs, prefix)
     }
 
     /// Submits a job ticket on behalf of a user, unless the job cannot meet its deadline.

@@ -52,4 +52,10 @@ impl Node {
     pub fn set_job_expiry_grace_period(&mut self, grace: Duration) {
         self.jobs.set_expiry_grace_period(grace);
     }
+
+    /// Sets the number of jobs from which this node evicts finished ones. The simulator lowers it.
+    #[doc(hidden)]
+    pub fn set_kept_jobs_max(&mut self, count: usize) {
+        self.jobs.set_kept_jobs_max(count);
+    }
 }

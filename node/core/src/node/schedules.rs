@@ -102,7 +102,7 @@ impl Node {
 }
 
 fn local_jobs(jobs: &Jobs, prefix: &str) -> Vec<LocalJob> {
-    let matching = jobs.coordinated().filter(|(name, _)| name.as_str().starts_with(prefix));
+    let matching = jobs.with_prefix(prefix);
     let describe = |(name, job): (&WorkloadName, &JobCoordinator)| LocalJob {
         name: name.clone(),
         ticket: job.ticket.clone(),

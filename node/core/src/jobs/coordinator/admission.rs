@@ -4,34 +4,18 @@
 use super::{JobCoordinator, TOMBSTONES_MAX};
 use crate::context::Context;
 use crate::interface::{Event, EventKind, Output};
-use crate::job::message::{JobMessage, StewardMessage, name_taken_message};
+use crate::job::message::{JobMessage, StewardMessage};
 use crate::job::ticket::{JobSpec, Pack};
-use crate::job::{JOBS_MAX, Kept};
-use crate::job_view::{JobsView, TicketError};
+use crate::job::{JOBS_MAX, KEPT_BATCHES_MAX, KEPT_JOBS_MAX, Kept};
+use crate::job_view::{JobAdmissionError, JobsView};
 use crate::jobs::Jobs;
 use orbweave_model::{Hash, NodeId, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The reason why this node refuses to coordinate a job.
-#[derive(Debug, thiserror::Error)]
-enum JobAdmissionError {
-    #[error("{}", name_taken_message(.name))]
-    NameTaken { name: WorkloadName },
-    #[error(
-        "a job named {name} has already finished, and is not run again; its output was deleted to free \
-         capacity for other jobs"
-    )]
-    FinishedAndEvicted { name: WorkloadName },
-    #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
-    TooManyUnfinishedJobs { node: NodeId },
-    #[error("node {} cannot accept another job, because it already keeps the maximum number of finished jobs on \
-         record: try again when some have expired", .node.short())]
-    TooManyTombstones { node: NodeId },
-    #[error(transparent)]
-    InvalidTicket(#[from] TicketError),
-}
+/// A node at its limit evicts one in this many of its jobs, because each eviction examines all jobs.
+const EVICTED_ONE_IN: usize = 256;
 
 impl Jobs {
     /// Handles a request to coordinate the job with this ticket.
@@ -123,28 +107,34 @@ impl Jobs {
         Ok(false)
     }
 
-    /// Evicts the oldest finished job if the job limit is reached. The evicted job's name stays reserved,
+    /// Evicts the oldest finished jobs if a limit on kept jobs is reached. An evicted job's name stays reserved,
     /// because otherwise a coordinator that missed the job's completion could make it run again.
     fn ensure_job_capacity(
         &mut self,
         ctx: &mut Context,
         view: &JobsView<'_>,
     ) -> Result<(), JobAdmissionError> {
-        if self.coordinated_jobs.len() < JOBS_MAX {
+        let jobs = &self.coordinated_jobs;
+        if jobs.values().filter(|job| !job.is_finished).count() >= JOBS_MAX {
+            return Err(JobAdmissionError::TooManyUnfinishedJobs { node: ctx.me });
+        }
+        let batch_count: usize = jobs.values().map(|job| job.spec.lots() as usize).sum();
+        if jobs.len() < self.kept_jobs_max.unwrap_or(KEPT_JOBS_MAX) && batch_count < KEPT_BATCHES_MAX {
             return Ok(());
         }
-        let finished = self.coordinated_jobs.iter().filter(|(_, coordinator)| coordinator.is_finished);
-        let first =
-            finished.min_by_key(|(_, coordinator)| coordinator.ticket.hlc()).map(|(name, _)| name.clone());
-        let first = first.ok_or(JobAdmissionError::TooManyUnfinishedJobs { node: ctx.me })?;
         if self.evicted_job_tombstones.len() >= TOMBSTONES_MAX {
             return Err(JobAdmissionError::TooManyTombstones { node: ctx.me });
         }
-        if let Some(until) = self.coordinated_jobs.get(&first).map(|coordinator| coordinator.expires_at) {
-            self.persist_entry(ctx, Kept::key(&first, "gone"), Kept::Gone(first.clone(), until));
-            self.evicted_job_tombstones.insert(first.clone(), until);
+        let mut finished: Vec<_> = jobs.iter().filter(|(_, job)| job.is_finished).collect();
+        finished.sort_by_key(|(_, job)| job.ticket.hlc());
+        finished.truncate(jobs.len().div_ceil(EVICTED_ONE_IN));
+        let evicted: Vec<_> =
+            finished.into_iter().map(|(name, job)| (name.clone(), job.expires_at)).collect();
+        for (name, until) in &evicted {
+            self.persist_entry(ctx, Kept::key(name, "gone"), Kept::Gone(name.clone(), *until));
+            self.evicted_job_tombstones.insert(name.clone(), *until);
         }
-        self.remove_job(ctx, view, &first);
+        self.remove_jobs(ctx, view, &Vec::from_iter(evicted.into_iter().map(|(name, _)| name)));
         Ok(())
     }
 

@@ -128,9 +128,8 @@ impl Jobs {
             coordinator.expires_at <= wall && now >= coordinator.received_or_restored_at + grace
         };
         let old = self.coordinated_jobs.iter().filter(|(_, coordinator)| is_old(coordinator));
-        for name in old.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.remove_job(ctx, view, &name);
-        }
+        let old: Vec<_> = old.map(|(name, _)| name.clone()).collect();
+        self.remove_jobs(ctx, view, &old);
         self.expire_tombstones(ctx);
         self.tick_recoveries(ctx);
         self.query_name_conflicts(ctx);
