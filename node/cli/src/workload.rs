@@ -13,5 +13,6 @@ pub(crate) mod rollout;
 pub(crate) mod scale;
 pub(crate) mod secret;
 pub(crate) mod sites;
+mod undo;
 pub(crate) mod uses;
 pub(crate) mod wait;

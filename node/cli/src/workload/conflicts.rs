@@ -18,7 +18,7 @@ use orbweave_failure::Failure;
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Wall, WorkloadName};
 
-type Version = (WorkloadSpec, WorkloadOptions);
+pub(super) type Version = (WorkloadSpec, WorkloadOptions);
 
 pub(crate) fn decode(body: &[u8]) -> Result<Version, Failure> {
     Ok((WorkloadSpec::decode(body).map_err(Failure::new)?, WorkloadOptions::decode_lenient(body)))
@@ -105,7 +105,7 @@ pub(crate) async fn resolve(client: &Client, dir: &StateDir, args: ResolveArgs) 
 }
 
 /// Returns `kept` as an update of the `current` version, whose data stays in use.
-async fn with_data_of(
+pub(super) async fn with_data_of(
     client: &Client,
     name: &WorkloadName,
     (mut spec, mut options): Version,

@@ -4,8 +4,9 @@ use crate::client::naming::workload_not_found_error;
 use crate::output::{self, Format, sanitise_for_terminal};
 use crate::workload::changes::Change;
 use crate::workload::conflicts;
-use orbweave_api::Client;
+use orbweave_api::{Client, ClientError};
 use orbweave_core::audit::Entry;
+use orbweave_core::workload::Revision;
 use orbweave_failure::Failure;
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_state::record::RecordKind;
@@ -59,6 +60,24 @@ pub(crate) async fn run(client: &Client, name: &WorkloadName, format: Format) ->
             output::print(&(format_history(&generations) + &conflicts::format_versions(name, &concurrent)?))
         }
     }
+}
+
+/// Returns the version that had this revision as its generation, if the audit log still has it.
+pub(super) async fn find_version(
+    client: &Client,
+    name: &WorkloadName,
+    revision: &Revision,
+) -> Result<Option<conflicts::Version>, Failure> {
+    let log = match client.get(&format!("/v1/workloads/{name}/history")).await {
+        // Earlier releases lack the route.
+        Err(ClientError::Refused(error)) if error.status.as_u16() == 404 => return Ok(None),
+        response => response?,
+    };
+    let (_, records, _) = crate::access::audit::open(&log, None)?;
+    let own =
+        records.iter().filter(|of| of.id().kind == RecordKind::WORKLOAD && of.id().key == name.as_str());
+    let versions = own.filter_map(|record| conflicts::decode(record.body()).ok());
+    Ok(versions.rev().find(|(spec, _)| !spec.deleted && spec.revision() == *revision))
 }
 
 fn format_history(generations: &[Generation]) -> String {

@@ -1,4 +1,4 @@
-//! `rollout`: shows the progress of an update, and pauses, resumes or undoes it.
+//! `rollout`: shows the progress of an update, and pauses or resumes it.
 
 use super::history;
 use crate::args::{RolloutArgs, RolloutChangeArgs, RolloutCommand};
@@ -12,8 +12,8 @@ use orbweave_core::workload::{PartOf, Revision, Rollout, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
-use orbweave_model::{Hash, Wall};
-use orbweave_trust::{Release, ReleaseStatement, Strict};
+use orbweave_model::Hash;
+use orbweave_trust::{Release, Strict};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ pub async fn run(client: &Client, dir: &StateDir, command: RolloutCommand) -> Re
         RolloutCommand::Status(args) => show_status(client, args).await,
         RolloutCommand::Pause(args) => set_rollout_paused(client, dir, args, true).await,
         RolloutCommand::Resume(args) => set_rollout_paused(client, dir, args, false).await,
-        RolloutCommand::Undo(args) => undo_rollout(client, dir, args).await,
+        RolloutCommand::Undo(args) => super::undo::run(client, dir, args).await,
         RolloutCommand::History { name, output } => history::run(client, &name, output.format).await,
         RolloutCommand::Resolve(args) => super::conflicts::resolve(client, dir, args).await,
     }
@@ -75,7 +75,7 @@ pub(crate) fn with_independent_rollback(part: Option<PartOf>) -> Option<PartOf> 
 
 /// Returns the revision to restore if the next rollout fails: the current revision if its own rollout
 /// completed, and otherwise the revision before it.
-fn rollback_target(current: &WorkloadSpec, state: Option<RolloutState>) -> Option<Revision> {
+pub(super) fn rollback_target(current: &WorkloadSpec, state: Option<RolloutState>) -> Option<Revision> {
     match state {
         _ if current.deleted => None,
         None | Some(RolloutState::Complete) => Some(current.revision()),
@@ -104,7 +104,7 @@ pub fn describe_rollback(workload: &WorkloadView, spec: &WorkloadSpec) -> Option
 }
 
 /// Returns `spec` with its revision replaced by `revision`.
-fn with_revision(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
+pub(super) fn with_revision(spec: WorkloadSpec, revision: Revision) -> WorkloadSpec {
     let Revision { generation: _, release, need, env, call_time_ms, concurrency, health, links } = revision;
     WorkloadSpec { release, need, env, call_time_ms, concurrency, health, links, ..spec }
 }
@@ -224,57 +224,4 @@ async fn set_rollout_paused(
     submit_workload(client, &operator, status.mesh, name, &spec).await?;
     let verb = if paused { "Paused the rollout of" } else { "Resumed the rollout of" };
     output::print(&format!("{verb} {name}\n"))
-}
-
-async fn undo_rollout(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Result<(), Failure> {
-    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
-    let publisher = signing::load_publisher_key(dir, args.key.as_deref())?;
-    let status: Status = client.get("/v1/status").await?;
-    let name = &args.name;
-    let current = fetch_deployed_spec(client, name).await?;
-    let state =
-        fetch_workload_details(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
-    let target = current.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
-    let (Some(target), Some(rollout)) = (target, current.rollout.clone()) else {
-        return Err(Failure::new(format!("{name} has no previous revision to roll back to"))
-            .fix("deploy the version that you want to run"));
-    };
-    let now = Wall(output::now_ms());
-    let read = |release: &[u8]| {
-        Release::read(release, &Strict)
-            .map_err(|e| Failure::new(format!("cannot read the previous release: {e}")))
-    };
-    let previous_release = read(&target.release)?;
-    let wanted =
-        Revision { generation: target.generation, release: target.release.clone(), ..current.revision() };
-    let release = read(&current.release)?;
-    if wanted == target
-        && (release.blake3, &release.version) == (previous_release.blake3, &previous_release.version)
-    {
-        return Err(Failure::new(format!(
-            "{name} was already rolled back to version {}",
-            previous_release.version
-        ))
-        .fix("deploy the version that you want to run"));
-    }
-    let version = previous_release.version.clone();
-    // Sign the release again, because nodes reject one that is older than a release they already have.
-    let statement = ReleaseStatement {
-        publisher: publisher.public(),
-        sequence: now.0,
-        expires: now + signing::DEPLOY_RELEASE_VALIDITY,
-        ..previous_release
-    };
-    let previous = rollback_target(&current, state);
-    let before = target.generation;
-    let spec = WorkloadSpec {
-        generation: current.generation + 1,
-        part_of: with_independent_rollback(current.part_of.clone()),
-        rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..rollout }),
-        ..with_revision(current, Revision { release: statement.sign(&publisher), ..target })
-    };
-    let generation = submit_workload(client, &operator, status.mesh, name, &spec).await?;
-    output::print(&format!(
-        "Rolling {name} back to version {version} (generation {before}), as generation {generation}\n"
-    ))
 }

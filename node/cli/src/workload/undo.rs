@@ -1,0 +1,169 @@
+//! `rollout undo`: deploys the specification that the previous revision had.
+
+use super::conflicts::{self, Version};
+use super::{history, rollout};
+use crate::args::RolloutChangeArgs;
+use crate::client::naming::fetch_deployed_spec;
+use crate::client::workloads::{
+    fetch_workload_details, fetch_workload_options, submit_workload_with_options,
+};
+use crate::output::{self, sanitise_for_terminal};
+use crate::signing;
+use orbweave_api::Client;
+use orbweave_api::types::Status;
+use orbweave_core::workload::{Revision, Rollout, WorkloadSpec};
+use orbweave_dir::StateDir;
+use orbweave_failure::Failure;
+use orbweave_model::uses::Uses;
+use orbweave_model::{Wall, WorkloadName};
+use orbweave_trust::{Release, ReleaseStatement, Strict};
+use std::collections::BTreeMap;
+
+pub(super) async fn run(client: &Client, dir: &StateDir, args: RolloutChangeArgs) -> Result<(), Failure> {
+    let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
+    let publisher = signing::load_publisher_key(dir, args.key.as_deref())?;
+    let status: Status = client.get("/v1/status").await?;
+    let name = &args.name;
+    let current = (fetch_deployed_spec(client, name).await?, fetch_workload_options(client, name).await?);
+    let state =
+        fetch_workload_details(client, name).await?.and_then(|d| d.rollout).map(|rollout| rollout.state);
+    let Some((target, update)) = current.0.rollout.clone().and_then(|of| Some((of.previous.clone()?, of)))
+    else {
+        return Err(Failure::new(format!("{name} has no previous revision to roll back to"))
+            .fix("deploy the version that you want to run"));
+    };
+    let read = |release: &[u8]| {
+        Release::read(release, &Strict)
+            .map_err(|e| Failure::new(format!("cannot read the previous release: {e}")))
+    };
+    let (release, previous_release) = (read(&current.0.release)?, read(&target.release)?);
+    let (version, before) = (previous_release.version.clone(), target.generation);
+    let running = Revision { generation: before, release: target.release.clone(), ..current.0.revision() };
+    if running == target && (release.blake3, &release.version) == (previous_release.blake3, &version) {
+        return Err(Failure::new(format!("{name} was already rolled back to version {version}"))
+            .fix("deploy the version that you want to run"));
+    }
+    let earlier = earlier_version(client, name, &current, &target).await?;
+    let (spec, options) = earlier.clone().unwrap_or_else(|_| current.clone());
+    // Sign the release again, because nodes reject one that is older than a release they already have.
+    let now = Wall(output::now_ms());
+    let statement = ReleaseStatement {
+        publisher: publisher.public(),
+        sequence: now.0,
+        expires: now + signing::DEPLOY_RELEASE_VALIDITY,
+        ..previous_release
+    };
+    let (previous, update) =
+        (rollout::rollback_target(&current.0, state), spec.rollout.clone().unwrap_or(update));
+    let spec = WorkloadSpec {
+        generation: current.0.generation + 1,
+        origin: current.0.origin,
+        part_of: rollout::with_independent_rollback(current.0.part_of.clone()),
+        rollout: Some(Rollout { previous, paused: false, attempt: None, proven: None, ..update }),
+        ..rollout::with_revision(spec, Revision { release: statement.sign(&publisher), ..target })
+    };
+    let generation =
+        submit_workload_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
+    for change in conflicts::differences(&current, &(spec, options)) {
+        output::note(&sanitise_for_terminal(conflicts::format_difference(&change).trim_start()));
+    }
+    if let Err(why) = earlier {
+        output::warn(&format!(
+            "only the component and the settings of its instances are restored, because {why}. To restore the \
+             other fields, deploy the earlier manifest"
+        ));
+    }
+    output::print(&format!(
+        "Rolling {name} back to version {version} (generation {before}), as generation {generation}\n"
+    ))
+}
+
+/// Returns the version that ran `target`, with the data that is in use now, or the reason why it cannot be restored.
+async fn earlier_version(
+    client: &Client,
+    name: &WorkloadName,
+    current: &Version,
+    target: &Revision,
+) -> Result<Result<Version, &'static str>, Failure> {
+    let Some((spec, mut options)) = history::find_version(client, name, target).await? else {
+        return Ok(Err("this node's audit log lacks that generation"));
+    };
+    let (now, mut then) =
+        (current.1.uses.clone().unwrap_or_default(), options.uses.clone().unwrap_or_default());
+    let site_lease = |uses: &Uses| uses.per_site.as_ref().map(|of| of.lease_ms.is_some());
+    if spec.exclusive.is_some() != current.0.exclusive.is_some() || site_lease(&then) != site_lease(&now) {
+        return Ok(Err("that generation keeps its data in another way"));
+    }
+    if now.migration.is_some() || now.provider_trial.is_some() {
+        return Ok(Err("a change of provider is in progress"));
+    }
+    keep_moved_data(&mut then, &now);
+    options.uses = Some(then).filter(|uses| options.uses.is_some() || *uses != Uses::default());
+    conflicts::with_data_of(client, name, (spec, options), current).await.map(Ok)
+}
+
+/// Keeps the current provider, and its login, of each store and container that `provider set` has ever moved.
+fn keep_moved_data(then: &mut Uses, now: &Uses) {
+    (then.migration, then.provider_trial) = (None, None);
+    let stores =
+        keep_moved((&mut then.stores, &mut then.replaced.stores), (&now.stores, &now.replaced.stores));
+    let containers = keep_moved(
+        (&mut then.containers, &mut then.replaced.containers),
+        (&now.containers, &now.replaced.containers),
+    );
+    let logins = stores.into_iter().map(|of| &of.secret).chain(containers.into_iter().map(|of| &of.secret));
+    for (name, secret) in logins.flatten().filter_map(|name| now.secrets.get_key_value(name)) {
+        then.secrets.entry(name.clone()).or_insert_with(|| secret.clone());
+    }
+}
+
+/// Does that for one kind. Each pair has the providers in use, and the manifest's for those that were moved.
+fn keep_moved<'a, T: Clone>(
+    (used, replaced): (&mut BTreeMap<String, T>, &mut BTreeMap<String, T>),
+    (used_now, replaced_now): (&'a BTreeMap<String, T>, &BTreeMap<String, T>),
+) -> Vec<&'a T> {
+    let mut kept = Vec::new();
+    for (name, provider) in used {
+        let is_moved = replaced.contains_key(name) || replaced_now.contains_key(name);
+        if let Some(current) = used_now.get(name).filter(|_| is_moved) {
+            provider.clone_from(current);
+            replaced.remove(name);
+            replaced.extend(replaced_now.get(name).map(|original| (name.clone(), original.clone())));
+            kept.push(current);
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the grants of a manifest with one store at `urls[0]`, which was then moved to the other URLs.
+    fn moved(urls: &[&str]) -> Uses {
+        let store = |url: &str| {
+            let mut store = orbweave_model::uses::StoreUse::default();
+            store.url = Some(url.to_owned());
+            store
+        };
+        let mut uses = Uses::default();
+        uses.stores.insert("carts".to_owned(), store(urls[0]));
+        urls[1..].iter().for_each(|url| uses.swap_store("carts", store(url)));
+        uses
+    }
+
+    #[test]
+    fn only_a_provider_that_was_never_moved_is_restored() {
+        for (then, now, expected) in [
+            (&["mesh"][..], &["mesh", "a"][..], &["mesh", "a"][..]),
+            (&["mesh", "a"], &["mesh", "a", "b"], &["mesh", "b"]),
+            (&["mesh", "a"], &["mesh", "a", "mesh"], &["mesh"]),
+            (&["mesh", "a"], &["a"], &["a"]),
+            (&["a"], &["b"], &["a"]),
+        ] {
+            let mut restored = moved(then);
+            keep_moved_data(&mut restored, &moved(now));
+            assert_eq!(restored, moved(expected), "{then:?}, {now:?}");
+        }
+    }
+}
