@@ -59,8 +59,9 @@ use stopwatch::Stopwatch;
 /// replica. The sum is doubled, because the chain may occur twice in a row.
 pub const CONVERGE_WITHIN: Duration = Duration::from_secs(400);
 /// Replaces [`CONVERGE_WITHIN`] in runs with malicious members. A message with a forged hop count waits 60 s
-/// on each of four nodes between zones, and a forged recipient's subscription is then rechecked for 183 s.
-const CONVERGE_AFTER_ATTACK_WITHIN: Duration = Duration::from_secs(480);
+/// on each of four nodes between zones, and a forged recipient's subscription is then rechecked for 183 s. That
+/// starts again if the recipient is handed over to a returning member meanwhile.
+const CONVERGE_AFTER_ATTACK_WITHIN: Duration = Duration::from_secs(720);
 /// Intervals between convergence checks. The first applies until the mesh converges, and the second while
 /// confirming that it stays converged.
 const CONVERGENCE_CHECK_INTERVALS: (Duration, Duration) =
