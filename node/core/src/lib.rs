@@ -145,7 +145,7 @@ pub use protocol::{
     vault, voting, workload,
 };
 #[doc(hidden)]
-pub use protocol::{lineage, peer_message, scope};
+pub use protocol::{claim_fields, lineage, peer_message, scope};
 pub use replica::disk::STORE_ENTRIES;
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};

@@ -234,6 +234,10 @@ impl Node {
             }
             Input::Delivered { id, outcome } => self.messages.on_delivered(&mut self.ctx, id, outcome),
             Input::Disk { writes } => self.on_disk_status(writes),
+            Input::FailingPlugins { workloads } => {
+                self.with_agent(|agent, _, _| agent.set_workloads_with_failing_plugin(workloads));
+            }
+            Input::Stop => self.on_stop(),
             Input::Leave => self.on_leave(),
         }
         true
@@ -360,6 +364,7 @@ impl Node {
             self.evaluate_workload(&workload);
             self.zones.enqueue_assignment_review(&workload);
         }
+        self.leave_after_handover();
         self.advance_zone_assignments();
         self.advance_slots();
         self.advance_leases();
@@ -409,6 +414,7 @@ impl Node {
         self.assume_local_zone_for_timed_out_peers();
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
+        self.reconcile_queue.enqueue_many(self.replica_agent.workloads_with_pending_moves().cloned());
         self.tick_jobs();
         self.tick_spares();
         self.tick_schedules();

@@ -257,6 +257,10 @@ impl Node {
         if let Some(why) = self.replica_move_reason(name, slot, keeper.holder) {
             let _ = write!(text, "; the replica will move once another node is running the slot: {why}");
         }
+        if self.catalogue.claim_fields(name, keeper.holder).lacks_capacity == Some(true) {
+            let _ =
+                write!(text, "; the update waits, because {holder} lacks the capacity for the new revision");
+        }
         if let Some(away) = self.holder_replaced_by_surrogate(name, slot, keeper.epoch) {
             let _ = write!(
                 text,

@@ -40,8 +40,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 const INPUTS_PER_TIMER_CHECK_MAX: usize = 64;
 /// Interval at which the round-trip times of links are sampled.
 const RTT_SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
-/// Maximum time for a leaving node to hand over its work.
-const LEAVE_HANDOVER_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Maximum time for a node that has left to drain its replicas.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Maximum time to wait for the final disk writes at shutdown.
 const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,6 +99,7 @@ pub struct Actor {
     routes_changed: bool,
     trust_document_count: usize,
     last_seen_record_store_version: Option<StoreVersion>,
+    is_stop_requested: bool,
     leave_deadline: Option<Instant>,
 }
 
@@ -142,6 +143,7 @@ impl Actor {
             routes_changed: true,
             trust_document_count: 0,
             last_seen_record_store_version: None,
+            is_stop_requested: false,
             leave_deadline: None,
         })
     }
@@ -164,7 +166,8 @@ impl Actor {
         loop {
             let mut deadline =
                 tokio::time::Instant::now() + self.clock.duration_until(self.node.next_timeout());
-            if let Some(end) = self.leave_deadline {
+            if self.is_stop_requested && self.node.has_left() {
+                let end = *self.leave_deadline.get_or_insert_with(|| Instant::now() + DRAIN_TIMEOUT);
                 if Instant::now() >= end || self.node.holds_nothing() {
                     break;
                 }
@@ -265,10 +268,8 @@ impl Actor {
             }
             Message::Ask(query) => query(&self.node),
             Message::Stop => {
-                if self.leave_deadline.is_none() {
-                    self.leave_deadline = Some(Instant::now() + LEAVE_HANDOVER_TIMEOUT);
-                    self.handle_input(Input::Leave);
-                }
+                self.is_stop_requested = true;
+                self.handle_input(Input::Stop);
             }
         }
     }

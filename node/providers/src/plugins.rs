@@ -62,6 +62,20 @@ impl Plugins {
         self.0.keys()
     }
 
+    pub async fn unreachable_for(&self, duration: Duration) -> Vec<String> {
+        let mut interfaces = Vec::new();
+        for (interface, plugin) in &self.0 {
+            // A plugin that works is not disturbed: a call must have failed first.
+            let Some(since) = plugin.lock_history().unreachable_since else { continue };
+            if connect_local(&plugin.socket).await.is_ok() {
+                plugin.lock_history().unreachable_since = None;
+            } else if since.elapsed() >= duration {
+                interfaces.push(interface.clone());
+            }
+        }
+        interfaces
+    }
+
     pub async fn check_all(&self) -> Vec<PluginHealth> {
         let checks = self.0.iter().map(|(interface, plugin)| async move {
             let failure = plugin.check().await.err();

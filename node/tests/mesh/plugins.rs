@@ -156,6 +156,26 @@ async fn grant_is_checked_on_each_call() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_leaves_a_node_whose_plugin_has_stopped() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("a", &[]), ("b", &[])]);
+    let mut plugins = Vec::new();
+    for (node, name) in mesh.nodes.iter_mut().zip(["a", "b"]) {
+        let socket = mesh.root.path().join(format!("{name}.sock"));
+        node.flags.push(format!("--plugin=acme:test/service={}", socket.display()));
+        plugins.push(Plugin::start(&socket, name).await);
+    }
+    mesh.init_and_join().await;
+    let node = &mesh.nodes[0];
+    deploy_caller(node, GRANT, &["--wait"]).await.ok();
+    let holder = usize::from(call(node, "text", "").await == "ok(\"b\")");
+    drop(plugins.remove(holder));
+    let expected = ["ok(\"b\")", "ok(\"a\")"][holder];
+    wait_for("the other plugin", secs(90), async || (call(node, "text", "").await == expected).then_some(()))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn placement_and_diagnostics_follow_the_node_that_offers_the_plugin() {
     let _permit = acquire_permit().await;
     let (mut mesh, socket) = start_mesh(&[("a", &[]), ("b", &[])], "acme:test/service").await;

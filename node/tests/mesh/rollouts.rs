@@ -1,7 +1,7 @@
 //! Tests that rollouts update a few replicas at a time under load, and roll back if the new revision fails to
 //! start.
 
-use crate::support::{Load, Mesh, Node, acquire_all_permits, manifest, secs};
+use crate::support::{Load, Mesh, Node, acquire_all_permits, acquire_permit, manifest, secs};
 use orbweave_node::api::types::{InstanceView, Phase, RolloutState, WorkloadDetails};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -161,4 +161,42 @@ async fn paused_rollout_makes_no_progress_until_it_is_resumed() {
     node.run(&["rollout", "undo", "greeter"]).await.ok();
     let output = node.run(&["rollout", "status", "greeter", "-o", "json"]).await.ok();
     assert!(output.contains("\"maxUnavailable\": 1"), "{output}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn undo_restores_the_whole_specification() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("n1", &["--label=tier=edge"])]).await;
+    let node = &mesh.nodes[0];
+    let first = manifest("hello", "hello-http", "env: { GREETING: one }\nroute: { host: one.mesh }\n");
+    let second = "replicas: 2\nenv: { GREETING: two }\nroute: { host: two.mesh }\n\
+                  placement: { requires: [tier=edge] }\n";
+    node.deploy(&first).await;
+    node.deploy(&manifest("hello", "hello-http", second)).await;
+    let undone = node.run(&["rollout", "undo", "hello"]).await;
+    assert!(undone.stderr.contains("spec.replicas: 2 -> 1"), "{undone:?}");
+    node.run(&["rollout", "status", "hello", "--wait"]).await.ok();
+    assert!(node.wait_for_response("one.mesh", secs(30)).await.starts_with("one"));
+    let restored = node.run(&["get", "hello", "-o", "json"]).await.ok();
+    for field in ["two.mesh", "edge"] {
+        assert!(!restored.contains(field), "{field}: {restored}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_hands_over_its_only_replica_without_failing_a_request() {
+    let _permit = acquire_all_permits().await;
+    let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
+    let spec = "env: { GREETING: one }\nroute: { host: hello.mesh }\n";
+    mesh.nodes[0].deploy(&manifest("hello", "hello-http", spec)).await;
+    let holder = mesh.nodes[0].holders("hello").await[0];
+    let holder = mesh.ids().await.iter().position(|id| *id == holder).unwrap();
+    let other = (holder + 1) % 3;
+    mesh.nodes[other].wait_for_response("hello.mesh", secs(30)).await;
+    let load = Load::start(&mesh.nodes[other]);
+    mesh.nodes[holder].signal(rustix::process::Signal::TERM);
+    assert_eq!(mesh.nodes[holder].wait_for_exit(secs(45)).await, Some(0));
+    assert_eq!(load.finish().await, BTreeSet::from(["one".to_owned()]));
+    // Without a handover, the node leaves before any replacement is placed.
+    assert!(mesh.nodes[holder].output().contains("keeps the slot"), "{}", mesh.nodes[holder].output());
 }

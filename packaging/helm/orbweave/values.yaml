@@ -79,7 +79,7 @@ metrics:
     interval: 30s
     labels: {}
 
-# How long a terminating pod keeps serving while load balancers remove it. The grace period is 30 s longer.
+# How long a terminating pod keeps serving while load balancers remove it. The grace period is 45 s longer.
 shutdownDelaySeconds: 10
 
 # StatefulSet only. Stores have three copies, and tolerate the loss of one.

@@ -109,7 +109,7 @@ class Render(unittest.TestCase):
 
     def test_the_grace_period_outlasts_the_shutdown_delay(self):
         self.assertEqual(flags("everything")["--shutdown-delay"], "45s")
-        self.assertEqual(pod("everything")["terminationGracePeriodSeconds"], 75)
+        self.assertEqual(pod("everything")["terminationGracePeriodSeconds"], 90)
 
     def test_selectors_and_ports_match_the_pods(self):
         for mode in MODES:

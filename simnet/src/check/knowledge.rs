@@ -6,6 +6,7 @@ use crate::disk::DISPLACED_KEY_PREFIX;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::Claim;
+use orbweave_core::claim_fields::ClaimFields;
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_core::summary::{Office, Summary};
 use orbweave_model::{NodeId, Wall};
@@ -177,6 +178,20 @@ impl Cluster {
             Some((NodeId::from(record.id().author), Claim::decode(record.body()).ok()?))
         });
         claims.filter(|(holder, _)| *holder != self.hosts[i].id).collect()
+    }
+
+    /// Returns the further fields of a holder's claim on a workload, according to a host's records.
+    pub(super) fn claim_fields_on_host(
+        &self,
+        i: usize,
+        scope: RecordScope,
+        name: &str,
+        holder: NodeId,
+    ) -> ClaimFields {
+        let records = self.records_on_host(i, scope, RecordKind::CLAIM, Some(name)).into_iter();
+        let record =
+            records.filter_map(|bytes| self.read(bytes)).find(|record| record.id().author == holder.into());
+        record.map(|record| ClaimFields::of_record_body(record.body())).unwrap_or_default()
     }
 
     /// Returns a workload's zone assignments from remote leaders, according to a host's records. Remote

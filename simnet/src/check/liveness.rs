@@ -127,8 +127,10 @@ fn check_workload_converged(
             let view = part.host_view(authority);
             let hosts = cluster.on_land_of(island, part.zone);
             let mut hosts = hosts.map(|(_, host)| host);
-            let admits =
-                |host: &&Host| would_admit_replica(&view, host, name, spec, slot, &part.holders_by_slot);
+            let admits = |host: &&Host| {
+                view.move_request(name.as_str(), host.id).is_none()
+                    && would_admit_replica(&view, host, name, spec, slot, &part.holders_by_slot)
+            };
             hosts.find(admits).map(|host| host.name.clone())
         };
         if let Some(host) = zones.iter().find_map(admits) {
@@ -172,7 +174,7 @@ impl<'a> ZoneSlots<'a> {
 }
 
 /// Checks that a rollout, unless reported as failed, has reached every slot whose holder has the required
-/// labels. Holders without those labels keep their current revision, and their slots count as unavailable for
+/// labels and capacity. Other holders keep their current revision, and their slots count as unavailable for
 /// the later ones.
 fn check_rollout_complete(
     cluster: &Cluster,
@@ -189,7 +191,10 @@ fn check_rollout_complete(
     }
     let is_outdated = |slot: &SlotReport| {
         slot.generation.is_some_and(|generation| generation != spec.generation)
-            && holders.get(&slot.slot).is_some_and(|holder| cluster.has_required_labels(holder, spec))
+            && holders.get(&slot.slot).is_some_and(|holder| {
+                cluster.has_required_labels(holder, spec)
+                    && has_capacity_for_update(cluster, holder, (name, slot.slot), spec)
+            })
     };
     let slots = node.slots(name);
     let max_unavailable = spec.rollout.as_ref().map_or(usize::MAX, |r| r.max_unavailable.max(1) as usize);
@@ -330,17 +335,8 @@ fn would_admit_replica(
 ) -> bool {
     let cluster = view.cluster;
     let Some(node) = host.up() else { return false };
-    let with_instance = |need: Resources| Resources { instances: need.instances.max(1), ..need };
     let previous = |spec: &WorkloadSpec| spec.rollout.as_ref().and_then(|rollout| rollout.previous.clone());
-    // A slot uses the resources of the revision that it runs.
-    let need_of = |(name, slot): &(&WorkloadName, u32)| {
-        let generation = node.slots(name).into_iter().find(|report| report.slot == *slot)?.generation?;
-        cluster.replica_needs.get(&(name.to_string(), generation)).copied().map(with_instance)
-    };
-    let slots: BTreeSet<(&WorkloadName, u32)> =
-        host.instances.values().map(|instance| (&instance.workload, instance.slot)).collect();
-    let used = slots.iter().try_fold(Resources::default(), |sum, slot| Some(sum.plus(&need_of(slot)?)));
-    let Some(used) = used else { return false };
+    let Some(free) = free_capacity(cluster, host, None) else { return false };
     let is_rolled_back = node.progress(name).is_some_and(|progress| {
         progress.failed.is_some() || node.workload(name).is_some_and(|workload| workload.release.is_err())
     });
@@ -355,7 +351,33 @@ fn would_admit_replica(
         && !host.options.broken
         && !is_malicious
         && spec.requires.matches(&host.options.labels)
-        && host.options.capacity.minus(&used).fits(&with_instance(need))
+        && free.fits(&with_instance(need))
+}
+
+fn with_instance(need: Resources) -> Resources {
+    Resources { instances: need.instances.max(1), ..need }
+}
+
+/// Returns the capacity that a host's slots other than `except` leave. Each uses that of the revision that it runs.
+fn free_capacity(cluster: &Cluster, host: &Host, except: Option<(&WorkloadName, u32)>) -> Option<Resources> {
+    let need_of = |(name, slot): &(&WorkloadName, u32)| {
+        let generation = host.up()?.slots(name).into_iter().find(|report| report.slot == *slot)?.generation?;
+        cluster.replica_needs.get(&(name.to_string(), generation)).copied().map(with_instance)
+    };
+    let slots = host.instances.values().map(|instance| (&instance.workload, instance.slot));
+    let slots: BTreeSet<_> = slots.filter(|slot| Some(*slot) != except).collect();
+    let used = slots.iter().try_fold(Resources::default(), |sum, slot| Some(sum.plus(&need_of(slot)?)))?;
+    Some(host.options.capacity.minus(&used))
+}
+
+fn has_capacity_for_update(
+    cluster: &Cluster,
+    holder: &NodeId,
+    slot: (&WorkloadName, u32),
+    spec: &WorkloadSpec,
+) -> bool {
+    let free = cluster.host_of(holder).and_then(|i| free_capacity(cluster, &cluster.hosts[i], Some(slot)));
+    free.is_none_or(|free| free.fits(&with_instance(spec.need)))
 }
 
 /// Returns whether one more replica on a host would satisfy the workload's spread constraints.

@@ -3,8 +3,9 @@
 //! Each instance start is checked against the host's records. The new revision may start only if no claim
 //! reports it as failed, and fewer than `max_unavailable` other slots are unavailable. A slot counts as
 //! unavailable if it is vacant, or if it precedes the starting slot and the new revision has not settled
-//! there. The limit is lifted once the new revision has settled in `max_unavailable` slots. The previous
-//! revision must not start in a slot where the new one has settled, unless the new one failed.
+//! there, unless its holder reports that the revision keeps failing on it. The limit is lifted once the new
+//! revision has settled in `max_unavailable` slots. The previous revision
+//! must not start in a slot where the new one has settled, unless the new one failed.
 
 use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
@@ -160,7 +161,14 @@ fn check_started_revision(
     let others = || (0..spec.replicas).filter(|other| *other != slot);
     let vacant = |slot: &u32| !on_each_node && live.iter().all(|claim| claim.at(*slot).is_none());
     let vacancies = others().filter(vacant).count().min(max_unavailable - 1);
-    let held = |slot: u32| live.iter().any(|claim| claim.at(slot).is_some());
+    let blocks = |(holder, _): &&(NodeId, Claim)| {
+        let fields = cluster.claim_fields_on_host(host, record_set, name, *holder);
+        node.is_some_and(|node| node.counts(*holder))
+            && fields.failing_revision != Some(mark)
+            && !(on_each_node && fields.lacks_capacity == Some(true))
+    };
+    let blocking: Vec<&Claim> = all.iter().filter(blocks).map(|(_, claim)| claim).chain(shared()).collect();
+    let held = |slot: u32| blocking.iter().any(|claim| claim.at(slot).is_some());
     let open = others().filter(|other| *other < slot && held(*other) && !settled(*other)).count();
     if vacancies + open < max_unavailable {
         return Ok(());

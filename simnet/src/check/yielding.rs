@@ -1,14 +1,15 @@
 //! Determines which slots should yield (move to another node). This reimplements the nodes' decision from a
 //! host's records alone.
 //!
-//! A slot yields if its node is drained or lacks a required label, if lower slots already fill the spread
-//! limit for its node's label value, or if its node holds a workload that must be kept apart from this one
-//! and whose name sorts first.
+//! A slot yields if its node is drained, requests the move or lacks a required label, if lower slots already
+//! fill the spread limit for its node's label value, or if its node holds a workload that must be kept apart
+//! from this one and whose name sorts first.
 
 use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::claim::Claim;
+use orbweave_core::claim_fields::MoveRequest;
 use orbweave_core::cordon::Service;
 use orbweave_model::NodeId;
 use orbweave_scheduler::policy::OVER_NODES;
@@ -35,9 +36,14 @@ impl HostView<'_> {
     pub fn should_yield(&self, name: &str, slot: u32, holder: NodeId, spec: &WorkloadSpec) -> bool {
         self.cluster.cordon_state_on_host(self.host_index, self.record_scope, holder, self.authority)
             == Service::Drained
+            || self.move_request(name, holder).is_some_and(|request| request.covers(slot))
             || !self.cluster.has_required_labels(&holder, spec)
             || self.exceeds_spread_limit(name, slot, holder, spec)
             || self.conflicting_workload(name, holder, spec).is_some_and(|other| *other < *name)
+    }
+
+    pub fn move_request(&self, name: &str, holder: NodeId) -> Option<MoveRequest> {
+        self.cluster.claim_fields_on_host(self.host_index, self.record_scope, name, holder).move_request
     }
 
     /// Returns the first workload on `holder`, in name order, that must not share a node with the workload

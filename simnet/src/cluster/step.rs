@@ -189,7 +189,7 @@ impl Cluster {
         if self.hosts[i].frozen {
             return self.hosts[i].queued_inputs.push_back(input);
         }
-        let leaves = matches!(input, Input::Leave);
+        let leaves = matches!(input, Input::Stop | Input::Leave);
         if self.pass_input(i, input) {
             if leaves {
                 self.observe(i, &Observed::Leaving);

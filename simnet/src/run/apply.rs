@@ -176,7 +176,7 @@ impl ActiveRun {
         match action {
             Action::Leave(_) if host.is_up() => {
                 self.operator_log.graceful_leaves.insert((i, host.life));
-                self.cluster.send_input(i, Input::Leave);
+                self.cluster.send_input(i, Input::Stop);
             }
             // These faults have no effect on a host that is off.
             Action::FillDisk(_) | Action::Break(_) | Action::JumpClock { .. } if host.node.is_none() => {

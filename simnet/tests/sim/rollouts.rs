@@ -210,3 +210,36 @@ fn workloads_updated_together_are_rolled_back_together() {
         assert_no_violations(&cluster);
     }
 }
+
+#[test]
+fn one_node_that_cannot_start_a_revision_does_not_roll_it_back() {
+    for (seed, replicas) in [(0, 1), (1, 1), (2, 4), (3, 4), (4, 12)] {
+        let mut cluster = cluster_with_app(5, replicas, seed, Faults::default());
+        let has_first_slot =
+            |i: &usize| cluster.hosts[*i].instances.values().any(|instance| instance.slot == 0);
+        let bad = (0..5).find(has_first_slot).unwrap();
+        cluster.hosts[bad].options.broken = true;
+        let spec = next_revision(&cluster.spec("app", replicas), "SECOND");
+        cluster.submit(1, "app", &spec);
+        cluster.expect(secs(300), |c| {
+            rollout_finished(c).and_then(|()| all_slots_run_generation(c, replicas, 2))
+        });
+        assert_no_violations(&cluster);
+    }
+}
+
+#[test]
+fn a_single_replica_that_fails_on_two_nodes_is_rolled_back() {
+    for seed in 0..4 {
+        let mut cluster = cluster_with_app(5, 1, seed, Faults::default());
+        (0..5).for_each(|i| cluster.hosts[i].options.broken = true);
+        let spec = next_revision(&cluster.spec("app", 1), "SECOND");
+        cluster.submit(1, "app", &spec);
+        let progress = |c: &Cluster| c.hosts[0].up().unwrap().progress(&"app".parse().unwrap());
+        cluster
+            .expect(secs(30), |c| progress(c).and_then(|of| of.failed).map(drop).ok_or("no rollback".into()));
+        (0..5).for_each(|i| cluster.hosts[i].options.broken = false);
+        cluster.expect(secs(90), |c| all_slots_run_generation(c, 1, 1));
+        assert_no_violations(&cluster);
+    }
+}

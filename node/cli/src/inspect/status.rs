@@ -21,7 +21,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// Maximum time that `orbweave down` waits for the node's process to exit, after its shutdown delay.
-const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Prints the node's status.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {

@@ -44,6 +44,7 @@ const ADMISSION_RULES: &[AdmissionRule] = &[
     refuse_if_placer_view_stale,
     refuse_if_quota_exhausted,
     refuse_if_just_released,
+    refuse_move_if_plugin_fails,
     refuse_if_claim_record_full,
     accept_if_defect_injected,
     refuse_if_release_invalid,
@@ -87,7 +88,7 @@ impl Agent {
 }
 
 fn refuse_if_leaving(input: &OfferContext<'_>) -> Option<Verdict> {
-    input.view.is_leaving.then_some(Verdict::Leaving)
+    (input.view.is_leaving || input.agent.is_stopping()).then_some(Verdict::Leaving)
 }
 
 /// Refuses offers while this node is cut off from the majority of its zone, because it would take slots from
@@ -134,6 +135,19 @@ fn refuse_if_quota_exhausted(input: &OfferContext<'_>) -> Option<Verdict> {
 fn refuse_if_just_released(input: &OfferContext<'_>) -> Option<Verdict> {
     let until = input.agent.refused_slots.get(&(input.offer.workload.clone(), input.offer.slot))?;
     (input.ctx.now.mono < *until).then_some(Verdict::StaleView)
+}
+
+/// A vacant slot is still accepted, because the workload may serve some calls without the plugin.
+fn refuse_move_if_plugin_fails(input: &OfferContext<'_>) -> Option<Verdict> {
+    let Offer { workload, slot, .. } = input.offer;
+    let is_running = || {
+        input
+            .agent
+            .claims_on_slot(input.view, workload, *slot)
+            .iter()
+            .any(|held| held.phase == Phase::Running)
+    };
+    (input.agent.has_failing_plugin(workload) && is_running()).then_some(Verdict::BackingOff)
 }
 
 /// Refuses an offer if one more slot might not fit into this node's claim record.

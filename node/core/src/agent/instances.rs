@@ -74,7 +74,7 @@ impl Agent {
         }
     }
 
-    /// Starts the desired revision of a slot, even if it needs more resources than this node has.
+    /// Starts the desired revision of a slot.
     fn start_desired_revision(&mut self, ctx: &mut Context, catalogue: &Catalogue, key: &SlotKey) {
         let Some(wanted) = self.desired_revision(catalogue, &key.0, key.1) else { return };
         let Ok(release) = wanted.release else { return };

@@ -12,8 +12,10 @@
 mod admission;
 mod application;
 mod claims;
+mod failures;
 mod fallback;
 mod instances;
+mod moves;
 mod prefetch;
 mod programs;
 mod progress;
@@ -56,7 +58,9 @@ pub(crate) struct Agent {
     prefetches: BTreeMap<Hash, PrefetchState>,
     last_components: BTreeMap<WorkloadName, fallback::LastComponent>,
     rollouts: BTreeMap<WorkloadName, RolloutState>,
+    revision_failures: BTreeMap<WorkloadName, failures::RevisionFailures>,
     outcomes: serving::OutcomesByRevision,
+    moves: moves::Moves,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
     /// For each workload, when this node last published a correction of its claim.
     last_claim_correction_by_workload: BTreeMap<WorkloadName, Mono>,
@@ -94,7 +98,9 @@ impl Agent {
             prefetches: BTreeMap::new(),
             last_components: BTreeMap::new(),
             rollouts: BTreeMap::new(),
+            revision_failures: BTreeMap::new(),
             outcomes: BTreeMap::new(),
+            moves: moves::Moves::default(),
             pending_claims: BTreeMap::new(),
             last_claim_correction_by_workload: BTreeMap::new(),
             pending_changes: AgentChanges::default(),

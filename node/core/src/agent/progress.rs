@@ -23,6 +23,9 @@ mod flag {
     /// The slot has no holder and needs none. Such slots occur in a workload that runs on each node, because
     /// that workload has one slot per possible node.
     pub const SLOT_UNUSED: u8 = 32;
+    /// A live node holds the slot, and has not reported that the new revision keeps failing there. Where
+    /// each node has a replica, a node that is too small for the revision does not count either.
+    pub const SLOT_ELIGIBLE: u8 = 64;
 }
 
 /// The per-slot progress of a rollout.
@@ -42,12 +45,18 @@ pub(crate) struct RolloutState {
     settled_slot_count: usize,
     /// Number of additional slots, in other zones, in which the new revision has settled.
     remote_settled_slot_count: usize,
-    /// The lowest-numbered slots that have a holder, but in which the new revision has not settled. Contains
-    /// at most `max_unavailable` slots.
+    /// The lowest-numbered slots that have an eligible holder, but in which the new revision has not settled.
+    /// Contains at most `max_unavailable` slots.
     unsettled_slots: Vec<u32>,
     max_unavailable: usize,
     /// Whether the revision had settled in all slots before the number of slots increased.
     had_fully_settled_before_scale_up: bool,
+    /// Whether the new revision has settled on another node.
+    pub(super) has_settled_elsewhere: bool,
+    /// Whether another node reports that the new revision keeps failing there.
+    pub(super) is_failing_elsewhere: bool,
+    /// Whether it is the turn of a slot that only another node of this zone holds.
+    pub(super) is_due_elsewhere: bool,
 }
 
 impl RolloutState {
@@ -145,6 +154,12 @@ impl Agent {
             ..RolloutState::default()
         };
         let nodes = view.catalogue.claims().get(name).into_iter().flatten();
+        let is_failing = |holder| match holder == view.me {
+            true => self.own_revision_failure(view.catalogue, name).is_some(),
+            false => view.catalogue.claim_fields(name, holder).failing_revision == Some(mark),
+        };
+        state.is_failing_elsewhere =
+            nodes.clone().any(|(holder, _)| *holder != view.me && is_failing(*holder));
         let nodes =
             nodes.map(|(holder, claim)| (*holder, &**claim, view.members.has_effective_claims(*holder)));
         // Zone leaders report the slots that other zones hold. For a workload with a replica on each node,
@@ -152,15 +167,22 @@ impl Agent {
         let others = if desired.is_on_each_node() { 0 } else { state.slot_flags.len() };
         let zones = view.zones.remote_claims(name).into_iter().map(|(leader, claim)| (leader, claim, true));
         let slots = state.slot_flags.len();
-        let all = nodes.map(|node| (node, slots)).chain(zones.map(|zone| (zone, others)));
-        for ((holder, claim, counts), slots) in all {
+        let all =
+            nodes.clone().map(|node| (node, slots, true)).chain(zones.map(|zone| (zone, others, false)));
+        for ((holder, claim, counts), slots, is_local) in all {
+            let is_too_small = || {
+                desired.is_on_each_node()
+                    && view.catalogue.claim_fields(name, holder).lacks_capacity == Some(true)
+            };
+            let is_eligible = !(is_local && (is_failing(holder) || is_too_small()));
             for range in &claim.ranges {
                 let settled = range.settled == Some(mark);
                 let mut flags = if settled { flag::SLOT_EVER_SETTLED } else { 0 };
                 if counts {
                     let runs = range.phase == Phase::Running;
                     let updated = runs && range.generation == Some(generation);
-                    flags |= flag::SLOT_HELD;
+                    flags |= flag::SLOT_HELD | if is_eligible { flag::SLOT_ELIGIBLE } else { 0 };
+                    state.has_settled_elsewhere |= runs && settled && holder != view.me;
                     flags |= if updated { flag::SLOT_UPDATED } else { 0 };
                     flags |= if updated && settled { flag::SLOT_SETTLED } else { 0 };
                     flags |= if runs && !settled { flag::SLOT_UNSETTLED } else { 0 };
@@ -197,11 +219,17 @@ impl Agent {
         state.vacant_slot_count = state.count_slots_with_flags(0, flag::SLOT_HELD | flag::SLOT_UNUSED);
         state.settled_slot_count = state.count_slots_with_flags(flag::SLOT_SETTLED, flag::SLOT_UNSETTLED);
         let is_open = |flags: &u8| {
-            flags & flag::SLOT_HELD != 0
+            flags & flag::SLOT_ELIGIBLE != 0
                 && flags & (flag::SLOT_SETTLED | flag::SLOT_UNSETTLED) != flag::SLOT_SETTLED
         };
         let open = (0..).zip(&state.slot_flags).filter(|(_, flags)| is_open(flags));
         state.unsettled_slots = open.map(|(slot, _)| slot).take(max_unavailable).collect();
+        state.is_due_elsewhere = state.unsettled_slots.iter().any(|slot| {
+            !self.slots.contains_key(&(name.clone(), *slot))
+                && nodes
+                    .clone()
+                    .any(|(holder, claim, counts)| counts && holder != view.me && claim.at(*slot).is_some())
+        });
         state
     }
 }

@@ -71,7 +71,9 @@ impl Agent {
             SlotAction::Release(why)
         } else if view.is_leaving || view.members.is_cut_off_too_long_for(&key.0) {
             SlotAction::Suspend(REASON_CUT_OFF)
-        } else if view.first_unmet_local_label_requirement(&key.0).is_some() {
+        } else if view.first_unmet_local_label_requirement(&key.0).is_some()
+            || self.slots.get(key).is_some_and(|slot| self.lacks_capacity(view, &key.0, key.1, slot))
+        {
             SlotAction::KeepUntilReplaced
         } else {
             SlotAction::Run

@@ -1,8 +1,8 @@
 //! Rollouts: decide which revision of a workload each slot runs.
 //!
 //! A new revision is applied to a few slots at a time, in slot order. Each instance must run for the settle
-//! time before the next one starts. If an instance fails to start, all slots return to the previous revision.
-//! Every node decides for its own slots using only the claims, which report the revision that has settled and
+//! time before the next one starts. If the revision [fails](super::failures), all slots return to the previous
+//! one. Every node decides for its own slots using only the claims, which report the revision that has settled and
 //! the revision that failed.
 
 use super::progress::RolloutState;
@@ -16,9 +16,6 @@ use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
 use std::time::Duration;
 
-/// Number of instance failures in one slot after which the rollout fails and is rolled back.
-const ROLLOUT_FAILURES_MAX: u32 = 3;
-
 /// The revision that a slot should run.
 pub(crate) struct DesiredRevision<'a> {
     pub(super) generation: u64,
@@ -31,6 +28,10 @@ pub(crate) struct DesiredRevision<'a> {
 }
 
 impl DesiredRevision<'_> {
+    pub(super) fn is_latest(&self) -> bool {
+        self.previous_revision.is_none()
+    }
+
     /// Returns a copy of all settings that a new instance needs.
     pub(super) fn revision(&self) -> Revision {
         self.previous_revision.cloned().unwrap_or_else(|| self.spec.revision())
@@ -148,7 +149,9 @@ impl Agent {
                 let proven = runs.is_none() && state.has_settled_in_enough_slots();
                 proven
                     || state.has_revision_ever_settled(slot)
-                    || (!rollout.paused && state.may_start_new_revision(slot))
+                    || (!rollout.paused
+                        && state.may_start_new_revision(slot)
+                        && !self.is_revision_held_back(catalogue, name, slot))
             });
         let falls_back = || {
             let (Ok(previous), Ok(latest)) = (previous.release, &desired.release) else { return false };
@@ -199,7 +202,7 @@ impl Agent {
         let rollout = desired.and_then(|desired| Some((desired, desired.rollout()?)));
         let (Some(state), Some((desired, rollout))) = (state, rollout) else {
             self.rollouts.remove(name);
-            return;
+            return self.update_revision_failures(ctx, catalogue, name);
         };
         let (now, settle) = (ctx.now.mono, Duration::from_millis(rollout.settle_ms));
         let (run_key, mark) = (desired.revision_hash, desired.revision_mark());
@@ -234,48 +237,13 @@ impl Agent {
             );
         }
         self.rollouts.insert(name.clone(), state);
+        self.update_revision_failures(ctx, catalogue, name);
         if is_new_failure {
             self.queue_sibling_workloads(catalogue, name);
         }
         if changed {
             self.schedule_claim_publication(ctx, name);
         }
-    }
-
-    /// Records an instance failure, and returns whether the rollout has failed as a result. A failed rollout
-    /// returns all slots to the previous revision.
-    ///
-    /// The rollout fails if the new revision has failed too often, unless the revision has settled in this
-    /// slot or in at least `max_unavailable` slots. The limit counts failures rather than failing nodes, so a
-    /// single node on which no instance can start can cause a good revision to be rolled back.
-    pub(super) fn record_rollout_failure(
-        &mut self,
-        ctx: &mut Context,
-        catalogue: &Catalogue,
-        key: &SlotKey,
-        run_key: Hash,
-        why: &str,
-    ) -> bool {
-        let (name, number) = (&key.0, key.1);
-        let desired = catalogue.workloads().get(name).filter(|desired| desired.rollout().is_some());
-        let Some(desired) = desired.filter(|desired| desired.revision_hash == run_key) else { return false };
-        let mark = desired.revision_mark();
-        let Some(slot) = self.slots.get_mut(key) else { return false };
-        let failures = match slot.revision_mark_and_failure_count {
-            Some((failed_mark, failures)) if failed_mark == mark => failures.saturating_add(1),
-            _ => 1,
-        };
-        slot.revision_mark_and_failure_count = Some((mark, failures));
-        let is_blameless = |state: &RolloutState| {
-            state.has_failed()
-                || state.has_settled_in_enough_slots()
-                || state.has_revision_ever_settled(number)
-        };
-        if failures < ROLLOUT_FAILURES_MAX || self.rollouts.get(name).is_none_or(is_blameless) {
-            return false;
-        }
-        self.fail_rollout(ctx, desired, key, format!("{failures} failures: {why}"));
-        true
     }
 
     /// Reports in a slot's claim that the latest revision has failed, which rolls back all slots.

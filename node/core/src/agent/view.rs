@@ -68,6 +68,8 @@ pub(crate) trait ZoneQueries {
 pub(crate) trait LocalPlacementQueries {
     /// Evaluates whether a slot fits on this node, by labels, resources and placement rules.
     fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict;
+    /// Returns whether another node of this zone could take a slot of this node.
+    fn has_other_candidate(&self, name: &WorkloadName, slot: u32) -> bool;
     /// Returns the resources that jobs use on this node.
     fn resources_used_by_jobs(&self) -> Resources;
     /// Returns whether this node may take over one of the running slots of `holder`. It may if the holder's

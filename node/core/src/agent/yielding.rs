@@ -2,8 +2,8 @@
 //! placers look for another node, and releases the slot once it runs there. Nodes with the same view agree on
 //! which slots yield.
 //!
-//! Only `requires`, `atMost` and `apartFrom` move running replicas. `near`, `maxSkew`, accelerators, power
-//! and denied interfaces apply only when a slot is placed.
+//! Only `requires`, `atMost`, `apartFrom` and the holder's [request](super::moves) move running replicas. `near`,
+//! `maxSkew`, accelerators, power and denied interfaces apply only when a slot is placed.
 
 use super::Agent;
 use super::view::AgentView;
@@ -28,14 +28,19 @@ impl AgentView<'_> {
     pub fn group_slots_that_move_together(
         &self,
         name: &WorkloadName,
+        holder: NodeId,
         slots: SlotRange,
     ) -> impl Iterator<Item = SlotRange> + use<> {
         let desired = self.catalogue.workloads().get(name);
         let slots =
             SlotRange { end: slots.end.min(desired.map_or(0, |desired| desired.slot_count())), ..slots };
-        // Only an `atMost` limit treats the slots of one holder differently.
         let is_bounded = desired.is_some_and(|d| d.spec.policy().spread.iter().any(|s| s.at_most.is_some()));
-        slots.lots(if is_bounded { 1 } else { u32::MAX })
+        let request = self.catalogue.claim_fields(name, holder).move_request;
+        slots.lots(if is_bounded || request.is_some_and(|request| request.divides(slots)) {
+            1
+        } else {
+            u32::MAX
+        })
     }
 }
 
@@ -80,6 +85,10 @@ impl Agent {
     ) -> Option<String> {
         if view.catalogue.cordon_state(holder) == Service::Drained {
             return Some("the replica's node is drained".to_owned());
+        }
+        let request = view.catalogue.claim_fields(name, holder).move_request;
+        if let Some(request) = request.filter(|request| request.covers(slot)) {
+            return Some(request.reason.describe().to_owned());
         }
         if let Some(unmet) = view.first_unmet_label_requirement(spec, holder) {
             return Some(unmet.to_string());

@@ -2,6 +2,7 @@
 
 use super::Catalogue;
 use crate::claim::Claim;
+use crate::claim_fields::ClaimFields;
 use crate::context::Context;
 use crate::interface::Output;
 use orbweave_model::{NodeId, WorkloadName};
@@ -25,8 +26,25 @@ impl Catalogue {
         ctx.emit(Output::RoutesChanged);
     }
 
+    /// Sets the further fields of a claim. Call this just before [`Self::on_claim`].
+    pub fn set_claim_fields(&mut self, name: &WorkloadName, holder: NodeId, fields: ClaimFields) {
+        if fields != ClaimFields::default() {
+            self.claim_fields.entry(name.clone()).or_default().insert(holder, fields);
+        } else if let Some(holders) = self.claim_fields.get_mut(name) {
+            holders.remove(&holder);
+            if holders.is_empty() {
+                self.claim_fields.remove(name);
+            }
+        }
+    }
+
+    pub fn claim_fields(&self, name: &WorkloadName, holder: NodeId) -> ClaimFields {
+        self.claim_fields.get(name).and_then(|holders| holders.get(&holder)).copied().unwrap_or_default()
+    }
+
     /// Removes a node's claim on a workload.
     pub fn drop_claim(&mut self, name: &WorkloadName, holder: NodeId) {
+        self.set_claim_fields(name, holder, ClaimFields::default());
         if let Some(holders) = self.claims.get_mut(name) {
             holders.remove(&holder);
             if holders.is_empty() {

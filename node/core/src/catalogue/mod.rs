@@ -21,6 +21,7 @@ pub(crate) use versions::SpecVersion;
 pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
 use crate::claim::Claim;
+use crate::claim_fields::ClaimFields;
 use crate::cordon::Cordon;
 use crate::quota::Quota;
 use orbweave_model::isolation::Isolation;
@@ -50,6 +51,8 @@ pub(crate) struct Catalogue {
     workloads_by_application: BTreeMap<WorkloadName, BTreeSet<WorkloadName>>,
     /// Non-empty claims, by workload and holder.
     claims: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Claim>>>,
+    /// The further fields of the few claims that have any.
+    claim_fields: BTreeMap<WorkloadName, BTreeMap<NodeId, ClaimFields>>,
     /// For each node, the sorted names of the workloads that it claims.
     claimed_workloads_by_node: BTreeMap<NodeId, Vec<WorkloadName>>,
     /// The cordon in effect for each node, with the time of its record.
@@ -115,6 +118,7 @@ impl Catalogue {
             subscribing_workloads: BTreeSet::new(),
             workloads_by_application: BTreeMap::new(),
             claims: BTreeMap::new(),
+            claim_fields: BTreeMap::new(),
             claimed_workloads_by_node: BTreeMap::new(),
             cordons: BTreeMap::new(),
             drained_nodes_keeping_data: BTreeSet::new(),

@@ -241,6 +241,13 @@ pub enum Input {
     /// The database is damaged. The node writes its whole persistent state from memory, and announces the batch with
     /// [`Output::FullState`](super::Output::FullState).
     RewriteState,
-    /// The node should leave gracefully: hand over its work and notify its peers.
+    /// The set of workloads that need a plugin of this node that is not running has changed.
+    FailingPlugins {
+        /// The workloads.
+        workloads: std::collections::BTreeSet<WorkloadName>,
+    },
+    /// The node should move its replicas to other nodes, and then act as on [`Input::Leave`].
+    Stop,
+    /// The node should leave now: drain its replicas and notify its peers.
     Leave,
 }

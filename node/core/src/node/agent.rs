@@ -92,6 +92,9 @@ impl Node {
     pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
         let rollout = self.replica_agent.compute_rollout_state(&self.agent_view(), name);
         self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
+        if let Some(why) = self.replica_agent.decide_rollback(self.ctx.now.mono, &self.agent_view(), name) {
+            self.with_agent(|agent, ctx, catalogue| agent.roll_back(ctx, catalogue, name, why));
+        }
         let is_rolled_back = self.replica_agent.is_rolled_back(&self.catalogue, name);
         self.catalogue.set_rolled_back(name, is_rolled_back);
         let review = self.replica_agent.start_slot_review(&self.agent_view(), name);
@@ -105,6 +108,27 @@ impl Node {
             };
             self.with_agent(|agent, ctx, catalogue| agent.apply_slot_action(ctx, catalogue, &key, decision));
         }
+        let moves = self.replica_agent.decide_moves(&self.agent_view(), name);
+        self.replica_agent.apply_moves(&self.ctx, name, moves);
+    }
+
+    /// Starts to hand over this node's replicas, and leaves afterwards.
+    pub(super) fn on_stop(&mut self) {
+        self.with_agent(|agent, ctx, _| agent.start_handover(ctx.now.mono));
+        self.leave_after_handover();
+    }
+
+    pub(super) fn leave_after_handover(&mut self) {
+        if !self.is_leaving && self.replica_agent.is_handover_finished(self.ctx.now.mono, &self.agent_view())
+        {
+            self.on_leave();
+        }
+    }
+
+    /// Returns whether this node has announced that it leaves.
+    #[doc(hidden)]
+    pub fn has_left(&self) -> bool {
+        self.is_leaving
     }
 
     /// Prepares a workload's component if this node is a standby for it.
@@ -182,7 +206,8 @@ impl Node {
             self.replica_agent.take_due_claims(self.ctx.now.mono)
         {
             let claim = self.replica_agent.build_claim(&name);
-            self.stage_claim(&name, &claim, after, contradicts);
+            let body = self.replica_agent.build_claim_fields(&self.catalogue, &name).encode_with(&claim);
+            self.stage_claim(&name, body, after, contradicts);
         }
     }
 
@@ -234,7 +259,7 @@ impl Node {
         holder: NodeId,
         slots: SlotRange,
     ) -> impl Iterator<Item = (SlotRange, bool)> + 'a {
-        let parts = self.agent_view().group_slots_that_move_together(name, slots);
+        let parts = self.agent_view().group_slots_that_move_together(name, holder, slots);
         parts.map(move |part| (part, self.should_move_replica(name, part.start, holder)))
     }
 
@@ -340,6 +365,10 @@ impl ZoneQueries for Node {
 impl LocalPlacementQueries for Node {
     fn evaluate_fit(&self, name: &WorkloadName, slot: u32) -> Verdict {
         self.placer.evaluate_local_node(&self.placer_view(), name, slot)
+    }
+
+    fn has_other_candidate(&self, name: &WorkloadName, slot: u32) -> bool {
+        !self.is_on_scheduled_links() && self.placer.has_other_candidate(&self.placer_view(), name, slot)
     }
 
     fn resources_used_by_jobs(&self) -> Resources {

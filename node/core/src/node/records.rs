@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::allotment::Allotment;
-use crate::claim::Claim;
+use crate::claim_fields::ClaimFields;
 use crate::context::{AfterCommitAction, RecordDraft};
 use crate::copies::Ledger;
 use crate::interface::{Event, EventKind, Output};
@@ -177,6 +177,7 @@ impl Node {
             }
             RecordKind::CLAIM => {
                 if let (Ok(name), Ok(claim)) = (key.parse::<WorkloadName>(), body::decode_claim(record)) {
+                    self.catalogue.set_claim_fields(&name, node, ClaimFields::of_record_body(record.body()));
                     self.with_catalogue(|catalogue, ctx, _| catalogue.on_claim(ctx, name, node, claim));
                 }
             }
@@ -317,11 +318,11 @@ impl Node {
     pub(crate) fn stage_claim(
         &mut self,
         name: &WorkloadName,
-        claim: &Claim,
+        body: Vec<u8>,
         after: Vec<AfterCommitAction>,
         overrides_stale: bool,
     ) {
-        if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), claim.encode()) {
+        if let Some(record) = self.sign_record(RecordKind::CLAIM, name.as_str(), body) {
             self.stage_record_or_correction(record, after, overrides_stale);
         }
     }

@@ -2,6 +2,7 @@
 
 use super::Placer;
 use super::view::PlacerView;
+use crate::claim_fields::MoveReason;
 use crate::common::rtt_to_saturating_micros;
 use crate::cordon::Service;
 use crate::message::{Answer, Load};
@@ -131,12 +132,26 @@ impl Placer {
             denies: info.denies.as_deref().unwrap_or_default(),
             hindrance: if view.catalogue.cordon_state(node) != Service::Open {
                 Some(Verdict::Cordoned)
+            } else if view.hindrance_of_move_request(name, node) == Some(Verdict::Leaving) {
+                Some(Verdict::Leaving)
             } else {
                 (!view.links.is_linked(node) || view.members.is_seen_indirectly(node))
                     .then_some(Verdict::Unreachable)
             },
             ..Candidate::new(node, &info.labels, free)
         })
+    }
+
+    /// Returns whether another node could take a slot of this node.
+    pub fn has_other_candidate(&self, view: &PlacerView<'_>, name: &WorkloadName, slot: u32) -> bool {
+        let Some(desired) = view.catalogue.workloads().get(name) else { return false };
+        let nodes = view.nodes_to_evaluate(name, &desired.spec);
+        let mut candidates = self.candidates(view, &nodes, name, &desired.spec);
+        view.treat_slot_as_vacant(&mut candidates, name, slot);
+        let choice = Choice::new(desired.placement_requirements(name, slot), &candidates);
+        candidates
+            .iter()
+            .any(|candidate| candidate.node != view.me && choice.judge(candidate) == Verdict::Fits)
     }
 
     /// Evaluates whether this node can take a slot, using its exact local state. If the policy restricts how
@@ -163,6 +178,15 @@ impl Placer {
 }
 
 impl<'a> PlacerView<'a> {
+    /// Returns why no slot of a workload should move to a node, if that has requested to move some away.
+    fn hindrance_of_move_request(&self, name: &WorkloadName, node: NodeId) -> Option<Verdict> {
+        Some(match self.catalogue.claim_fields(name, node).move_request?.reason {
+            MoveReason::STOPPING => Verdict::Leaving,
+            MoveReason::NO_CAPACITY => Verdict::Instances,
+            _ => Verdict::BackingOff,
+        })
+    }
+
     /// Returns this node as a candidate, built from its exact local state.
     fn local_candidate(&self, name: &WorkloadName) -> Candidate<'a> {
         let Load { free, slots, .. } = self.local_slots.current_load();
@@ -187,7 +211,13 @@ impl<'a> PlacerView<'a> {
     /// Adjusts `candidates` as if `slot` were vacant, so that the slot neither counts against its holder nor
     /// excludes other nodes.
     pub fn treat_slot_as_vacant(&self, candidates: &mut [Candidate<'_>], name: &WorkloadName, slot: u32) {
-        for holding in self.holder_lookup.effective_claims(name, slot) {
+        let holdings = self.holder_lookup.effective_claims(name, slot);
+        if holdings.iter().any(|holding| holding.phase != Phase::Draining) {
+            for candidate in candidates.iter_mut().filter(|candidate| candidate.hindrance.is_none()) {
+                candidate.hindrance = self.hindrance_of_move_request(name, candidate.node);
+            }
+        }
+        for holding in holdings {
             if let Some(holder) = candidates.iter_mut().find(|c| c.node == holding.holder) {
                 holder.held = holder.held.saturating_sub(1);
                 if holding.phase == Phase::Draining {

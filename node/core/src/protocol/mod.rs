@@ -5,6 +5,8 @@
 pub mod allotment;
 pub(crate) mod body;
 pub mod claim;
+#[doc(hidden)]
+pub mod claim_fields;
 pub(crate) mod contact_profile;
 pub mod cordon;
 pub mod entry;

@@ -359,6 +359,7 @@ async fn run_node(
         parts.events.clone(),
         parts.logs.clone(),
     ));
+    tokio::spawn(crate::queries::plugins::monitor(parts.provider_queries.clone()));
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(crate::keys::watch_held_keys(parts.actor.clone(), dir));
     tokio::spawn(stores.clone().run_scrubber());

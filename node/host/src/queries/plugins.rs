@@ -7,11 +7,12 @@ use minicbor::{Decode, Encode};
 use orbweave_api::finding::Finding;
 use orbweave_api::plugin::{PluginState, PluginView};
 use orbweave_core::Node;
+use orbweave_core::interface::Input;
 use orbweave_ingress::frame;
 use orbweave_model::uses::PluginInterface;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_net::Net;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -25,6 +26,9 @@ const FINDING_CODE: &str = "plugin-failing";
 /// Timeout for one node's response. It allows for that node's wait for an unresponsive plugin.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 const CONCURRENT_QUERIES_MAX: usize = 64;
+/// Time for which a plugin must accept no connections before its replicas move. It allows for a restart.
+const MOVE_DELAY: Duration = Duration::from_secs(15);
+const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A node's report on one of its plugins.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -58,6 +62,24 @@ pub async fn local_reports(handle: &ProviderQueries) -> Vec<PluginReport> {
         failure: health.failure,
     };
     handle.providers.check_plugins().await.into_iter().map(report).collect()
+}
+
+/// Reports to the core which workloads need a plugin that is not running, until the node stops.
+pub async fn monitor(handle: ProviderQueries) {
+    let mut reported = BTreeSet::new();
+    while timeout(MONITOR_INTERVAL, handle.actor.wait_until_stopped()).await.is_err() {
+        let interfaces = handle.providers.plugins_unreachable_for(MOVE_DELAY).await;
+        let mut grants = Grants::new();
+        if !interfaces.is_empty() {
+            grants = handle.actor.query_node(collect_grants).await.unwrap_or_default();
+        }
+        let workloads: BTreeSet<_> =
+            interfaces.iter().filter_map(|name| grants.remove(name)).flatten().collect();
+        if workloads != reported {
+            reported.clone_from(&workloads);
+            let _ = handle.actor.report_sender().send(Input::FailingPlugins { workloads }).await;
+        }
+    }
 }
 
 /// Lists the plugins of this node.

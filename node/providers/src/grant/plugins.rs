@@ -35,6 +35,11 @@ impl NodeProviders {
     pub async fn check_plugins(&self) -> Vec<PluginHealth> {
         self.0.plugins.check_all().await
     }
+
+    /// Returns the interfaces whose plugins have accepted no connection for `duration`. Call this periodically.
+    pub async fn plugins_unreachable_for(&self, duration: Duration) -> Vec<String> {
+        self.0.plugins.unreachable_for(duration).await
+    }
 }
 
 /// The handler for one workload's calls to one plugin.

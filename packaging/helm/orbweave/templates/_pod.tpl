@@ -63,7 +63,7 @@ spec:
   automountServiceAccountToken: false
   # A Service named orbweave would set ORBWEAVE_PORT=tcp://…, which the node would read as --port.
   enableServiceLinks: false
-  terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds 30 }}
+  terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds 45 }}
   securityContext: {{- toYaml .Values.podSecurityContext | nindent 4 }}
   {{- if .Values.hostNetwork }}
   hostNetwork: true

@@ -46,6 +46,7 @@ pub struct MockNode {
     /// Whether the other node is loaded enough that this node may take over its slots.
     pub may_relieve: bool,
     pub all_running: bool,
+    pub has_other_candidate: bool,
     pub has_remote_capacity: bool,
 }
 
@@ -111,6 +112,10 @@ impl LocalPlacementQueries for MockNode {
         self.verdict.clone()
     }
 
+    fn has_other_candidate(&self, _: &WorkloadName, _: u32) -> bool {
+        self.has_other_candidate
+    }
+
     fn resources_used_by_jobs(&self) -> Resources {
         Resources::default()
     }
@@ -170,6 +175,7 @@ impl Bench {
             verdict: Verdict::Fits,
             may_relieve: false,
             all_running: false,
+            has_other_candidate: false,
             has_remote_capacity: false,
         };
         let mut bench = Self {
@@ -318,6 +324,8 @@ impl Bench {
             touched.iter().for_each(|name| self.review(name));
             for (name, pending) in claims {
                 let claim = Arc::new(self.agent.build_claim(&name));
+                let fields = self.agent.build_claim_fields(&self.catalogue, &name);
+                self.catalogue.set_claim_fields(&name, self.mock.me, fields);
                 self.catalogue.on_claim(&mut self.ctx, name, self.mock.me, claim);
                 pending.after_commit_actions.into_iter().for_each(|after| self.on_durable(after));
             }
@@ -328,6 +336,9 @@ impl Bench {
     fn review(&mut self, name: &WorkloadName) {
         let rollout = self.agent.compute_rollout_state(&self.view(), name);
         self.agent.update_rollout(&mut self.ctx, &self.catalogue, name, rollout);
+        if let Some(why) = self.agent.decide_rollback(self.ctx.now.mono, &self.view(), name) {
+            self.agent.roll_back(&mut self.ctx, &self.catalogue, name, why);
+        }
         let review = self.agent.start_slot_review(&self.view(), name);
         for slot in &review.slots {
             let key = (name.clone(), *slot);
@@ -337,6 +348,8 @@ impl Bench {
             };
             self.agent.apply_slot_action(&mut self.ctx, &self.catalogue, &key, action);
         }
+        let moves = self.agent.decide_moves(&self.view(), name);
+        self.agent.apply_moves(&self.ctx, name, moves);
         if let Some(release) = self.agent.pending_standby_release(&self.view(), name) {
             self.agent.prepare_as_standby(&mut self.ctx, name, release);
         }
@@ -396,6 +409,9 @@ impl Bench {
                 self.run_until_idle();
             }
             self.agent.update_next_deadline(now);
+            for name in self.agent.workloads_with_pending_moves().cloned().collect::<Vec<_>>() {
+                self.review(&name);
+            }
             self.run_until_idle();
         }
     }

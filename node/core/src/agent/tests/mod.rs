@@ -5,5 +5,6 @@ mod bench;
 mod claims;
 mod conflicts;
 mod instances;
+mod moves;
 mod prefetch;
 mod rollouts;

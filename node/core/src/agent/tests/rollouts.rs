@@ -15,7 +15,7 @@ fn rolling_out(starts_fail: bool) -> Bench {
     bench
 }
 
-fn update(bench: &mut Bench) {
+pub fn update(bench: &mut Bench) {
     let previous = Some(bench.catalogue.workloads()[&shop()].spec.revision());
     let rollout = Rollout {
         max_unavailable: 1,
