@@ -71,7 +71,8 @@ impl ConnectionPool {
         // Release the permit last, so that the call's next request finds this connection in the pool.
         let _permit = connection.request_permit.take();
         let mut idle = self.lock_idle_connections();
-        if self.egress.resource_quota.may_keep_idle_connection() {
+        // Some proxies close after each response without announcing it, and a request that crosses the close is lost.
+        if connection.forwarding.is_none() && self.egress.resource_quota.may_keep_idle_connection() {
             connection.idle_since = Instant::now();
             idle.push(connection);
         }

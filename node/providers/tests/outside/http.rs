@@ -155,6 +155,19 @@ async fn a_proxy_is_asked_by_name_for_the_hosts_that_the_manifest_names() {
 }
 
 #[tokio::test]
+async fn a_connection_on_which_a_proxy_forwarded_a_request_is_not_reused() {
+    let proxy = Server::start().await;
+    let settings =
+        orbweave_providers::ProxySettings::builder().all(format!("http://127.0.0.1:{}", proxy.port));
+    let (node, _) = node_with(&[], &[LOOPBACK], |options| options.proxy = Some(settings.build()));
+    let providers = node.grant("shop", &http(&["far.test:80".to_owned()]));
+    for _ in 0..3 {
+        body_text(send(&providers, "http://far.test/", LONG_TIMEOUT).await.unwrap()).await;
+    }
+    assert_eq!(proxy.connections(), 3);
+}
+
+#[tokio::test]
 async fn node_connection_limit_is_shared_by_all_protocols() {
     let server = Server::start().await;
     let (node, _) =
