@@ -3,7 +3,6 @@
 //! A holder may take a permit while it has fewer than a multiple of the free ones (dynamic thresholds, as in the
 //! buffers of switches). A holder that is alone thus gets most permits, and every holder leaves some for the others.
 
-use super::record::ClientAddress;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
@@ -15,6 +14,20 @@ const SHARE_FACTORS: [usize; 3] = [8, 4, 2];
 
 /// The hashes of a namespace, a workload in it, and a sender of that workload.
 type Holders = [Option<u64>; 3];
+
+/// A request extension with the client's address.
+#[derive(Clone, Copy)]
+pub struct ClientAddress(pub IpAddr);
+
+impl ClientAddress {
+    /// Returns the address by which the client's share is counted. An IPv6 client can use a whole /64.
+    pub fn network(self) -> IpAddr {
+        match self.0.to_canonical() {
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+            address => address,
+        }
+    }
+}
 
 /// A limit on concurrent requests or connections.
 pub struct FairPermits {

@@ -2,7 +2,7 @@
 
 use super::body::{self, BodyError, BodyObserver, IngressBody};
 use super::failure::CallFailure;
-use super::fair_permits::FairPermit;
+use super::fair_permits::{ClientAddress, FairPermit};
 use super::table::RouteEntry;
 use http::header::HOST;
 use http::request::Parts;
@@ -13,7 +13,6 @@ use orbweave_telemetry::{
     AccessEntry, Signal, Sink, Span, SpanKind, Telemetry, Trigger, WorkloadTelemetry, method_label,
     read_traceparent, write_traceparent,
 };
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -22,20 +21,6 @@ const CLIENT_LEFT: StatusCode = match StatusCode::from_u16(499) {
     Ok(status) => status,
     Err(_) => unreachable!(),
 };
-
-/// A request extension with the client's address.
-#[derive(Clone, Copy)]
-pub struct ClientAddress(pub IpAddr);
-
-impl ClientAddress {
-    /// Returns the address by which the client's share is counted. An IPv6 client can use a whole /64.
-    pub fn network(self) -> IpAddr {
-        match self.0.to_canonical() {
-            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
-            address => address,
-        }
-    }
-}
 
 /// A request in progress. It is recorded when this is dropped, which is when its response has ended.
 pub struct RequestRecord {
