@@ -4,7 +4,7 @@
 //! share the next transaction. A slow disk is therefore at most two transactions behind.
 
 use crate::interner::BytesInterner;
-use orbweave_core::Restored;
+use orbweave_core::{Restored, STORE_ENTRIES, StoredValue};
 use orbweave_core::copies::Ledger;
 use orbweave_core::io::{BatchId, Write};
 use orbweave_model::{Hash, PublicKey, WorkloadName, wire};
@@ -116,9 +116,28 @@ impl Disk {
         Some((batch, put))
     }
 
-    /// Makes the pending batches, up to `last`, replace all other contents.
-    pub(crate) fn replace_with_batches_until(&mut self, last: BatchId) {
-        self.replacement = Some((last, Box::default()));
+    /// Makes the `kept` values and the pending batches, up to `last`, replace all other contents. Returns the values
+    /// that the disk has lost.
+    pub(crate) fn replace_with_batches_until(&mut self, last: BatchId, kept: Vec<StoredValue>) -> Vec<StoredValue> {
+        let (mut new, mut lost) = (Box::<Self>::default(), Vec::new());
+        for value in kept {
+            let key = value.disk_key();
+            match self.entry(&key).filter(|entry| value.parse(entry).is_some()) {
+                Some(entry) => new.overwrite_entry(&key, entry),
+                None => lost.push(value),
+            }
+        }
+        if !lost.is_empty() {
+            new.mark_damaged();
+        }
+        self.replacement = Some((last, new));
+        lost
+    }
+
+    /// Drops the entries of stores for which `is_lost` returns `true`, as damage to an open database does.
+    pub(crate) fn lose_store_entries(&mut self, mut is_lost: impl FnMut() -> bool) {
+        self.key_value_entries.retain(|key, _| !key.starts_with(STORE_ENTRIES.as_bytes()) || !is_lost());
+        self.mark_damaged();
     }
 
     /// Drops the rows for which `is_lost` returns `true`, as the salvage of a damaged database does.
@@ -127,6 +146,10 @@ impl Disk {
         self.releases.retain(|_, _| !is_lost());
         self.key_value_entries.retain(|_, _| !is_lost());
         self.own_state.take_if(|_| is_lost());
+        self.mark_damaged();
+    }
+
+    fn mark_damaged(&mut self) {
         if let Write::PutEntry { key, value } = orbweave_core::Node::damage_marker() {
             self.key_value_entries.insert(key, value);
         }

@@ -80,7 +80,7 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "copying",
         state: Some("StoreCopies"),
-        uses: &["common", "protocol", "context", "durability", "replica"],
+        uses: &["common", "object", "protocol", "context", "durability", "replica"],
     },
     Part {
         name: "replica",

@@ -11,6 +11,8 @@ impl Node {
         let (what, bytes_max) = ("an entry", 2 * limit::LETTER_BYTES_MAX);
         let (mut jobs, mut messages, mut own) = (Vec::new(), Vec::new(), Vec::new());
         for bytes in entries {
+            self.ctx.value_reads.bytes_since_trim += bytes.len() as u64;
+            self.trim_value_cache_if_due();
             let Ok(entry) = wire::decode_open(what, &bytes, bytes_max) else { continue };
             match entry {
                 DatabaseEntry::Job(kept) => jobs.push(kept),

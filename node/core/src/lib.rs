@@ -146,9 +146,11 @@ pub use protocol::{
 };
 #[doc(hidden)]
 pub use protocol::{claim_fields, lineage, peer_message, scope};
-pub use replica::disk::STORE_ENTRIES;
+pub use protocol::stored_value::STORE_ENTRIES;
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};
 
 #[doc(hidden)]
 pub use protocol::reports::ServingReport;
+#[doc(hidden)]
+pub use protocol::stored_value::StoredValue;

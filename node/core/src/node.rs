@@ -41,6 +41,7 @@ mod start;
 mod submissions;
 mod sync;
 mod tenant_limits;
+mod value_cache;
 mod voters;
 mod zones;
 
@@ -126,6 +127,8 @@ pub struct Node {
     pub(crate) leases: Leases,
     pub(crate) registers: Registers,
     pub(crate) mirrors: crate::mirrors::Mirrors,
+    /// The limit on the values of both that are in memory. Without one, the driver never has to read a value.
+    value_cache_bytes_max: Option<u64>,
     /// The stores of which this node's records may still report a mirror.
     published_mirrors: BTreeSet<WorkloadName>,
     /// The stores that satellites have asked this node for.
@@ -195,6 +198,8 @@ impl Node {
                 self.rewrite_persisted_state();
                 return false;
             }
+            Input::ValuesRead { id, contents } => return self.on_values_read(id, contents),
+            Input::ValuesLost { values } => self.on_values_lost(&values),
             Input::Discovered { peer, addresses } => self.on_peer_discovered(peer, addresses),
             Input::TransferEnded { hash, outcome } => {
                 self.relay.on_transfer_ended(&mut self.ctx, hash, &outcome)
@@ -423,6 +428,7 @@ impl Node {
         self.tick_sites();
         self.maintain_links_to_remote_voters();
         self.tick_integrity();
+        self.trim_value_cache();
         self.tick_displaced_versions();
         self.tick_exclusive_admission();
         self.with_leases(Leases::request_lost_slots);
@@ -464,6 +470,8 @@ impl Node {
         self.leases.on_node_generation_durable(&self.ctx);
         self.progress.on_persisted(&mut self.ctx, batch);
         self.spares.on_persisted(batch);
+        self.ctx.value_reads.durable_batch = batch;
+        self.trim_value_cache_if_due();
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
         let was_awaited = self.send_messages_awaiting_batch(batch)
             | self.mirrors.on_persisted(&mut self.ctx, batch)

@@ -22,7 +22,7 @@ use orbweave_core::io::{BatchId, CommandId};
 use orbweave_core::register::StoreOutcome;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::Outcome;
-use orbweave_core::{ExecutorEvent, Node};
+use orbweave_core::{ExecutorEvent, Node, StoredValue};
 use orbweave_data::StoreDriver;
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall};
@@ -285,6 +285,10 @@ impl Actor {
                 .set(self.last_reported_disk_failure.as_ref().map(|refusal| refusal.why.clone()));
             self.handle_input(Input::Disk { writes: self.last_reported_disk_failure.is_none() });
         }
+        let values = self.database_writer.take_lost_values();
+        if !values.is_empty() {
+            self.handle_input(Input::ValuesLost { values });
+        }
         while self.last_reported_write_batch < durable {
             self.last_reported_write_batch += 1;
             self.handle_input(Input::Persisted { batch: BatchId(self.last_reported_write_batch) });
@@ -353,6 +357,14 @@ impl Actor {
         tokio::spawn(async move {
             let (id, outcome) = (fetch.id, stores.fetch_object(fetch).await);
             let _ = actor.report_sender().send(Input::ObjectFetched { id, outcome }).await;
+        });
+    }
+
+    fn read_values(&self, id: u64, values: Vec<StoredValue>) {
+        let (reader, reports) = (self.database_writer.value_reader(), self.context.actor.report_sender().clone());
+        tokio::spawn(async move {
+            let contents = tokio::task::spawn_blocking(move || reader.read(&values)).await.ok().flatten();
+            let _ = reports.send(Input::ValuesRead { id, contents }).await;
         });
     }
 
@@ -477,7 +489,8 @@ impl Actor {
                 Output::Audit(record) => {
                     self.context.spares.audit.append(self.node.authority(), vec![record])
                 }
-                Output::FullState { batch } => self.database_writer.expect_full_state_in(batch),
+                Output::FullState { batch, kept_values } => self.database_writer.expect_full_state_in(batch, kept_values),
+                Output::ReadValues { id, values } => self.read_values(id, values),
                 // The lint above fails if the core has a variant that is missing here.
                 _ => {}
             }

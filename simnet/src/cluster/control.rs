@@ -73,7 +73,10 @@ impl Cluster {
             timing: Timing::default(),
             check: self.signature_cache.clone(),
         };
-        let node = Node::new(config, host.disk.restored(), host.now(time));
+        // Each incarnation has one of these limits, so that values are read from the disk often, sometimes or never.
+        let cache_bytes = [Some(0), Some(16 << 10), None][usize::from(config.seed[0]) % 3];
+        let (restored, now) = (host.disk.restored(), host.now(time));
+        let node = Node::with_persisted_entries(config, restored, &mut std::iter::empty(), cache_bytes, now);
         host.node = Some(node.expect("the host's genesis document and certificate are valid"));
         self.load_contacts_file(i);
         self.report_files(i, first);

@@ -1,12 +1,12 @@
 //! The events that a host schedules for itself. [`step`](super::step) dispatches them when they are due.
 
-use orbweave_core::ExecutorEvent;
+use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_core::contacts::Transfer;
 use orbweave_core::copies::SpareFetch;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::io::{LotOutput, SyncId};
 use orbweave_core::messages::{DeliveryId, MessageId};
-use orbweave_core::register::StoreOutcome;
+use orbweave_core::register::{Content, StoreOutcome};
 use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 
 /// A delayed event on a host.
@@ -14,6 +14,12 @@ use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 pub(crate) enum HostEvent {
     /// A disk transaction has finished.
     DiskSynced,
+    /// A read of values reaches the disk.
+    ValueReadDue(u64, Vec<StoredValue>),
+    /// Its result reaches the node.
+    ValuesRead(u64, Option<Vec<Option<Content>>>),
+    /// The replacement of the database lacks these values.
+    ValuesLost(Vec<StoredValue>),
     BlobFetched(Hash, Result<(), String>),
     /// A step of a resumable transfer to the host has ended.
     TransferStep(Box<ActiveTransfer>),

@@ -82,7 +82,16 @@ impl Cluster {
             Output::StoreResult { id, result } => self.on_store_response(i, id, result),
             Output::FetchObject(fetch) => self.fetch_object(i, &fetch),
             Output::Transfer(transfer) => self.start_contact_transfer(i, transfer),
-            Output::FullState { batch } => self.hosts[i].disk.replace_with_batches_until(batch),
+            Output::FullState { batch, kept_values } => {
+                let lost = self.hosts[i].disk.replace_with_batches_until(batch, kept_values);
+                if !lost.is_empty() {
+                    self.schedule_host_event(i, Duration::ZERO, HostEvent::ValuesLost(lost));
+                }
+            }
+            Output::ReadValues { id, values } => {
+                let took = self.hosts[i].rng.duration((Duration::ZERO, self.faults.disk.latency.1));
+                self.schedule_host_event(i, took, HostEvent::ValueReadDue(id, values));
+            }
             Output::FetchSpare(fetch) => self.fetch_spare(i, fetch),
             Output::Audit(record) => {
                 self.hosts[i].disk.ledger_entries.insert((Ledger::Audit, Hash::of(record.bytes())));

@@ -4,7 +4,7 @@ use super::event::HostEvent;
 use super::observe::Observed;
 use super::{Cluster, QueuedEvent};
 use crate::disk::WRITE_RETRY_DELAY;
-use orbweave_core::ExecutorEvent;
+use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_core::interface::Input;
 use orbweave_core::io::LotOutput;
 use orbweave_model::Mono;
@@ -109,6 +109,17 @@ impl Cluster {
                 }
                 self.start_next_transaction(i);
             }
+            HostEvent::ValueReadDue(id, values) => {
+                let host = &mut self.hosts[i];
+                // The driver closes the database after each failed write.
+                let is_closed = host.disk.refuses() && host.rng.chance(100_000);
+                let read = |value: &StoredValue| value.parse(host.disk.entry(&value.disk_key())?);
+                let contents = (!is_closed).then(|| values.iter().map(read).collect());
+                let took = host.rng.duration((Duration::ZERO, self.faults.disk.latency.0));
+                self.schedule_host_event(i, took, HostEvent::ValuesRead(id, contents));
+            }
+            HostEvent::ValuesRead(id, contents) => self.send_input(i, Input::ValuesRead { id, contents }),
+            HostEvent::ValuesLost(values) => self.send_input(i, Input::ValuesLost { values }),
             HostEvent::BlobFetched(hash, outcome) => {
                 if outcome.is_ok() {
                     self.hosts[i].stored_blobs.insert(hash);

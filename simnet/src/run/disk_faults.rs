@@ -59,6 +59,10 @@ impl ActiveRun {
                 "value-flips"
             }
             DiskFault::Rewrite => {
+                let host = &mut self.cluster.hosts[i];
+                if host.rng.chance(500_000) {
+                    host.disk.lose_store_entries(|| host.rng.chance(100_000));
+                }
                 self.cluster.rewrite_disk_from_memory(i);
                 "rewrites"
             }

@@ -6,6 +6,7 @@
 pub(crate) mod clock;
 pub(crate) mod disk;
 mod outbox;
+pub(crate) mod value_reads;
 
 pub(crate) use outbox::{AfterCommitAction, RecordDraft};
 
@@ -50,6 +51,7 @@ pub(crate) struct Context {
     pub advances_progress: bool,
     /// The progress mark of the last such batch that is durable. Messages carry it.
     pub durable_progress: Option<ProgressMark>,
+    pub value_reads: value_reads::ValueReads,
     key: SecretKey,
     outbox: Outbox,
 }
@@ -75,6 +77,7 @@ impl Context {
             is_node_state_entry_dirty: true,
             advances_progress: false,
             durable_progress: None,
+            value_reads: Default::default(),
             key,
             outbox,
         }

@@ -193,6 +193,9 @@ impl Context {
 
     /// Like [`Context::queue_write`], for a write whose loss would not make this node's disk untrustworthy.
     pub fn queue_uncounted_write(&mut self, write: Write) {
+        if let Write::PutEntry { key, value } = &write {
+            self.value_reads.bytes_since_trim += (key.len() + value.len()) as u64;
+        }
         self.outbox.pending_writes.push(write);
     }
 

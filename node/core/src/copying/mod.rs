@@ -10,6 +10,7 @@
 //! listed the register's ballot, the copy is stored under a ballot that no other node has, so that the next
 //! read writes the value back to a quorum before trusting it.
 
+mod finishing;
 mod serving;
 mod steps;
 
@@ -19,7 +20,8 @@ use crate::durability::roster::CopyProgress;
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::protocol::store_copy::CopySourceVoterState;
-use crate::register::{Ballot, RegisterEntry, STORE_BYTES_MAX};
+use crate::object;
+use crate::register::{Ballot, Content, RegisterEntry, STORE_BYTES_MAX};
 use crate::replica::disk::register_disk_write;
 use crate::replica::objects::{self, ObjectCopy};
 use crate::replica::outbox::RegisterOutbox;
@@ -30,7 +32,7 @@ use orbweave_model::plant::DataDefect;
 use orbweave_model::uses::STORES_MAX;
 use orbweave_model::{Branch, Mono, NodeId, UploadId, Wall, WorkloadName};
 use serving::CopySessions;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 /// Maximum number of copied bytes that may be waiting for the disk before fetching pauses.
 const UNPERSISTED_COPIED_BYTES_MAX: u64 = 4 << 20;
@@ -39,9 +41,9 @@ const UNPERSISTED_COPIED_BYTES_MAX: u64 = 4 << 20;
 const COPIED_REPLICA_BYTES_MAX: u64 = STORE_BYTES_MAX * 2 * STORES_MAX as u64;
 /// Maximum number of sources of one copy, including both previous and new voters.
 const COPY_SOURCES_MAX: usize = u16::BITS as usize;
-/// Maximum random offset added to the ballot of a copied register to make the ballot unique. The offset is
-/// added only if fewer than a majority of the source nodes reported that ballot.
-const BALLOT_UNIQUENESS_OFFSET_MAX: u64 = 1 << 24;
+/// Maximum size of the copied registers that a voter keeps apart from its replica. The limit is small in the
+/// simulator, whose stores are small.
+const UNMERGED_BYTES_MAX: u64 = if cfg!(feature = "plants") { 4 << 10 } else { 8 << 20 };
 
 /// The copies that this node receives and serves.
 #[derive(Debug, Default)]
@@ -120,10 +122,16 @@ struct IncomingStoreCopy {
     /// this node still votes, because merging them would break its Paxos promises.
     unmerged_registers: UnmergedRegisters,
     unmerged_register_bytes: u64,
+    /// The newer registers that did not fit among those during a catch-up. A Paxos round repairs them instead.
+    ballots_left_to_repair: BTreeMap<RegisterKey, Ballot>,
+    /// The copied registers that must be written again under [another ballot](finishing).
+    keys_to_rewrite: Vec<RegisterKey>,
+    /// The time until which that waits for values from the disk.
+    awaits_values_until: Mono,
     /// The registers whose contents differ from a source's under the same ballot, each with that ballot.
     disputed_registers: BTreeMap<RegisterKey, Ballot>,
     highest_promised_ballot: Ballot,
-    unpersisted_bytes_by_batch: VecDeque<(BatchId, u64)>,
+    unpersisted_bytes_by_batch: BTreeMap<BatchId, u64>,
     object_copy: ObjectCopy,
     /// Bitmask of the sources whose final state has been copied. `None` until those sources together hold
     /// every acknowledged write.
@@ -145,9 +153,8 @@ impl IncomingStoreCopy {
     /// Returns the newest ballot that this node has for a register, in either the local replica or the copied
     /// registers that are kept separately.
     fn newest_ballot(&self, replica: &Replica, key: &RegisterKey) -> Ballot {
-        replica
-            .accepted_ballot(key)
-            .max(self.unmerged_registers.get(key).map_or(Ballot::default(), |(ballot, ..)| *ballot))
+        let unmerged = self.unmerged_registers.get(key).map(|(ballot, ..)| ballot);
+        unmerged.into_iter().chain(self.ballots_left_to_repair.get(key)).fold(replica.accepted_ballot(key), |a, b| a.max(*b))
     }
 
     /// Returns whether the sources disagree on a value that this node would take from them. It may have taken the
@@ -159,34 +166,56 @@ impl IncomingStoreCopy {
             && self.disputed_registers.iter().any(|(key, ballot)| replica.accepted_ballot(key) == *ballot)
     }
 
+    /// Stores a copied register. Returns its key if that has changed the replica of a voter.
     fn store_copied_entry(
         &mut self,
         ctx: &mut Context,
         replica: &mut Replica,
         source_bit: u16,
         entry: RegisterEntry,
-    ) {
+    ) -> Option<RegisterKey> {
         let RegisterEntry { workload, store, key, ballot, content } = entry;
         let key = (store, key);
         let bytes = register_size(&key, &content);
-        let has_capacity =
-            replica.memory_bytes().saturating_add(self.unmerged_register_bytes) < COPIED_REPLICA_BYTES_MAX;
         if !self.has_up_to_date_register(replica, &key, ballot) {
-            if !has_capacity {
-                return;
+            if replica.key_and_byte_counts().1.saturating_add(replica.memory_bytes()) >= COPIED_REPLICA_BYTES_MAX {
+                return None;
             }
             if self.plan.keeps_local_replica {
-                self.unmerged_register_bytes += bytes;
-                if let Some((_, old, _)) = self.unmerged_registers.insert(key.clone(), (ballot, content, 0)) {
-                    self.unmerged_register_bytes -= register_size(&key, &old);
-                }
-                return;
+                return self.keep_apart(ctx, (&workload, replica), key, (ballot, content));
             }
             ctx.queue_write(register_disk_write(&workload, &key, ballot, content.clone()));
             replica.store_copied_register(key.clone(), ballot, content, ctx.next_batch_id());
-            self.unpersisted_bytes_by_batch.push_back((ctx.next_batch_id(), bytes));
+            *self.unpersisted_bytes_by_batch.entry(ctx.next_batch_id()).or_default() += bytes;
         }
         replica.mark_listed_by_source(&key, source_bit, ballot);
+        None
+    }
+
+    /// Keeps a register that is newer than this voter's apart from the replica, if there is space. Otherwise it is
+    /// left to a repair or, because none can run during a change of voters, merged under a ballot of its own.
+    fn keep_apart(
+        &mut self,
+        ctx: &mut Context,
+        (workload, replica): (&WorkloadName, &mut Replica),
+        key: RegisterKey,
+        (ballot, content): (Ballot, Content),
+    ) -> Option<RegisterKey> {
+        if let Some((_, old, _)) = self.unmerged_registers.remove(&key) {
+            self.unmerged_register_bytes -= register_size(&key, &old);
+        }
+        let bytes = register_size(&key, &content);
+        let is_evictable = content.value.is_some() && object::container_of(&key.0).is_none();
+        if self.unmerged_register_bytes < UNMERGED_BYTES_MAX || !is_evictable {
+            self.unmerged_register_bytes += bytes;
+            self.unmerged_registers.insert(key, (ballot, content, 0));
+        } else if self.plan.goal == CopyGoal::CatchUp {
+            self.ballots_left_to_repair.insert(key, ballot);
+        } else {
+            self.store_under_own_ballot(ctx, (workload, replica), &key, (ballot, content));
+            return Some(key);
+        }
+        None
     }
 
     /// Records that a source node reported `ballot` for a copied register that is not merged yet. Returns
@@ -217,7 +246,7 @@ impl IncomingStoreCopy {
         let is_newer = ballot > replica.accepted_ballot(key);
         if is_newer {
             Branch::CopyCaughtUp.mark();
-            self.unpersisted_bytes_by_batch.push_back((ctx.next_batch_id(), bytes));
+            *self.unpersisted_bytes_by_batch.entry(ctx.next_batch_id()).or_default() += bytes;
             replica.store_copied_register(key.clone(), ballot, content, ctx.next_batch_id());
         }
         is_newer
@@ -284,6 +313,10 @@ impl IncomingStoreCopy {
             }
         };
         (count + usize::from(*counts_itself) >= Quorum(voters).majority_size()).then_some(bits)
+    }
+
+    fn unpersisted_bytes(&self) -> u64 {
+        self.unpersisted_bytes_by_batch.values().sum()
     }
 
     fn progress(&self) -> CopyProgress {

@@ -6,6 +6,8 @@ use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingPage};
+use crate::peer_message::PeerMessage;
+use crate::protocol::stored_value::CopyRole;
 use crate::replica::disk::build_register_entry;
 use crate::replica::{RegisterKey, Replica};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -123,11 +125,12 @@ impl CopySession {
         for key in keys {
             let Some(held) = replica.get_register_if_written(&key) else { continue };
             durable_in = durable_in.max(held.disk_write_batch);
-            inlined += held.encoded_bytes_max;
-            if is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX {
-                page.entries.push(build_register_entry(workload, &key, held.ballot, held.content));
+            inlined += held.encoded_bytes_max(&key);
+            if let Some(content) = held.content().ok().filter(|_| is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX) {
+                page.entries.push(build_register_entry(workload, &key, held.accepted_ballot, content));
             }
-            page.keys.push((key.0, key.1, held.ballot, held.size_bytes));
+            let size_bytes = held.size_bytes(&key);
+            page.keys.push((key.0, key.1, held.accepted_ballot, size_bytes));
             page.checksums.get_or_insert_default().push(held.content_checksum);
         }
         self.current_page = (page, durable_in);
@@ -188,7 +191,7 @@ impl Copier<'_> {
 
     pub(super) fn on_register_fetch_request(
         &mut self,
-        ctx: &Context,
+        ctx: &mut Context,
         source_status: &SourceStatus<'_>,
         id: (NodeId, WorkloadName, u64),
         keys: &[RegisterKey],
@@ -204,15 +207,23 @@ impl Copier<'_> {
             return;
         }
         session.last_used_at = ctx.now.mono;
-        let (mut entries, mut bytes, mut durable_in) = (Vec::new(), 0, BatchId(0));
+        let (mut selected, mut bytes, mut durable_in) = (Vec::new(), 0, BatchId(0));
         for (key, held) in keys.iter().filter_map(|key| Some((key, replica.get_register_if_written(key)?))) {
-            bytes += held.encoded_bytes_max;
-            if bytes > COPY_ENTRIES_BYTES_MAX && !entries.is_empty() {
+            bytes += held.encoded_bytes_max(key);
+            if bytes > COPY_ENTRIES_BYTES_MAX && !selected.is_empty() {
                 break;
             }
             durable_in = durable_in.max(held.disk_write_batch);
-            entries.push(build_register_entry(workload, key, held.ballot, held.content));
+            selected.push((key, held));
         }
+        let entries = selected.iter().map(|(key, held)| {
+            held.content().map(|content| build_register_entry(workload, key, held.accepted_ballot, content))
+        });
+        let Ok(entries) = entries.collect() else {
+            let keys: Vec<RegisterKey> = selected.into_iter().map(|(key, _)| key.clone()).collect();
+            let request = PeerMessage::Copy(workload.clone(), id.2, CopyMessage::FetchRegisters(keys.clone()));
+            return replica.read_from_disk(ctx, (workload, CopyRole::Voter), &keys, Some((*from, request)));
+        };
         self.outbox.send_copy_message(id, CopyMessage::Registers(entries), Some(durable_in));
     }
 }

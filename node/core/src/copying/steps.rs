@@ -1,26 +1,20 @@
-//! The receiving side of a copy: handles messages from the sources, sends follow-up requests, and finishes
-//! the copy.
+//! The receiving side of a copy: handles messages from the sources, and sends follow-up requests.
 
-use super::{
-    BALLOT_UNIQUENESS_OFFSET_MAX, COPY_SOURCES_MAX, Copier, IncomingStoreCopy, SourceStatus,
-    UNPERSISTED_COPIED_BYTES_MAX,
-};
-use crate::common::Quorum;
+use super::{COPY_SOURCES_MAX, Copier, IncomingStoreCopy, SourceStatus, UNPERSISTED_COPIED_BYTES_MAX};
 use crate::context::Context;
 use crate::durability::FetchOutcome;
 use crate::interface::Output;
-use crate::io::{BatchId, Write};
+use crate::io::BatchId;
 use crate::protocol::store_copy::{CopyMessage, KeyListingPage};
 use crate::register::{Ballot, RegisterEntry};
-use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
+use crate::replica::disk::register_disk_write;
 use crate::replica::objects::ObjectCopy;
 use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
-use crate::replica::{RegisterKey, RegisterRef, Replica, checksum_of};
+use crate::replica::{RegisterKey, Replica, checksum_of};
 use orbweave_model::plant::DataDefect;
-use orbweave_model::{Branch, NodeId, WorkloadName};
-use rand::RngExt;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use orbweave_model::{NodeId, WorkloadName};
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Copier<'_> {
     /// Starts, updates or, if `plan` is `None`, ends this node's copying of a workload's stores.
@@ -52,9 +46,12 @@ impl Copier<'_> {
             sources: BTreeMap::new(),
             unmerged_registers: BTreeMap::new(),
             unmerged_register_bytes: 0,
+            ballots_left_to_repair: BTreeMap::new(),
+            keys_to_rewrite: Vec::new(),
+            awaits_values_until: now,
             disputed_registers: BTreeMap::new(),
             highest_promised_ballot: Ballot::default(),
-            unpersisted_bytes_by_batch: VecDeque::new(),
+            unpersisted_bytes_by_batch: BTreeMap::new(),
             object_copy: ObjectCopy::default(),
             completed_source_mask: None,
             is_nearly_complete: false,
@@ -139,10 +136,11 @@ impl Copier<'_> {
             source.on_response(ctx.now.mono);
         }
         let bit = source.mask_bit;
-        if ctx.disk.is_writable() {
-            entries.into_iter().for_each(|entry| copying.store_copied_entry(ctx, replica, bit, entry));
-        }
         copying.next_step_at = ctx.now.mono;
+        if ctx.disk.is_writable() {
+            let changed = entries.into_iter().filter_map(|entry| copying.store_copied_entry(ctx, replica, bit, entry));
+            changed.collect::<Vec<_>>().iter().for_each(|key| self.copies.mark_key_written(id.1, key));
+        }
     }
 
     /// Handles a page of a store copy from a node of an older release, which sends whole registers instead of
@@ -187,11 +185,7 @@ impl Copier<'_> {
     /// Resumes the copies that were waiting for `batch` to become durable.
     pub fn resume_copies_after_persist(&mut self, ctx: &mut Context, batch: BatchId) {
         for copying in self.copies.incoming_copies_by_workload.values_mut() {
-            while copying
-                .unpersisted_bytes_by_batch
-                .pop_front_if(|(written_in, _)| *written_in <= batch)
-                .is_some()
-            {
+            if copying.unpersisted_bytes_by_batch.extract_if(..=batch, |_, _| true).count() > 0 {
                 copying.next_step_at = ctx.now.mono;
             }
         }
@@ -236,16 +230,15 @@ impl Copier<'_> {
                 _ => {}
             }
         }
-        let unsynced: u64 = copying.unpersisted_bytes_by_batch.iter().map(|(_, bytes)| bytes).sum();
         let may_write = ctx.disk.is_writable();
-        let may_fetch = unsynced < UNPERSISTED_COPIED_BYTES_MAX && may_write;
+        let may_fetch = copying.unpersisted_bytes() < UNPERSISTED_COPIED_BYTES_MAX && may_write;
         let catches_up = copying.plan.goal == CopyGoal::CatchUp;
         let mut sources = std::mem::take(&mut copying.sources);
         for source in sources.values_mut().filter(|_| !catches_up || may_write) {
             let bit = source.mask_bit;
             source.remove_copied_keys(|key, listed, checksum| {
                 let is_copied = copying.has_up_to_date_register(replica, key, listed);
-                let own = replica.get_register_if_written(key).filter(|own| own.ballot == listed);
+                let own = replica.get_register_if_written(key).filter(|own| own.accepted_ballot == listed);
                 let unmerged = copying.unmerged_registers.get(key).filter(|(ballot, ..)| *ballot == listed);
                 let own = own
                     .map(|own| own.content_checksum)
@@ -261,10 +254,9 @@ impl Copier<'_> {
                         && copying.confirm_unmerged_register_ballot(ctx, replica, (key, listed), bit)
                     {
                         self.copies.served_copy_sessions.mark_key_written(workload, key);
-                        let held = replica
-                            .get_register_if_written(key)
-                            .map(|held| register_disk_write(workload, key, listed, held.content.clone()));
-                        held.into_iter().for_each(|write| ctx.queue_write(write));
+                        let content = replica.get_register_if_written(key).and_then(|held| held.content().ok());
+                        let write = content.map(|content| register_disk_write(workload, key, listed, content.clone()));
+                        write.into_iter().for_each(|write| ctx.queue_write(write));
                     }
                 }
                 is_copied
@@ -318,86 +310,5 @@ impl Copier<'_> {
             }
         }
         copying.completed_source_mask.is_some() && (copying.object_copy.is_complete() || skips)
-    }
-
-    fn finish_copy(&mut self, ctx: &mut Context, workload: &WorkloadName) {
-        let Some((copying, replica)) =
-            self.copies.incoming_copies_by_workload.remove(workload).zip(self.replicas.get_mut(workload))
-        else {
-            return;
-        };
-        let IncomingStoreCopy {
-            plan,
-            sources,
-            unmerged_registers: stash,
-            disputed_registers: disputed,
-            highest_promised_ballot: highest,
-            object_copy: objects,
-            completed_source_mask: complete,
-            ..
-        } = copying;
-        self.copies.lost_uploads.insert(workload.clone(), objects.into_lost_uploads());
-        if plan.goal == CopyGoal::CatchUp {
-            for (node, source) in &sources {
-                self.outbox.send_copy_message(
-                    (*node, workload.clone(), source.session_id),
-                    CopyMessage::CloseSession,
-                    None,
-                );
-            }
-            // No majority listed these. A tombstone matters only if this node still has the value.
-            for (key, (ballot, content, _)) in stash {
-                let has_value = |held: RegisterRef<'_>| held.content.value.is_some();
-                let matters =
-                    content.value.is_some() || replica.get_register_if_written(&key).is_some_and(has_value);
-                if matters && ballot > replica.accepted_ballot(&key) {
-                    self.repairs.request((workload.clone(), key));
-                }
-            }
-            return self.copies.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::CaughtUp));
-        }
-        let (base, voters) = &plan.source_voter_set;
-        let newer = stash.into_iter().filter(|(key, (ballot, ..))| *ballot > replica.accepted_ballot(key));
-        let mut unconfirmed: Vec<_> =
-            newer.map(|(key, (ballot, content, _))| (key, (ballot, content))).collect();
-        if !plan.keeps_local_replica {
-            for key in replica.remove_registers_unlisted_by_sources(complete.unwrap_or(0)) {
-                ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
-            }
-            let of_base = sources.iter().filter(|(node, _)| voters.contains(node));
-            let bits = of_base.fold(0, |bits, (_, source)| bits | source.mask_bit);
-            unconfirmed = replica.registers_without_source_quorum(bits, Quorum(voters).majority_size());
-        }
-        let is_disputed = |key: &RegisterKey, ballot: &Ballot| disputed.get(key) == Some(ballot);
-        let copied = disputed.keys().filter(|_| !plan.keeps_local_replica);
-        let copied = copied.filter_map(|key| Some((key, replica.get_register_if_written(key)?)));
-        let mut doubtful: BTreeMap<_, _> = copied
-            .filter(|(key, held)| is_disputed(key, &held.ballot))
-            .map(|(key, held)| (key.clone(), (held.ballot, held.content.clone())))
-            .collect();
-        doubtful.extend(unconfirmed.extract_if(.., |(key, (ballot, _))| is_disputed(key, ballot)));
-        for (key, (ballot, content)) in doubtful {
-            // Under a lower ballot, a copy of the damaged value cannot outvote the sound one.
-            let lower = Ballot(ballot.0, ballot.1.saturating_sub(1));
-            ctx.queue_write(register_disk_write(workload, &key, lower, content.clone()));
-            replica.store_copied_register(key, lower, content, ctx.next_batch_id());
-        }
-        for (key, (ballot, content)) in unconfirmed {
-            Branch::CopyRewroteUnconfirmedValue.mark();
-            let ballot = Ballot(
-                ballot.0,
-                ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_UNIQUENESS_OFFSET_MAX)),
-            );
-            ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
-            self.copies.served_copy_sessions.mark_key_written(workload, &key);
-            replica.store_copied_register(key, ballot, content, ctx.next_batch_id());
-        }
-        // Persist the floor, so that ballots that the sources had promised are rejected even after a restart.
-        ctx.queue_write(promise_limit_disk_write(
-            workload,
-            replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
-        ));
-        let change = if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { *base };
-        self.copies.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::ReadyToVote(change)));
     }
 }

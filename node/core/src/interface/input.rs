@@ -4,7 +4,8 @@ use crate::durability::FetchOutcome;
 use crate::io::{BatchId, CommandId, ExecutorEvent, LotOutput, SyncId};
 use crate::messaging::{DeliveryId, Publication};
 use crate::protocol::contact_profile::ContactProfile;
-use crate::protocol::register::StoreRequest;
+use crate::protocol::register::{Content, StoreRequest};
+use crate::protocol::stored_value::StoredValue;
 use crate::protocol::reports::{ServingReport, TransferOutcome};
 use crate::protocol::spares::{HeldKey, Ledger, SpareFetch};
 use crate::protocol::vault::Operation;
@@ -241,6 +242,18 @@ pub enum Input {
     /// The database is damaged. The node writes its whole persistent state from memory, and announces the batch with
     /// [`Output::FullState`](super::Output::FullState).
     RewriteState,
+    /// An [`Output::ReadValues`](super::Output::ReadValues) finished.
+    ValuesRead {
+        /// ID of the read.
+        id: u64,
+        /// The contents of each value that the database has, or `None` if the database could not be read.
+        contents: Option<Vec<Option<Content>>>,
+    },
+    /// A damaged database was replaced, without some of the values that it should have kept.
+    ValuesLost {
+        /// The missing values.
+        values: Vec<StoredValue>,
+    },
     /// The set of workloads that need a plugin of this node that is not running has changed.
     FailingPlugins {
         /// The workloads.

@@ -7,6 +7,7 @@ use crate::messaging::{Delivery, MessageId, PublishError};
 use crate::protocol::register::StoreOutcome;
 use crate::protocol::reports::Transfer;
 use crate::protocol::spares::SpareFetch;
+use crate::protocol::stored_value::StoredValue;
 use crate::protocol::vault::Outcome;
 use orbweave_model::{Hash, InstanceId, NodeId, WorkloadName};
 use orbweave_state::record::Record;
@@ -164,6 +165,16 @@ pub enum Output {
     FullState {
         /// The batch that can replace the database, together with the earlier ones that are not durable yet.
         batch: BatchId,
+        /// The values that are not in memory. The new database must take them from the damaged one.
+        kept_values: Vec<StoredValue>,
+    },
+    /// Read values from the database, then report [`Input::ValuesRead`](super::Input::ValuesRead). Only a node with a
+    /// limited value cache emits this.
+    ReadValues {
+        /// ID of the read.
+        id: u64,
+        /// The values to read.
+        values: Vec<StoredValue>,
     },
     /// Report an event to users and tests.
     Notify(Box<Event>),

@@ -10,7 +10,8 @@ use crate::object::{self, CONTAINER_BYTES_MAX, ObjectEntry, Version};
 use crate::protocol::mirror::{Completion, Key, MirrorState, Page, Value};
 use crate::register::{Ballot, Content, KEY_BYTES_MAX, STORE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::replica::Replica;
-use crate::replica::disk::{STORE_ENTRIES, build_register_entry, split_store_id};
+use crate::protocol::stored_value::{CopyRole, StoredValue};
+use crate::replica::disk::{build_register_entry, split_store_id};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{NodeId, Wall, WorkloadName, wire};
 use rand::Rng;
@@ -32,8 +33,8 @@ pub(super) struct PendingPage {
     write_batch: Option<BatchId>,
 }
 
-pub(super) fn value_key(name: &WorkloadName, (store, key): &Key) -> Vec<u8> {
-    format!("{STORE_ENTRIES}mirror {name}/{store} {key}").into_bytes()
+pub(super) fn value_key(name: &WorkloadName, key: &Key) -> Vec<u8> {
+    CopyRole::Mirror.disk_key(name, key)
 }
 
 pub(super) fn state_key((name, id): &DataId) -> Vec<u8> {
@@ -110,9 +111,7 @@ impl PendingPage {
             let container =
                 object::container_of(&key.0).and_then(split_store_id).map(|(container, _)| container);
             let Some((container, value)) = container.zip(value.as_ref()) else { continue };
-            let held = own
-                .get_register_if_written(key)
-                .and_then(|held| current_version(held.content.value.as_ref()?));
+            let held = own.index_entry(key).and_then(current_version);
             let Some(version) = current_version(&value.bytes).filter(|version| Some(*version) != held) else {
                 continue;
             };
@@ -172,7 +171,7 @@ impl Mirror {
         let Some(page) = self.pending_page.as_mut().filter(|page| page.key_by_object_fetch.is_empty()) else {
             return;
         };
-        let held_ballot = |key: &Key| self.replica.get_register_if_written(key).map(|held| held.ballot);
+        let held_ballot = |key: &Key| self.replica.get_register_if_written(key).map(|held| held.accepted_ballot);
         page.values.retain(|key, value| value.as_ref().map(|value| value.ballot) != held_ballot(key));
         let added = page.values.values().flatten().map(|value| value.ballot.0 ^ value.ballot.1);
         page.state.digest = added.fold(self.replica.digest_without(page.values.keys()), u64::wrapping_add);
@@ -216,10 +215,28 @@ impl Mirror {
         }
     }
 
+    /// Removes a value that the disk has lost. The mirror serves nothing until it has fetched the value again.
+    pub(super) fn on_value_lost(&mut self, ctx: &mut Context, id: &DataId, value: &StoredValue) {
+        let is_overwritten = |page: &PendingPage| page.write_batch.is_some() && page.values.contains_key(&value.key);
+        if self.pending_page.as_ref().is_some_and(is_overwritten) || !self.replica.remove_lost_value(value) {
+            return;
+        }
+        let mark_incomplete = |state: &mut MirrorState| (state.completion, state.has_lost_values) = (None, Some(true));
+        mark_incomplete(&mut self.state);
+        if let Some(page) = &mut self.pending_page {
+            mark_incomplete(&mut page.state);
+            page.earlier_completion = None;
+        }
+        // The state on disk keeps its digest, by which a restarted node notices the loss.
+        self.saved_state.completion = None;
+        ctx.queue_uncounted_write(Write::DropEntry { key: value_key(&id.0, &value.key) });
+        self.follower.iter_mut().for_each(|follower| follower.leave_source(ctx.now.mono));
+    }
+
     pub(super) fn rewrite(&self, ctx: &mut Context, id: &DataId) {
-        for key in self.replica.keys_after(None) {
-            if let Some(held) = self.replica.get_register_if_written(key) {
-                ctx.queue_uncounted_write(value_write(&id.0, key, held.ballot, held.content));
+        for (key, held) in self.replica.written_registers() {
+            if let Ok(content) = held.content() {
+                ctx.queue_uncounted_write(value_write(&id.0, key, held.accepted_ballot, content));
             }
         }
         ctx.queue_uncounted_write(state_write(id, self.state));

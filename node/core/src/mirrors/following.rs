@@ -95,7 +95,7 @@ impl Follower {
     }
 
     /// Gives up the current source. What remains to be fetched from it is found again by comparing.
-    fn leave_source(&mut self, now: Mono) {
+    pub fn leave_source(&mut self, now: Mono) {
         self.tried_sources.extend(self.source.take());
         (self.request, self.awaited, self.differences) = (None, None, Differences::default());
         (self.next_at, self.incomplete_end_count) = (now, 0);

@@ -23,7 +23,8 @@ use crate::object::{self, ObjectEntry, Version};
 use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{MirrorMessage, MirrorState};
 use crate::protocol::site::MirrorStatus;
-use crate::register::RegisterEntry;
+use crate::protocol::stored_value::StoredValue;
+use crate::register::{Content, RegisterEntry};
 use crate::replica::Replica;
 use crate::replica::disk::split_store_id;
 use following::Follower;
@@ -200,11 +201,29 @@ impl Mirrors {
     pub fn objects(&self, id: &DataId, container: &str) -> Option<(Vec<(String, Version)>, bool)> {
         let (mirror, index) = (self.copies.get(id)?, format!("{}@{}", object::index_of(container), id.1.0));
         let version = |key| {
-            let value = mirror.replica.get_register_if_written(key)?.content.value.as_ref()?;
+            let value = mirror.replica.index_entry(key)?;
             Some((key.1.clone(), ObjectEntry::decode(Some(value)).ok()?.current?))
         };
         let objects = mirror.replica.container_index_keys().filter(|key| key.0 == index).filter_map(version);
         Some((objects.collect(), mirror.pending_page.is_some()))
+    }
+
+    pub fn replicas(&self) -> impl Iterator<Item = (&WorkloadName, &Replica)> {
+        self.copies.iter().map(|((name, _), mirror)| (name, &mirror.replica))
+    }
+
+    pub fn replicas_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        self.copies.values_mut().map(|mirror| &mut mirror.replica)
+    }
+
+    /// Handles the contents that were read for a value, or its loss.
+    pub fn on_value_read(&mut self, ctx: &mut Context, value: &StoredValue, content: Option<Content>) {
+        let Some(id) = split_store_id(&value.key.0).map(|(_, id)| (value.workload.clone(), id)) else { return };
+        match (self.copies.get_mut(&id), content) {
+            (Some(mirror), Some(content)) => mirror.replica.cache_value(value, content),
+            (Some(mirror), None) => mirror.on_value_lost(ctx, &id, value),
+            (None, _) => {}
+        }
     }
 
     pub fn memory_bytes(&self) -> u64 {

@@ -6,7 +6,10 @@ use crate::context::Context;
 use crate::durability::StoreError;
 use crate::interface::Output;
 use crate::io::CommandId;
-use crate::protocol::mirror::MirrorMessage;
+use crate::peer_message::PeerMessage;
+use crate::protocol::mirror::{Key, MirrorMessage};
+use crate::protocol::stored_value::CopyRole;
+use crate::replica::Register;
 use crate::register::{
     ANSWER_BYTES_MAX, KEYS_AT_ONCE_MAX, RegisterBody, StoreOperation, StoreOutcome, StoreRequest,
 };
@@ -49,6 +52,13 @@ impl ForwardedRead {
     }
 }
 
+/// The reason why this node's own mirror does not respond to a read.
+enum ReadError {
+    NoCompleteMirror,
+    /// The response needs the values of these keys, and some are not in memory.
+    OnlyOnDisk(Wall, Vec<Key>),
+}
+
 impl Mirror {
     /// Responds to `Get` or `List`, with values up to about `bytes_max`.
     fn read(
@@ -56,40 +66,42 @@ impl Mirror {
         (data_id, now): (Wall, Wall),
         request: &MirrorMessage,
         bytes_max: usize,
-    ) -> Option<MirrorMessage> {
-        let (as_of, store_id) =
-            (self.state.completion?.as_of, |store: &str| format!("{store}@{}", data_id.0));
-        let get = |store: &str, key: &str| {
-            let content = self.replica.get_register_if_written(&(store_id(store), key.to_owned()))?.content;
-            content.value.as_ref().filter(|_| content.expires.is_none_or(|expires| now < expires))
+    ) -> Result<MirrorMessage, ReadError> {
+        let as_of = self.state.completion.ok_or(ReadError::NoCompleteMirror)?.as_of;
+        let key_in = |store: &str, key: &str| (format!("{store}@{}", data_id.0), key.to_owned());
+        let get = |key: &Key| {
+            let is_present = |held: &&Register| held.has_value() && held.expires.is_none_or(|expires| now < expires);
+            self.replica.get_register_if_written(key).filter(is_present)
         };
         match request {
             MirrorMessage::Get(store, keys) => {
-                let age = || ByteVec::from((now.0.saturating_sub(as_of.0) / 1_000).to_string().into_bytes());
-                let value =
-                    |key: &String| if key == MIRROR_AGE_KEY { Some(age()) } else { get(store, key).cloned() };
                 let mut bytes = 0;
-                let fits = |value: &Option<ByteVec>| {
+                let fits = |key: &Key| {
                     let fits = bytes <= bytes_max;
-                    bytes += value.as_ref().map_or(0, |value| value.len());
+                    bytes += get(key).map_or(0, Register::value_bytes);
                     fits
                 };
-                Some(MirrorMessage::Values(
-                    keys.iter().take(KEYS_AT_ONCE_MAX).map(value).take_while(fits).collect(),
-                ))
+                let keys: Vec<Key> =
+                    keys.iter().take(KEYS_AT_ONCE_MAX).map(|key| key_in(store, key)).take_while(fits).collect();
+                let age = || ByteVec::from((now.0.saturating_sub(as_of.0) / 1_000).to_string().into_bytes());
+                let value = |key: &Key| match get(key) {
+                    _ if key.1 == MIRROR_AGE_KEY => Ok(Some(age())),
+                    Some(held) => held.content().map(|content| content.value.clone()),
+                    None => Ok(None),
+                };
+                let values = keys.iter().map(value).collect::<Result<_, _>>();
+                values.map(MirrorMessage::Values).map_err(|_| ReadError::OnlyOnDisk(data_id, keys))
             }
             MirrorMessage::List(store, after) => {
-                let RegisterBody::Listed(keys, has_more) =
-                    self.replica.list_keys(&(store_id(store), after.clone()))
-                else {
-                    return None;
+                let RegisterBody::Listed(keys, has_more) = self.replica.list_keys(&key_in(store, after)) else {
+                    return Err(ReadError::NoCompleteMirror);
                 };
                 let next = keys.last().filter(|_| has_more).map(|(key, ..)| key.clone());
                 let present =
-                    keys.into_iter().filter(|(key, _, is_present)| *is_present && get(store, key).is_some());
-                Some(MirrorMessage::Keys(present.map(|(key, ..)| key).collect(), next))
+                    keys.into_iter().filter(|(key, _, is_present)| *is_present && get(&key_in(store, key)).is_some());
+                Ok(MirrorMessage::Keys(present.map(|(key, ..)| key).collect(), next))
             }
-            _ => None,
+            _ => Err(ReadError::NoCompleteMirror),
         }
     }
 }
@@ -109,9 +121,10 @@ impl Mirrors {
         view: &MirrorsView<'_>,
         name: &WorkloadName,
         (request, bytes_max): (&MirrorMessage, usize),
-    ) -> Option<MirrorMessage> {
-        let id = self.serving_data_id(name, view.homes.data_id(name))?;
-        self.copies.get(&(name.clone(), id))?.read((id, ctx.wall_time()), request, bytes_max)
+    ) -> Result<MirrorMessage, ReadError> {
+        let id = self.serving_data_id(name, view.homes.data_id(name)).ok_or(ReadError::NoCompleteMirror)?;
+        let mirror = self.copies.get(&(name.clone(), id)).ok_or(ReadError::NoCompleteMirror)?;
+        mirror.read((id, ctx.wall_time()), request, bytes_max)
     }
 
     /// Starts a `Get` or `Keys`. `holders` are the nodes to ask if this one has no complete mirror.
@@ -132,14 +145,16 @@ impl Mirrors {
             }
         };
         let response = self.read_here(ctx, view, &name, (&request, ANSWER_BYTES_MAX));
+        // A request to this node itself can wait for the disk.
+        let holders = if matches!(response, Err(ReadError::OnlyOnDisk(..))) { vec![ctx.me] } else { holders };
         let (values, resend_at, deadline) = (Vec::new(), ctx.now.mono, ctx.now.mono + within);
         let mut read = ForwardedRead { command, name, request, values, holders, resend_at, deadline };
         let result = match response {
-            Some(response) => read.add_response(response).unwrap_or_else(|| Err(too_large_error())),
-            None if read.holders.is_empty() || self.forwarded_reads.len() >= FORWARDED_READS_MAX => {
+            Ok(response) => read.add_response(response).unwrap_or_else(|| Err(too_large_error())),
+            Err(_) if read.holders.is_empty() || self.forwarded_reads.len() >= FORWARDED_READS_MAX => {
                 Err(unavailable_error())
             }
-            None => {
+            Err(_) => {
                 let id = ctx.rng.next_u64();
                 read.send(ctx, id);
                 return drop(self.forwarded_reads.insert(id, read));
@@ -155,8 +170,15 @@ impl Mirrors {
         (from, name, id): (NodeId, &WorkloadName, u64),
         request: MirrorMessage,
     ) {
-        if let Some(response) = self.read_here(ctx, view, name, (&request, RESPONSE_BYTES_MAX)) {
-            send(ctx, from, (name, id), response);
+        match self.read_here(ctx, view, name, (&request, RESPONSE_BYTES_MAX)) {
+            Ok(response) => send(ctx, from, (name, id), response),
+            Err(ReadError::OnlyOnDisk(data_id, keys)) => {
+                if let Some(mirror) = self.copies.get(&(name.clone(), data_id)) {
+                    let request = PeerMessage::Mirror(name.clone(), id, request);
+                    mirror.replica.read_from_disk(ctx, (name, CopyRole::Mirror), &keys, Some((from, request)));
+                }
+            }
+            Err(ReadError::NoCompleteMirror) => {}
         }
     }
 

@@ -15,7 +15,9 @@ use crate::protocol::mirror::{
 };
 use crate::register::Ballot;
 use crate::replica::changes::ChangeIndex;
-use crate::replica::{Replica, ballot_time_at};
+use crate::peer_message::PeerMessage;
+use crate::protocol::stored_value::CopyRole;
+use crate::replica::{OnlyOnDisk, Register, Replica, ballot_time_at};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName, limit};
 use rand::Rng;
@@ -59,32 +61,29 @@ struct UnconfirmedPage {
     deadline: Mono,
 }
 
-fn value_of(replica: &Replica, key: &Key) -> Option<Value> {
-    let held = replica.get_register_if_written(key)?;
-    Some(Value { ballot: held.ballot, bytes: held.content.value.clone()?, expires: held.content.expires })
+fn value_of(replica: &Replica, key: &Key) -> Result<Option<Value>, OnlyOnDisk> {
+    let Some(held) = replica.get_register_if_written(key) else { return Ok(None) };
+    let value = |bytes| Value { ballot: held.accepted_ballot, bytes, expires: held.expires };
+    Ok(held.content()?.value.clone().map(value))
 }
 
-/// Returns the page for a request, and its values, which are not on it yet.
-fn select_values(
-    replica: &Replica,
-    request: FetchRequest,
-    source: SourceState,
-) -> Option<(Page, Entries<Key>)> {
+fn version_of(replica: &Replica, key: &Key) -> (Ballot, u32) {
+    replica.get_register_if_written(key).map(|held| (held.accepted_ballot, held.content_checksum)).unwrap_or_default()
+}
+
+/// Returns the page for a request, and the keys of its values, which are not on it yet.
+fn select_keys(replica: &Replica, request: &FetchRequest, source: SourceState) -> Option<(Page, BTreeSet<Key>)> {
     let (index, bytes_max) = (replica.change_index()?, VALUES_BYTES_MAX.min(request.bytes_max as usize));
-    let (mut values, mut bytes) = (BTreeMap::new(), 0);
+    let (mut selected, mut bytes) = (BTreeSet::new(), 0);
     let mut add = |key: &Key| {
         let fits = bytes <= bytes_max;
-        if fits && !values.contains_key(key) {
-            let value = value_of(replica, key);
-            bytes += key.0.len()
-                + key.1.len()
-                + VALUE_OVERHEAD_BYTES
-                + value.as_ref().map_or(0, |of| of.bytes.len());
-            values.insert(key.clone(), value);
+        if fits && selected.insert(key.clone()) {
+            let value_bytes = replica.get_register_if_written(key).map_or(0, Register::value_bytes);
+            bytes += key.0.len() + key.1.len() + VALUE_OVERHEAD_BYTES + value_bytes;
         }
         fits
     };
-    let keys: BTreeSet<Key> = request.keys.into_iter().take(KEYS_PER_REQUEST_MAX).collect();
+    let keys: BTreeSet<Key> = request.keys.iter().take(KEYS_PER_REQUEST_MAX).cloned().collect();
     let deferred_keys: Vec<Key> = keys.into_iter().filter(|key| !add(key)).collect();
     let (mut position, mut log, mut remaining_ranges) = (index.position(), LogState::HasMore, Vec::new());
     if request.ranges.is_empty() {
@@ -96,11 +95,11 @@ fn select_values(
             },
         }
     }
-    for range in request.ranges.into_iter().take(RANGES_PER_REQUEST_MAX) {
+    for range in request.ranges.iter().copied().take(RANGES_PER_REQUEST_MAX) {
         remaining_ranges
             .extend(index.values_in(range).find(|(_, key)| !add(key)).map(|(next, _)| (*next, range.1)));
     }
-    let digest_of_rest = replica.digest_without(values.keys().chain(&deferred_keys));
+    let digest_of_rest = replica.digest_without(selected.iter().chain(&deferred_keys));
     let page = Page {
         source,
         stores: Vec::new(),
@@ -111,7 +110,7 @@ fn select_values(
         log,
         digest_of_rest,
     };
-    Some((page, values.into_iter().collect()))
+    Some((page, selected))
 }
 
 /// Puts values, which are sorted by key, on a page.
@@ -158,17 +157,23 @@ impl Mirrors {
         request: FetchRequest,
     ) {
         let ((from, name, id), data_id, homes) = (sender, request.data_id, view.homes);
-        let selected = self.source_replica(ctx, view, (name, data_id)).and_then(|(replica, state)| {
-            let (page, values) = select_values(replica, request, state)?;
-            let describe = |(key, _): &(Key, _)| {
-                let held = replica.get_register_if_written(key);
-                let (ballot, checksum) =
-                    held.map(|held| (held.ballot, held.content_checksum)).unwrap_or_default();
-                (key.clone(), ballot, checksum)
-            };
+        let mut selected = None;
+        if let Some((replica, state)) = self.source_replica(ctx, view, (name, data_id))
+            && let Some((page, keys)) = select_keys(replica, &request, state)
+        {
             let is_home = matches!(state, SourceState::Home(..));
-            Some((is_home.then(|| values.iter().map(describe).collect::<Vec<_>>()), page, values))
-        });
+            let values = keys.iter().map(|key| Ok((key.clone(), value_of(replica, key)?)));
+            let Ok(values) = values.collect::<Result<Entries<Key>, OnlyOnDisk>>() else {
+                let request = PeerMessage::Mirror(name.clone(), id, MirrorMessage::Fetch(request));
+                let role = if is_home { CopyRole::Voter } else { CopyRole::Mirror };
+                return replica.read_from_disk(ctx, (name, role), &keys, Some((from, request)));
+            };
+            let describe = |key: Key| {
+                let (ballot, checksum) = version_of(replica, &key);
+                (key, ballot, checksum)
+            };
+            selected = Some((is_home.then(|| keys.into_iter().map(describe).collect::<Vec<_>>()), page, values));
+        }
         let sources = &mut self.sources;
         sources.unconfirmed_pages.retain(|_, page| (page.requester.0, &page.requester.1) != (from, name));
         let Some((to_confirm, page, values)) =
@@ -225,23 +230,26 @@ impl Mirrors {
         }
         let empty = Replica::new(Wall(0));
         let replica = view.voter_replicas.get(name).unwrap_or(&empty);
-        let (mut verdicts, mut bytes, mut batch) = (Vec::new(), 0, BatchId(0));
+        let (mut differences, mut bytes, mut batch) = (Vec::new(), 0, BatchId(0));
         for (key, ballot, checksum) in keys {
             let held = replica.get_register_if_written(key);
-            batch = batch.max(held.as_ref().map_or(BatchId(0), |held| held.disk_write_batch));
-            let own = held.map(|held| (held.ballot, held.content_checksum)).unwrap_or_default();
-            verdicts.push(match (own != (*ballot, *checksum)).then(|| value_of(replica, key)) {
-                None => Verdict::Same,
-                Some(None) => Verdict::Absent(own.0),
-                Some(Some(value)) => {
-                    bytes += value.bytes.len() + VALUE_OVERHEAD_BYTES;
-                    Verdict::Other(value)
-                }
-            });
+            batch = batch.max(held.map_or(BatchId(0), |held| held.disk_write_batch));
+            let differs = version_of(replica, key) != (*ballot, *checksum);
+            differences.push(differs.then_some(key));
+            let sent = held.filter(|held| differs && held.has_value());
+            bytes += sent.map_or(0, |held| held.value_bytes() + VALUE_OVERHEAD_BYTES);
             if bytes > VALUES_BYTES_MAX {
                 break;
             }
         }
+        let verdict = |difference: &Option<&Key>| match difference {
+            Some(key) => Ok(value_of(replica, key)?.map_or(Verdict::Absent(replica.accepted_ballot(key)), Verdict::Other)),
+            None => Ok(Verdict::Same),
+        };
+        let Ok(verdicts) = differences.iter().map(verdict).collect::<Result<_, OnlyOnDisk>>() else {
+            let request = PeerMessage::Mirror(name.clone(), id, MirrorMessage::Confirm(data_id, set, keys.to_vec()));
+            return replica.read_from_disk(ctx, (name, CopyRole::Voter), differences.into_iter().flatten(), Some((from, request)));
+        };
         let response = MirrorMessage::Confirmed(verdicts, replica.digest().checksum);
         if batch <= self.durable_batch {
             send(ctx, from, (name, id), response);

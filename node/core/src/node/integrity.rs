@@ -11,7 +11,7 @@ use crate::protocol::progress::ProgressMark;
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{NodeId, wire};
 
-const DAMAGE_MARKER_KEY: &[u8] = b"damaged";
+pub(super) const DAMAGE_MARKER_KEY: &[u8] = b"damaged";
 
 impl Node {
     /// Restores the entries about this node and its peers, after all others.
@@ -80,10 +80,10 @@ impl Node {
         Write::PutEntry { key: DAMAGE_MARKER_KEY.to_vec(), value: wire::encode(&DatabaseEntry::Damaged) }
     }
 
-    /// Emits the node's whole persistent state from memory, as one batch.
+    /// Emits the node's whole persistent state from memory, as one batch, and lists the values that are not there.
     pub(super) fn rewrite_persisted_state(&mut self) {
-        let ctx = &mut self.ctx;
-        ctx.emit(Output::FullState { batch: ctx.next_batch_id() });
+        let (kept_values, ctx) = (self.values_only_on_disk(), &mut self.ctx);
+        ctx.emit(Output::FullState { batch: ctx.next_batch_id(), kept_values });
         self.records.rewrite(ctx, self.catalogue.records_of_revoked_authors());
         self.catalogue.rewrite_displaced_records(ctx);
         self.catalogue.rollback_guard().entries().for_each(|entry| ctx.queue_write(entry.into()));

@@ -39,16 +39,20 @@ impl Node {
     /// Creates a node from its configuration and persisted state. Its node record and claims are published
     /// once the driver reports them durable.
     pub fn new(config: NodeConfig, restored: Restored, now: Now) -> Result<Self, StartError> {
-        Self::with_persisted_entries(config, restored, &mut std::iter::empty(), now)
+        Self::with_persisted_entries(config, restored, &mut std::iter::empty(), None, now)
     }
 
     /// Like [`Node::new`], but also restores the persisted `entries`, after those in `restored`. The entries
     /// are decoded one at a time, so that the stored data is never in memory twice.
+    ///
+    /// With `value_cache_bytes_max`, the values of stores beyond that size stay on disk, and the driver must execute
+    /// [`Output::ReadValues`](crate::interface::Output::ReadValues).
     #[doc(hidden)]
     pub fn with_persisted_entries(
         config: NodeConfig,
         restored: Restored,
         entries: &mut dyn Iterator<Item = Vec<u8>>,
+        value_cache_bytes_max: Option<u64>,
         now: Now,
     ) -> Result<Self, StartError> {
         let me = config.key.node_id();
@@ -166,6 +170,7 @@ impl Node {
                 .with_returned_stores(own.returned_stores.clone()),
             registers,
             mirrors: Default::default(),
+            value_cache_bytes_max,
             published_mirrors: Default::default(),
             satellite_demand_until: BTreeMap::new(),
             site_duties: Default::default(),

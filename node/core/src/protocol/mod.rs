@@ -28,6 +28,7 @@ pub mod scope;
 pub(crate) mod site;
 pub(crate) mod spares;
 pub(crate) mod store_copy;
+pub(crate) mod stored_value;
 pub mod summary;
 pub mod vault;
 pub mod voting;

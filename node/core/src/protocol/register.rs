@@ -14,8 +14,8 @@ pub const KEY_BYTES_MAX: usize = 1_024;
 pub const VALUE_BYTES_MAX: usize = 512 * 1024;
 /// Default limit on the total size of a store's keys and values, in bytes.
 pub const STORE_BYTES: u64 = 64 << 20;
-/// Maximum store size that a manifest may specify, in bytes. Voters hold the whole store in memory.
-pub const STORE_BYTES_MAX: u64 = 1 << 30;
+/// Maximum store size that a manifest may specify, in bytes. A starting node reads all its data.
+pub const STORE_BYTES_MAX: u64 = 64 << 30;
 /// Maximum number of keys in one operation.
 pub const KEYS_AT_ONCE_MAX: usize = 1_000;
 /// Maximum total size of the values in one response, in bytes.

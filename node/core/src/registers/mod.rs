@@ -341,7 +341,7 @@ impl Registers {
 
     /// Returns the estimated memory usage of all local replicas, in bytes.
     pub fn memory_bytes(&self) -> u64 {
-        self.replicas.iter().chain(self.set_aside.replicas()).map(|(_, replica)| replica.memory_bytes()).sum()
+        self.all_replicas().map(|(_, replica)| replica.memory_bytes()).sum()
     }
 
     /// Returns whether this node holds any data of a workload's stores.

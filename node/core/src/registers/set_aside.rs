@@ -9,9 +9,9 @@ use crate::context::Context;
 use crate::durability::StoreError::{NotApplied, Refused};
 use crate::durability::roster::RosterStoreUsage;
 use crate::exclusive::Change;
-use crate::io::{BatchId, CommandId, Write};
+use crate::io::{CommandId, Write};
 use crate::register::{Ballot, Content, Place, RegisterBody, StoreOperation, StoreRequest};
-use crate::replica::Replica;
+use crate::replica::{RegisterKey, Replica};
 use crate::replica::disk::{register_disk_key, register_disk_write};
 use crate::vault::message::Copy;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
@@ -45,17 +45,20 @@ impl SetAsideStores {
         self.reads_by_round.values().map(|read| read.resend_at).min()
     }
 
-    /// Returns the response to a request, or `None` if it is not a read of a store that this node has set aside.
-    pub fn respond(&self, request: &RegisterBody) -> Option<RegisterBody> {
+    pub fn replicas_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        self.replicas.values_mut()
+    }
+
+    pub fn replica_of_store(&mut self, workload: &WorkloadName, store: &str) -> Option<&mut Replica> {
+        self.replicas.get_mut(&(workload.clone(), split_store_id(store)?.1))
+    }
+
+    /// Returns the replica, workload and key of a request, if it is a read of a store that this node has set aside.
+    pub fn find_requested(&self, request: &RegisterBody) -> Option<(&Replica, WorkloadName, RegisterKey)> {
         let (RegisterBody::Read(place) | RegisterBody::List(place)) = request else { return None };
         let store = place.store.strip_prefix(REQUEST_PREFIX)?;
         let replica = self.replicas.get(&(place.workload.clone(), split_store_id(store)?.1))?;
-        let key = (store.to_owned(), place.key.clone());
-        Some(if matches!(request, RegisterBody::Read(_)) {
-            replica.read(&key).0
-        } else {
-            replica.list_keys(&key)
-        })
+        Some((replica, place.workload.clone(), (store.to_owned(), place.key.clone())))
     }
 }
 
@@ -77,21 +80,21 @@ impl Registers {
             self.copies.on_replica_removed(workload);
             self.copier().set_copy_plan(ctx, workload, None);
         }
-        for (key, ballot, content) in others {
+        for (key, register) in others {
             let id = (workload.clone(), split_store_id(&key.0).map_or(Wall(0), |(_, id)| id));
             let replica = self.set_aside.replicas.entry(id).or_insert_with(|| Replica::new(started));
-            replica.store_copied_register(key, ballot, content, BatchId(0));
+            replica.adopt_register(key, register);
         }
         let mut has_returned = false;
         let range = (workload.clone(), Wall(0))..=(workload.clone(), Wall(u64::MAX));
         let leaves = |(_, id): &(WorkloadName, Wall), _: &mut Replica| Some(*id) == in_use || is_deleted(*id);
         for ((_, id), mut replica) in self.set_aside.replicas.extract_if(range, leaves) {
-            for (key, ballot, content) in replica.take_stores(|_| true) {
+            for (key, register) in replica.take_stores(|_| true) {
                 if Some(id) == in_use {
                     has_returned = true;
                     let current =
                         self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-                    current.store_copied_register(key, ballot, content, BatchId(0));
+                    current.adopt_register(key, register);
                 } else {
                     ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
                 }
@@ -118,7 +121,7 @@ impl Registers {
                 let (key, ballot) = ((format!("replica-{slot}@{}", id.0), key), Ballot(lease, sequence));
                 let content = Content { value: Some(value), ..Content::default() };
                 ctx.queue_write(register_disk_write(workload, &key, ballot, content.clone()));
-                replica.store_copied_register(key, ballot, content, BatchId(0));
+                replica.store_copied_register(key, ballot, content, ctx.next_batch_id());
             }
         }
     }

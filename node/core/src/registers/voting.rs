@@ -7,11 +7,13 @@ use crate::context::Context;
 use crate::entry::StoreEntry;
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX};
-use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody};
+use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody, RegisterMessage};
+use crate::peer_message::PeerMessage;
+use crate::protocol::stored_value::{CopyRole, StoredValue};
 use crate::replica::disk::{
-    build_register_entry, promise_limit_disk_write, register_disk_key, register_disk_write,
+    promise_limit_disk_write, register_disk_key, register_disk_write,
 };
-use crate::replica::{RegisterKey, Replica, is_valid_content};
+use crate::replica::{OnlyOnDisk, RegisterKey, Replica, is_valid_content};
 use orbweave_model::{NodeId, WorkloadName};
 
 /// Number of bytes by which a store may exceed its size limit, to allow for concurrent writes.
@@ -30,14 +32,18 @@ impl Registers {
         body: RegisterBody,
     ) {
         let to = (from != ctx.me).then_some(from);
-        if let Some(response) =
-            self.set_aside.respond(&body).filter(|_| view.store_lookup.may_access_stores(from))
+        if let Some((replica, workload, key)) =
+            self.set_aside.find_requested(&body).filter(|_| view.store_lookup.may_access_stores(from))
         {
-            return self.outbox.send(to, round, response);
+            let is_read = matches!(body, RegisterBody::Read(_));
+            return match if is_read { replica.read(&key).map(|(held, _)| held) } else { Ok(replica.list_keys(&key)) } {
+                Ok(response) => self.outbox.send(to, round, response),
+                Err(OnlyOnDisk) => defer(ctx, (&workload, replica), [&key], (from, round, body)),
+            };
         }
         let place = match body {
             RegisterBody::Copy(workload, after) => {
-                return self.serve_legacy_copy(view, (from, round), (workload, after));
+                return self.serve_legacy_copy(ctx, view, (from, round), (workload, after));
             }
             RegisterBody::Read(ref place)
             | RegisterBody::Prepare(ref place, _)
@@ -73,30 +79,31 @@ impl Registers {
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));
         let response = match body {
             RegisterBody::Read(_) => replica.read(&key),
-            RegisterBody::List(_) => (replica.list_keys(&key), BatchId(0)),
+            RegisterBody::List(_) => Ok((replica.list_keys(&key), BatchId(0))),
             // Nothing can be persisted, so behave as if this node were unreachable.
             _ if !is_disk_writable => return,
             // No honest node sends such a request.
             RegisterBody::Prepare(..) | RegisterBody::Accept(..) if !is_within_limits => return,
             RegisterBody::Accept(_, _, ref content, _) if !is_valid_content(content) => return,
-            RegisterBody::Prepare(_, ballot) => match replica.prepare(key, ballot, wall) {
-                (body @ RegisterBody::Promised(..), held_in) => {
+            RegisterBody::Prepare(_, ballot) => match replica.prepare(&key, ballot, wall) {
+                Ok((body @ RegisterBody::Promised(..), held_in)) => {
                     if let Some(reserved) = replica.raise_persisted_promise_limit(ballot, (wall, batch)) {
                         ctx.queue_write(promise_limit_disk_write(&workload, reserved));
                     }
-                    (body, held_in.max(replica.batch_required_for_promise(ballot, wall)))
+                    Ok((body, held_in.max(replica.batch_required_for_promise(ballot, wall))))
                 }
-                refused => refused,
+                other => other,
             },
             RegisterBody::Accept(_, ballot, content, next) => {
-                match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
+                let response = match replica.accept(&key, (ballot, next), &content, (wall, batch)) {
                     Ok(()) => {
                         ctx.queue_write(register_disk_write(&workload, &key, ballot, content));
                         self.copies.mark_key_written(&workload, &key);
                         (RegisterBody::Accepted, batch)
                     }
                     Err(promised) => (RegisterBody::Refused(promised), BatchId(0)),
-                }
+                };
+                return self.outbox.send_when_durable(to, round, response);
             }
             RegisterBody::Forget(_, ballot) => {
                 // A copy in progress could miss the deletion, or bring the value back.
@@ -108,7 +115,10 @@ impl Registers {
             }
             _ => return,
         };
-        self.outbox.send_when_durable(to, round, response);
+        match response {
+            Ok(response) => self.outbox.send_when_durable(to, round, response),
+            Err(OnlyOnDisk) => defer(ctx, (&workload, replica), [&key], (from, round, body)),
+        }
     }
 
     /// Restores a register or a persisted promise that was loaded from disk.
@@ -125,13 +135,41 @@ impl Registers {
         }
     }
 
-    /// Queues writes for all entries that [`Registers::restore`] reads.
+    /// Returns all replicas on this node, including those of stores that were set aside.
+    pub fn all_replicas(&self) -> impl Iterator<Item = (&WorkloadName, &Replica)> {
+        self.replicas.iter().chain(self.set_aside.replicas())
+    }
+
+    pub fn all_replicas_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        self.replicas.values_mut().chain(self.set_aside.replicas_mut())
+    }
+
+    /// Returns the replica that has a value only on disk.
+    pub fn replica_that_depends_on(&mut self, value: &StoredValue) -> Option<&mut Replica> {
+        let current = self.replicas.get_mut(&value.workload);
+        let set_aside = self.set_aside.replica_of_store(&value.workload, &value.key.0);
+        current.into_iter().chain(set_aside).find(|replica| replica.depends_on(value))
+    }
+
+    /// Removes a value that the disk has lost. Returns whether it was in use.
+    pub fn on_value_lost(&mut self, ctx: &mut Context, value: &StoredValue) -> bool {
+        let is_lost = self.replica_that_depends_on(value).is_some_and(|of| of.remove_lost_value(value));
+        if is_lost {
+            ctx.queue_write(Write::DropEntry { key: value.disk_key() });
+            // Copies in progress may have listed or fetched the key.
+            self.copies.on_replica_removed(&value.workload);
+            self.copier().set_copy_plan(ctx, &value.workload, None);
+        }
+        is_lost
+    }
+
+    /// Queues writes for all entries that [`Registers::restore`] reads, as far as they are in memory.
     pub fn rewrite(&self, ctx: &mut Context) {
-        for (workload, replica) in self.replicas.iter().chain(self.set_aside.replicas()) {
-            for (key, held) in
-                replica.keys_after(None).filter_map(|key| Some((key, replica.get_register_if_written(key)?)))
-            {
-                ctx.queue_write(register_disk_write(workload, key, held.ballot, held.content.clone()));
+        for (workload, replica) in self.all_replicas() {
+            for (key, held) in replica.written_registers() {
+                if let Ok(content) = held.content() {
+                    ctx.queue_write(register_disk_write(workload, key, held.accepted_ballot, content.clone()));
+                }
             }
         }
         for (workload, replica) in &self.replicas {
@@ -161,6 +199,7 @@ impl Registers {
     /// served only after this node has sealed (stopped accepting writes), or while both nodes are voters.
     fn serve_legacy_copy(
         &mut self,
+        ctx: &mut Context,
         view: &RegistersView<'_>,
         (to, round): (NodeId, u64),
         (workload, after): (WorkloadName, Option<RegisterKey>),
@@ -170,9 +209,23 @@ impl Registers {
         }
         let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        let page = replica.registers_page_for_copy(after.as_ref(), |key, ballot, held| {
-            build_register_entry(&workload, key, ballot, held)
-        });
-        self.outbox.send_when_durable(Some(to), round, page);
+        let keys = replica.keys_of_copy_page(after.as_ref());
+        match replica.copy_page(&workload, &keys) {
+            Ok(page) => self.outbox.send_when_durable(Some(to), round, page),
+            Err(OnlyOnDisk) => {
+                defer(ctx, (&workload, replica), keys, (to, round, RegisterBody::Copy(workload.clone(), after)));
+            }
+        }
     }
+}
+
+/// Handles a request again once the values of `keys` have been read from the disk.
+fn defer<'a>(
+    ctx: &mut Context,
+    (workload, replica): (&WorkloadName, &Replica),
+    keys: impl IntoIterator<Item = &'a RegisterKey>,
+    (from, round, body): (NodeId, u64, RegisterBody),
+) {
+    let request = PeerMessage::Registers(vec![RegisterMessage { round, body }], None);
+    replica.read_from_disk(ctx, (workload, CopyRole::Voter), keys, Some((from, request)));
 }

@@ -35,7 +35,7 @@ impl ChangeIndex {
     }
 
     pub(super) fn remove(&mut self, key: &RegisterKey, old: &Register) {
-        if old.content.value.is_some() {
+        if old.has_value() {
             self.by_ballot.remove(&(old.accepted_ballot, key.clone()));
             self.append_to_log(key, (old.accepted_ballot.0 ^ old.accepted_ballot.1).wrapping_neg());
         }
@@ -100,7 +100,7 @@ impl Replica {
     /// Builds the index for mirrors, unless it exists. `log_id` must be random.
     pub fn index_changes(&mut self, log_id: impl FnOnce() -> u64) {
         if self.change_index.is_none() {
-            let values = self.registers.iter().filter(|(_, register)| register.content.value.is_some());
+            let values = self.registers.iter().filter(|(_, register)| register.has_value());
             let by_ballot = values.map(|(key, register)| (register.accepted_ballot, key.clone())).collect();
             let recent_digests = VecDeque::from([self.digest().checksum]);
             self.change_index = Some(Box::new(ChangeIndex {
@@ -121,7 +121,7 @@ impl Replica {
         keys.into_iter().filter_map(|key| self.registers.get(key)).fold(
             self.digest().checksum,
             |sum, register| {
-                sum.wrapping_sub(digest_contribution(register.accepted_ballot, &register.content))
+                sum.wrapping_sub(digest_contribution(register))
             },
         )
     }

@@ -1,28 +1,17 @@
 //! The checksums with which voters compare their copies of registers.
 
-use crate::register::{Ballot, Content};
-use orbweave_model::plant::DataDefect;
+use super::Register;
 
 /// Returns a register's contribution to the digest. Tombstones contribute nothing, because voters remove them
 /// at different times.
-pub(super) fn digest_contribution(ballot: Ballot, content: &Content) -> u64 {
-    if content.value.is_some() { ballot.0 ^ ballot.1 } else { 0 }
-}
-
-/// Returns the checksum of a register's contents, which is zero for a tombstone.
-pub(crate) fn checksum_of(Content { value, writes, marks, expires }: &Content) -> u32 {
-    let Some(value) = value.as_ref().filter(|_| !DataDefect::ValuesUnverified.is_on()) else { return 0 };
-    let mut hasher = crc32fast::Hasher::new();
-    hasher.update(value);
-    let marks = marks.iter().fold(0, |sum: u64, (writer, number)| sum.wrapping_add(writer ^ number));
-    hasher.update([*writes, marks, expires.map_or(0, |at| at.0)].map(u64::to_le_bytes).as_flattened());
-    hasher.finalize()
+pub(super) fn digest_contribution(register: &Register) -> u64 {
+    if register.has_value() { register.accepted_ballot.0 ^ register.accepted_ballot.1 } else { 0 }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::io::BatchId;
+    use crate::register::{Ballot, Content};
     use crate::replica::Replica;
     use orbweave_model::Wall;
 

@@ -1,10 +1,7 @@
 //! Methods that a replica needs when a workload's stores are copied between nodes, as either the source or
 //! the receiver.
 
-use super::{
-    LOST_STATE_BALLOT_MARGIN_US, Register, RegisterKey, RegisterRef, Replica, ballot_time_at,
-    estimate_wire_bytes, register_size,
-};
+use super::{LOST_STATE_BALLOT_MARGIN_US, Register, RegisterKey, Replica, ballot_time_at};
 use crate::io::BatchId;
 use crate::object;
 use crate::register::{Ballot, Content};
@@ -17,20 +14,18 @@ impl Replica {
         self.registers.get(key).map_or(Ballot::default(), |register| register.accepted_ballot)
     }
 
-    pub fn get_register_if_written(&self, key: &RegisterKey) -> Option<RegisterRef<'_>> {
-        let Register {
-            accepted_ballot: ballot, content, content_checksum, disk_write_batch: written_in, ..
-        } = self.registers.get(key)?;
-        let (bytes, wire_bytes) = (register_size(key, content), estimate_wire_bytes(key, content));
-        let held = RegisterRef {
-            ballot: *ballot,
-            content,
-            content_checksum: *content_checksum,
-            disk_write_batch: *written_in,
-            size_bytes: bytes,
-            encoded_bytes_max: wire_bytes,
-        };
-        (*ballot != Ballot::default()).then_some(held)
+    pub fn get_register_if_written(&self, key: &RegisterKey) -> Option<&Register> {
+        self.registers.get(key).filter(|register| register.accepted_ballot != Ballot::default())
+    }
+
+    pub fn written_registers(&self) -> impl Iterator<Item = (&RegisterKey, &Register)> {
+        self.registers.iter().filter(|(_, register)| register.accepted_ballot != Ballot::default())
+    }
+
+    /// Returns the value of an entry in a container's index.
+    pub fn index_entry(&self, key: &RegisterKey) -> Option<&[u8]> {
+        debug_assert!(object::container_of(&key.0).is_some(), "other values may be only on disk");
+        Some(self.registers.get(key)?.content().ok()?.value.as_ref()?.as_slice())
     }
 
     pub fn keys_after<'a>(
@@ -43,15 +38,23 @@ impl Replica {
     }
 
     /// Removes the selected stores, and returns their written registers.
-    pub fn take_stores(&mut self, is_selected: impl Fn(&str) -> bool) -> Vec<(RegisterKey, Ballot, Content)> {
+    pub fn take_stores(&mut self, is_selected: impl Fn(&str) -> bool) -> Vec<(RegisterKey, Register)> {
         if !self.store_stats.keys().any(|store| is_selected(store)) {
             return Vec::new();
         }
         self.store_stats.retain(|store, _| !is_selected(store));
         self.change_index = None;
         let removed = self.registers.extract_if(.., |(store, _), _| is_selected(store));
-        let written = removed.filter(|(_, register)| register.accepted_ballot != Ballot::default());
-        written.map(|(key, register)| (key, register.accepted_ballot, register.content)).collect()
+        let removed = removed.inspect(|(_, register)| self.cache.remove(register));
+        removed.filter(|(_, register)| register.accepted_ballot != Ballot::default()).collect()
+    }
+
+    /// Adds a register that [`Replica::take_stores`] has removed from another replica.
+    pub fn adopt_register(&mut self, key: RegisterKey, mut register: Register) {
+        let promised = self.registers.get(&key).map(|own| own.promised_ballot).unwrap_or_default();
+        register.promised_ballot = promised.max(register.accepted_ballot);
+        (register.listed_by_sources_mask, register.ballot_confirmed_by_sources_mask) = (0, 0);
+        self.insert_register(key, register);
     }
 
     /// Returns the keys of all container indexes.
@@ -107,6 +110,7 @@ impl Replica {
         for register in self.registers.values_mut() {
             register.listed_by_sources_mask &= !source_mask;
             register.ballot_confirmed_by_sources_mask &= !source_mask;
+            register.has_own_ballot = false;
         }
     }
 
@@ -120,20 +124,22 @@ impl Replica {
         removed.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Returns the registers whose ballot was listed by fewer than `quorum` of the sources in the bitmask
-    /// `sources`.
-    pub fn registers_without_source_quorum(
+    /// Returns the keys of the copied registers that need a ballot of their own: those whose ballot was listed by
+    /// fewer than `quorum` of the sources in the bitmask `sources`, and those that are disputed.
+    pub fn keys_in_need_of_own_ballot(
         &self,
-        sources: u16,
-        quorum: usize,
-    ) -> Vec<(RegisterKey, (Ballot, Content))> {
-        let is_unconfirmed = |register: &Register| {
-            ((register.ballot_confirmed_by_sources_mask & sources).count_ones() as usize) < quorum
+        (sources, quorum): (u16, usize),
+        is_disputed: impl Fn(&RegisterKey, Ballot) -> bool,
+    ) -> Vec<RegisterKey> {
+        let is_in_need = |(key, register): &(&RegisterKey, &Register)| {
+            let confirmations = (register.ballot_confirmed_by_sources_mask & sources).count_ones() as usize;
+            !register.has_own_ballot && (confirmations < quorum || is_disputed(key, register.accepted_ballot))
         };
-        let unconfirmed = self.registers.iter().filter(|(_, register)| is_unconfirmed(register));
-        unconfirmed
-            .map(|(key, register)| (key.clone(), (register.accepted_ballot, register.content.clone())))
-            .collect()
+        self.written_registers().filter(is_in_need).map(|(key, _)| key.clone()).collect()
+    }
+
+    pub fn mark_own_ballot(&mut self, key: &RegisterKey) {
+        self.registers.get_mut(key).into_iter().for_each(|register| register.has_own_ballot = true);
     }
 
     /// Makes the replica reject all ballots up to `highest`, and returns the new lower limit as a ballot

@@ -3,6 +3,7 @@
 use super::RegisterKey;
 use crate::entry::{DatabaseEntry, StoreEntry};
 use crate::io::Write;
+use crate::protocol::stored_value::{CopyRole, STORE_ENTRIES};
 use crate::register::{Ballot, Content, RegisterEntry};
 use orbweave_model::{Wall, WorkloadName, wire};
 
@@ -11,15 +12,12 @@ pub(crate) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> 
     Write::PutEntry { key: promise_limit_disk_key(workload), value }
 }
 
-/// Key prefix of all database entries of shared stores.
-pub const STORE_ENTRIES: &str = "store ";
-
 fn promise_limit_disk_key(workload: &WorkloadName) -> Vec<u8> {
     format!("{STORE_ENTRIES}{workload}").into_bytes()
 }
 
-pub(crate) fn register_disk_key(workload: &WorkloadName, (store, key): &RegisterKey) -> Vec<u8> {
-    format!("{STORE_ENTRIES}{workload}/{store} {key}").into_bytes()
+pub(crate) fn register_disk_key(workload: &WorkloadName, key: &RegisterKey) -> Vec<u8> {
+    CopyRole::Voter.disk_key(workload, key)
 }
 
 pub(crate) fn register_disk_write(
@@ -28,7 +26,8 @@ pub(crate) fn register_disk_write(
     ballot: Ballot,
     content: Content,
 ) -> Write {
-    let entry = build_register_entry(workload, key, ballot, &content);
+    let (store, name) = key.clone();
+    let entry = RegisterEntry { workload: workload.clone(), store, key: name, ballot, content };
     Write::PutEntry {
         key: register_disk_key(workload, key),
         value: wire::encode(&DatabaseEntry::Store(StoreEntry::Register(entry))),

@@ -1,11 +1,12 @@
 //! A voter's replica of a workload's stores: for each register, the last accepted contents and the highest
-//! promised ballot.
+//! promised ballot. All keys are in memory, but only the values in a [cache].
 //!
 //! Promises are kept only in memory, so that a write waits for one disk flush rather than two. This is safe
 //! because ballots are timestamps: after a restart, a voter rejects every ballot that its clock would have
 //! allowed it to promise earlier. The few promises for ballots further ahead of the clock are persisted
 //! ([`Replica::raise_persisted_promise_limit`]).
 
+pub(crate) mod cache;
 pub(crate) mod changes;
 mod checksums;
 mod copies;
@@ -13,10 +14,12 @@ pub(crate) mod disk;
 pub(crate) mod objects;
 pub(crate) mod outbox;
 pub(crate) mod plan;
+mod register;
 mod sizes;
 pub(crate) mod source;
 
-pub(crate) use checksums::checksum_of;
+pub(crate) use crate::protocol::stored_value::checksum_of;
+pub(crate) use register::{OnlyOnDisk, Register};
 pub(crate) use sizes::register_size;
 
 use crate::io::BatchId;
@@ -24,10 +27,10 @@ use crate::object;
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX};
 use checksums::digest_contribution;
 use orbweave_model::Branch;
-use orbweave_model::Wall;
+use orbweave_model::{Wall, WorkloadName};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
-use sizes::{bytes_counted_toward_limit, estimate_memory_bytes, estimate_wire_bytes};
+use sizes::resident_bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
 
@@ -60,38 +63,13 @@ pub(crate) fn ballot_time_at(wall: Wall) -> u64 {
     wall.0.saturating_mul(1_000)
 }
 
-#[derive(Debug)]
-struct Register {
-    promised_ballot: Ballot,
-    accepted_ballot: Ballot,
-    content: Content,
-    content_checksum: u32,
-    /// The batch of disk writes that makes the register's contents durable.
-    disk_write_batch: BatchId,
-    /// Bitmask of the source nodes that listed this register's key during a store copy.
-    /// `ballot_confirmed_by_sources_mask` is the subset that also listed the same ballot.
-    listed_by_sources_mask: u16,
-    ballot_confirmed_by_sources_mask: u16,
-}
-
-/// A borrowed view of a register that has been written, used when serving a copy of the store to another
-/// node.
-pub(crate) struct RegisterRef<'a> {
-    pub ballot: Ballot,
-    pub content: &'a Content,
-    pub content_checksum: u32,
-    pub disk_write_batch: BatchId,
-    pub size_bytes: u64,
-    /// Upper limit on the register's encoded size in a message.
-    pub encoded_bytes_max: u64,
-}
-
 /// Size statistics of one store.
 #[derive(Debug, Clone, Copy, Default)]
 struct StoreStats {
     register_count: usize,
     /// Number of registers that have a value.
     value_count: u64,
+    /// The memory that the registers use outside the value cache.
     memory_bytes: u64,
     /// Bytes that count towards the size limit in the manifest.
     bytes_counted_toward_limit: u64,
@@ -127,6 +105,7 @@ pub(crate) struct Replica {
     persisted_promise_limit: (u64, BatchId),
     store_stats: BTreeMap<String, StoreStats>,
     change_index: Option<Box<changes::ChangeIndex>>,
+    cache: cache::ValueCache,
 }
 
 /// A response, and the batch of disk writes that must be durable before the response is sent.
@@ -146,6 +125,7 @@ impl Replica {
             persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
             change_index: None,
+            cache: cache::ValueCache::default(),
         }
     }
 
@@ -175,51 +155,46 @@ impl Replica {
         content: Content,
         written_in: BatchId,
     ) {
-        debug_assert!(promised >= ballot, "a register accepted more than it promised");
-        let new = bytes_counted_toward_limit(&key, &content);
+        let register = Register::new(&key, (ballot, promised), content, written_in);
+        self.insert_register(key, register);
+    }
+
+    fn insert_register(&mut self, key: RegisterKey, mut new: Register) {
         let size = self.store_stats.entry(key.0.clone()).or_default();
-        (size.register_count, size.bytes_counted_toward_limit) =
-            (size.register_count + 1, size.bytes_counted_toward_limit.saturating_add(new));
-        self.highest_promised_ballot = self.highest_promised_ballot.max(promised);
-        size.value_count += u64::from(content.value.is_some());
-        size.memory_bytes += estimate_memory_bytes(&key, &content);
-        size.checksum = size.checksum.wrapping_add(digest_contribution(ballot, &content));
-        let content_checksum = checksum_of(&content);
-        size.content_checksum += u64::from(content_checksum);
-        let indexed_key = (self.change_index.is_some() && content.value.is_some()).then(|| key.clone());
-        let new = Register {
-            promised_ballot: promised,
-            accepted_ballot: ballot,
-            content,
-            content_checksum,
-            disk_write_batch: written_in,
-            listed_by_sources_mask: 0,
-            ballot_confirmed_by_sources_mask: 0,
-        };
+        size.register_count += 1;
+        size.bytes_counted_toward_limit =
+            size.bytes_counted_toward_limit.saturating_add(new.bytes_counted_toward_limit);
+        size.value_count += u64::from(new.has_value());
+        size.memory_bytes += resident_bytes(&key, &new);
+        size.checksum = size.checksum.wrapping_add(digest_contribution(&new));
+        size.content_checksum += u64::from(new.content_checksum);
+        self.highest_promised_ballot = self.highest_promised_ballot.max(new.promised_ballot);
+        self.cache.insert(&key, &mut new);
+        let indexed = (self.change_index.is_some() && new.has_value()).then(|| (key.clone(), new.accepted_ballot));
         match self.registers.get_mut(&key) {
             Some(register) => {
                 let old = std::mem::replace(register, new);
                 register.listed_by_sources_mask = old.listed_by_sources_mask;
-                debug_assert!(promised >= old.promised_ballot, "a promise was withdrawn");
+                debug_assert!(register.promised_ballot >= old.promised_ballot, "a promise was withdrawn");
                 self.subtract_from_stats(&key, &old);
             }
             None => drop(self.registers.insert(key, new)),
         }
-        if let Some((index, key)) = self.change_index.as_mut().zip(indexed_key) {
+        if let Some((index, (key, ballot))) = self.change_index.as_mut().zip(indexed) {
             index.insert(&key, ballot);
         }
     }
 
     fn subtract_from_stats(&mut self, key: &RegisterKey, old: &Register) {
-        let Register { accepted_ballot: ballot, content, content_checksum, .. } = old;
         self.change_index.iter_mut().for_each(|index| index.remove(key, old));
+        self.cache.remove(old);
         if let Some(size) = self.store_stats.get_mut(&key.0) {
-            size.checksum = size.checksum.wrapping_sub(digest_contribution(*ballot, content));
+            size.checksum = size.checksum.wrapping_sub(digest_contribution(old));
             size.bytes_counted_toward_limit =
-                size.bytes_counted_toward_limit.saturating_sub(bytes_counted_toward_limit(key, content));
-            size.content_checksum -= u64::from(*content_checksum);
-            size.value_count -= u64::from(content.value.is_some());
-            size.memory_bytes -= estimate_memory_bytes(key, content);
+                size.bytes_counted_toward_limit.saturating_sub(old.bytes_counted_toward_limit);
+            size.content_checksum -= u64::from(old.content_checksum);
+            size.value_count -= u64::from(old.has_value());
+            size.memory_bytes -= resident_bytes(key, old);
             size.register_count -= 1;
             if size.register_count == 0 {
                 debug_assert_eq!((size.value_count, size.memory_bytes, size.checksum), (0, 0, 0));
@@ -239,30 +214,31 @@ impl Replica {
         self.registers.get(key).map_or(floor, |register| register.promised_ballot.max(floor))
     }
 
-    pub fn read(&self, key: &RegisterKey) -> DeferredResponse {
-        match self.registers.get(key) {
+    pub fn read(&self, key: &RegisterKey) -> Result<DeferredResponse, OnlyOnDisk> {
+        Ok(match self.registers.get(key) {
             Some(register) => (
-                RegisterBody::Held(register.accepted_ballot, register.content.clone()),
+                RegisterBody::Held(register.accepted_ballot, register.content()?.clone()),
                 register.disk_write_batch,
             ),
             None => (RegisterBody::Held(Ballot::default(), Content::default()), BatchId(0)),
-        }
+        })
     }
 
-    pub fn prepare(&mut self, key: RegisterKey, ballot: Ballot, wall: Wall) -> DeferredResponse {
-        let promised = self.promised_ballot(&key, wall);
+    /// Promises a ballot. Nothing changes if the contents are not in memory.
+    pub fn prepare(&mut self, key: &RegisterKey, ballot: Ballot, wall: Wall) -> Result<DeferredResponse, OnlyOnDisk> {
+        let promised = self.promised_ballot(key, wall);
         if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
-            return (RegisterBody::Refused(promised), BatchId(0));
+            return Ok((RegisterBody::Refused(promised), BatchId(0)));
         }
         let bytes = self.store_size_bytes(&key.0);
-        if let Some(register) = self.registers.get_mut(&key) {
+        if let Some(register) = self.registers.get_mut(key) {
+            let (content, batch) = (register.content()?.clone(), register.disk_write_batch);
             register.promised_ballot = ballot;
             self.highest_promised_ballot = self.highest_promised_ballot.max(ballot);
-            let (content, batch) = (register.content.clone(), register.disk_write_batch);
-            return (RegisterBody::Promised(register.accepted_ballot, content, bytes), batch);
+            return Ok((RegisterBody::Promised(register.accepted_ballot, content, bytes), batch));
         }
-        self.put_register(key, Ballot::default(), ballot, Content::default(), BatchId(0));
-        (RegisterBody::Promised(Ballot::default(), Content::default(), bytes), BatchId(0))
+        self.put_register(key.clone(), Ballot::default(), ballot, Content::default(), BatchId(0));
+        Ok((RegisterBody::Promised(Ballot::default(), Content::default(), bytes), BatchId(0)))
     }
 
     /// Raises the persisted limit on promised ballots to cover `ballot`, if necessary. Returns the new limit,
@@ -323,7 +299,7 @@ impl Replica {
         let is_tombstone = |register: &Register| {
             register.accepted_ballot == ballot
                 && register.promised_ballot == ballot
-                && register.content.value.is_none()
+                && !register.has_value()
         };
         if !self.registers.get(key).is_some_and(is_tombstone) {
             return false;
@@ -350,42 +326,34 @@ impl Replica {
         {
             bytes += key.len();
             // In a container, an entry that expires is an uncommitted upload rather than an object.
-            let is_upload = register.content.expires.is_some() && object::container_of(store).is_some();
-            let is_present = register.content.value.is_some() && !is_upload;
+            let is_upload = register.expires.is_some() && object::container_of(store).is_some();
+            let is_present = register.has_value() && !is_upload;
             keys.push((key.clone(), register.accepted_ballot, is_present));
         }
         RegisterBody::Listed(keys, rest.peek().is_some())
     }
 
-    /// Returns a page of the registers that follow `after`, for another voter to copy.
-    pub fn registers_page_for_copy(
-        &self,
-        after: Option<&RegisterKey>,
-        entry: impl Fn(&RegisterKey, Ballot, &Content) -> RegisterEntry,
-    ) -> DeferredResponse {
-        let mut rest = self
-            .registers
-            .range::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>((
-                after.map_or(Unbounded, Excluded),
-                Unbounded,
-            ))
-            .peekable();
-        let (mut page, mut bytes, mut batch) = (Vec::new(), 0, BatchId(0));
-        while bytes < PAGE_BYTES_MAX as u64
-            && let Some((key, register)) = rest.next()
-        {
-            bytes += estimate_wire_bytes(key, &register.content);
+    /// Returns the keys of a page of the registers that follow `after`, for another voter to copy.
+    pub fn keys_of_copy_page(&self, after: Option<&RegisterKey>) -> Vec<&RegisterKey> {
+        let mut bytes = 0;
+        let fits = |(key, register): &(&RegisterKey, &Register)| {
+            let before = bytes;
+            bytes += register.encoded_bytes_max(key);
+            before < PAGE_BYTES_MAX as u64
+        };
+        let rest = self.registers.range::<RegisterKey, _>((after.map_or(Unbounded, Excluded), Unbounded));
+        rest.take_while(fits).map(|(key, _)| key).collect()
+    }
+
+    /// Returns the page with the registers of [`Replica::keys_of_copy_page`].
+    pub fn copy_page(&self, workload: &WorkloadName, keys: &[&RegisterKey]) -> Result<DeferredResponse, OnlyOnDisk> {
+        let (mut page, mut batch) = (Vec::new(), BatchId(0));
+        for (key, register) in keys.iter().filter_map(|key| self.registers.get_key_value(*key)) {
             batch = batch.max(register.disk_write_batch);
-            page.push(entry(key, register.accepted_ballot, &register.content));
+            page.push(disk::build_register_entry(workload, key, register.accepted_ballot, register.content()?));
         }
-        (
-            RegisterBody::Copied(
-                page,
-                self.highest_promised_ballot.max(self.startup_ballot_floor),
-                rest.peek().is_some(),
-            ),
-            batch,
-        )
+        let has_more = keys.last().is_some_and(|last| self.keys_after(Some(last)).next().is_some());
+        Ok((RegisterBody::Copied(page, self.highest_possible_promise(), has_more), batch))
     }
 
     /// Removes the registers that were never written and whose promise is older than `before`.
@@ -411,15 +379,14 @@ impl Replica {
         wall: Wall,
     ) -> impl Iterator<Item = (&RegisterKey, Ballot, bool)> {
         let is_dead = move |register: &Register| {
-            let Content { value, expires, .. } = &register.content;
-            value.is_none() || expires.is_some_and(|expires| expires <= wall)
+            !register.has_value() || register.expires.is_some_and(|expires| expires <= wall)
         };
         let bounds = (after.map_or(Unbounded, Excluded), Unbounded);
         let registers =
             self.registers.range::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>(bounds);
         let deleted = registers.filter(move |(_, register)| is_dead(register));
         deleted.map(|(key, register)| {
-            (key, register.accepted_ballot.max(register.promised_ballot), register.content.value.is_some())
+            (key, register.accepted_ballot.max(register.promised_ballot), register.has_value())
         })
     }
 
@@ -449,7 +416,7 @@ impl Replica {
 
     pub fn memory_bytes(&self) -> u64 {
         let index = self.change_index.iter().map(|index| index.memory_bytes());
-        self.store_stats.values().map(|size| size.memory_bytes).chain(index).sum()
+        self.store_stats.values().map(|size| size.memory_bytes).chain(index).sum::<u64>() + self.cached_bytes()
     }
 
     /// Returns the total number of keys and bytes in all key-value stores.

@@ -194,10 +194,11 @@ pub(crate) fn count_remaining_lost_objects(lost: &[(RegisterKey, UploadId)], rep
 /// Returns the newest locally known version of an object.
 fn newest_version((replica, stash): ReplicaAndUnmergedRegisters<'_>, key: &RegisterKey) -> Option<Version> {
     let stashed = stash.get(key).filter(|(ballot, ..)| *ballot > replica.accepted_ballot(key));
-    let content = stashed
-        .map(|(_, content, _)| content)
-        .or_else(|| Some(replica.get_register_if_written(key)?.content))?;
-    ObjectEntry::decode(content.value.as_ref().map(|value| value.as_slice())).ok()?.current
+    let value = match stashed {
+        Some((_, content, _)) => content.value.as_ref().map(|value| value.as_slice()),
+        None => replica.index_entry(key),
+    };
+    ObjectEntry::decode(value).ok()?.current
 }
 
 /// Returns the name of the container whose index has the store ID `store`, without the creation time suffix.

@@ -138,7 +138,7 @@ impl Compactor {
         }
         let backlog = Arc::new(Mutex::new(Some(PendingWrites::default())));
         let job = CompactionJob {
-            snapshot: storage.database.begin_read()?,
+            snapshot: storage.database().begin_read()?,
             copy_path: compacted_copy_path(&self.path),
             file_mode: metadata.mode(),
             file_bytes,
@@ -280,7 +280,7 @@ impl ChunkedCopyWriter<'_> {
                 // If the disk fills up, the node's own writes take priority.
                 disk::check_free_space(parent_dir(&self.job.copy_path), COPY_TRANSACTION_BYTES)
                     .map_err(io::Error::other)?;
-                self.transaction.insert(self.destination.database.begin_write()?)
+                self.transaction.insert(self.destination.database().begin_write()?)
             }
         };
         self.uncommitted_bytes += (K::as_bytes(&key).as_ref().len() + value.len()) as u64;

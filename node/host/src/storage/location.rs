@@ -3,7 +3,8 @@
 use super::checked_file::{PageChecksums, Scrubber};
 use super::compaction::{Compactor, Outcome, compacted_copy_path};
 use super::pending::PendingWrites;
-use super::repair::replace_damaged_file;
+use super::repair::{copy_values, replace_damaged_file};
+use orbweave_core::StoredValue;
 use super::{Storage, StorageError};
 use crate::disk;
 use orbweave_platform::MetadataExt;
@@ -34,8 +35,9 @@ pub trait DatabaseLocation: Send + 'static {
         false
     }
 
-    /// Replaces a damaged store with one that contains only `state`.
-    fn rebuild(&mut self, _state: &PendingWrites) -> Result<Storage, CommitError> {
+    /// Replaces a damaged store with one that contains only `state` and the `kept` values. Also returns those of them
+    /// that are lost.
+    fn rebuild(&mut self, _state: &PendingWrites, _kept: &[StoredValue]) -> Result<(Storage, Vec<StoredValue>), CommitError> {
         Err(CommitError::FileDamaged)
     }
 
@@ -127,17 +129,25 @@ impl DatabaseLocation for DatabaseFile {
         self.is_damaged || self.checksums.as_ref().is_some_and(|checksums| checksums.is_damaged())
     }
 
-    fn rebuild(&mut self, state: &PendingWrites) -> Result<Storage, CommitError> {
+    fn rebuild(&mut self, state: &PendingWrites, kept: &[StoredValue]) -> Result<(Storage, Vec<StoredValue>), CommitError> {
         self.compactor.cancel();
         if !self.path.metadata().is_ok_and(|found| self.is_same_file(&found).unwrap_or(false)) {
             return Err(CommitError::FileReplaced);
         }
-        let storage = replace_damaged_file(&self.path, |storage| storage.commit(state.writes()))?;
+        let mut lost = Vec::new();
+        let storage = replace_damaged_file(&self.path, |storage| {
+            lost = copy_values(&self.file, storage, kept)?;
+            storage.commit(state.writes())
+        })?;
         self.file = File::open(&self.path).map_err(StorageError::from)?;
         self.sync_directory().map_err(StorageError::from)?;
         (self.checksums, self.is_damaged) = (None, false);
-        tracing::warn!("{} was damaged, and has been written again from memory", self.path.display());
-        Ok(storage)
+        let outcome = match lost.len() {
+            0 => "no data was lost".to_owned(),
+            count => format!("values of stores that are lost here, and restored from other nodes: {count}"),
+        };
+        tracing::warn!("{} was damaged, and has been written again from memory and its intact parts; {outcome}", self.path.display());
+        Ok((storage, lost))
     }
 
     fn compact(&mut self, mut storage: Storage, committed: PendingWrites) -> Option<Storage> {

@@ -8,11 +8,13 @@ mod file_format;
 mod location;
 mod log;
 mod pending;
+mod reader;
 mod repair;
 mod writer;
 
 pub use file_format::FileCondition;
 pub use location::DatabaseFile;
+pub(crate) use reader::ValueReader;
 pub use repair::{corrupt_copy_path, is_file_in_use, verify_file};
 pub use writer::{Progress, Refusal, Writer};
 
@@ -22,7 +24,7 @@ use orbweave_core::{Node, NodeConfig, Restored, STORE_ENTRIES, StartError};
 use orbweave_model::Now;
 use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 const RECORDS_TABLE: TableDefinition<&[u8], &[u8]> = TableDefinition::new("records");
 const OWN_STATE_TABLE: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
@@ -65,6 +67,12 @@ fn is_key_stored_via_write_log(key: &[u8]) -> bool {
     key.starts_with(STORE_ENTRIES.as_bytes())
 }
 
+/// Returns the limit on the cached values of stores for a node with this much memory. The minimum covers the write
+/// log, in which a value is slow to find.
+fn value_cache_bytes(node_memory_bytes: u64) -> u64 {
+    (node_memory_bytes / 16).clamp(8 << 20, 1 << 30)
+}
+
 fn database_builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(DATABASE_CACHE_BYTES);
@@ -73,12 +81,21 @@ fn database_builder() -> Builder {
 
 /// An open handle to the node's on-disk database.
 pub struct Storage {
-    database: Database,
+    /// Shared with the [`ValueReader`]. Only a compaction in place takes the write lock.
+    database: Arc<RwLock<Database>>,
     /// `None` if the database is not in a file.
     checksums: Option<Arc<checked_file::PageChecksums>>,
 }
 
 impl Storage {
+    fn new(database: Database, checksums: Option<Arc<checked_file::PageChecksums>>) -> Self {
+        Self { database: Arc::new(RwLock::new(database)), checksums }
+    }
+
+    fn database(&self) -> RwLockReadGuard<'_, Database> {
+        self.database.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Opens or creates the node's database, recovers from any previous crash, and reads all its contents. A
     /// damaged file is replaced with its intact parts.
     pub fn open(path: &Path) -> Result<(Self, Restored), StorageError> {
@@ -110,11 +127,13 @@ impl Storage {
         restored: Restored,
         now: Now,
     ) -> Result<Result<Node, StartError>, StorageError> {
-        let snapshot = self.database.begin_read()?;
+        let snapshot = self.database().begin_read()?;
         let mut failure = None;
         let entries =
             log::iter_entries(&snapshot)?.map_while(|entry| entry.map_err(|e| failure = Some(e)).ok());
-        let node = Node::with_persisted_entries(config, restored, &mut entries.map(|(_, value)| value), now);
+        let cache_bytes = value_cache_bytes(config.capacity.memory_bytes);
+        let entries = &mut entries.map(|(_, value)| value);
+        let node = Node::with_persisted_entries(config, restored, entries, Some(cache_bytes), now);
         failure.map_or(Ok(node), Err)
     }
 
@@ -127,20 +146,20 @@ impl Storage {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io(e)),
             _ => {}
         }
-        drop(Self { database: database_builder().create(&new)?, checksums: None }.with_missing_tables()?);
+        drop(Self::new(database_builder().create(&new)?, None).with_missing_tables()?);
         std::fs::rename(&new, path).map_err(io)?;
         std::fs::File::open(parent_dir(path)).and_then(|dir| dir.sync_all()).map_err(io)
     }
 
     /// Opens a store like [`Storage::open`], on any backend. Tests use this to simulate power failures.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
-        Self { database: database_builder().create_with_backend(backend)?, checksums: None }
+        Self::new(database_builder().create_with_backend(backend)?, None)
             .with_missing_tables()?
             .read_all()
     }
 
     fn with_missing_tables(self) -> Result<Self, StorageError> {
-        let create = self.database.begin_write()?;
+        let create = self.database().begin_write()?;
         {
             create.open_table(RECORDS_TABLE)?;
             create.open_table(OWN_STATE_TABLE)?;
@@ -153,7 +172,7 @@ impl Storage {
     }
 
     fn read_without_key_value_entries(&self) -> Result<Restored, StorageError> {
-        let read = self.database.begin_read()?;
+        let read = self.database().begin_read()?;
         let mut restored = Restored::default();
         for entry in read.open_table(RECORDS_TABLE)?.iter()? {
             restored.records.push(entry?.1.value().to_vec());
@@ -168,7 +187,8 @@ impl Storage {
 
     fn read_all(self) -> Result<(Self, Restored), StorageError> {
         let mut restored = self.read_without_key_value_entries()?;
-        for entry in log::iter_entries(&self.database.begin_read()?)? {
+        let snapshot = self.database().begin_read()?;
+        for entry in log::iter_entries(&snapshot)? {
             restored.entries.push(entry?.1);
         }
         Ok((self, restored))
@@ -177,16 +197,16 @@ impl Storage {
     /// Compacts the database in place, without a second file. Writes are blocked until the compaction
     /// finishes.
     fn compact_in_place(&mut self) -> Result<(), StorageError> {
-        let transaction = self.database.begin_write()?;
+        let transaction = self.database().begin_write()?;
         log::merge_into_entries(&transaction, transaction.open_table(log::LOG_TABLE)?, Vec::new())?;
         transaction.commit()?;
-        self.database.compact()?;
+        self.database.write().unwrap_or_else(PoisonError::into_inner).compact()?;
         Ok(())
     }
 
     /// Commits the writes atomically and durably.
     pub fn commit<'a>(&self, writes: impl IntoIterator<Item = &'a Write>) -> Result<(), StorageError> {
-        let transaction = self.database.begin_write()?;
+        let transaction = self.database().begin_write()?;
         // Log only the entries of shared stores. The first release supports neither those nor the log, but
         // reads all other entries.
         let (mut logged, mut others) = (Vec::new(), Vec::new());

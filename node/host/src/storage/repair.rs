@@ -7,7 +7,8 @@ use super::{
     KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError,
     database_builder, log, parent_dir,
 };
-use orbweave_core::Node;
+use orbweave_core::{Node, StoredValue};
+use std::collections::BTreeMap;
 use orbweave_core::io::Write;
 use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use redb::backends::FileBackend;
@@ -56,7 +57,7 @@ impl Storage {
     /// Opens a file whose verified pages are in `checksums`, or an empty file.
     pub(super) fn on_file(file: File, checksums: Arc<PageChecksums>) -> Result<Self, DatabaseError> {
         let backend = CheckedFile { backend: FileBackend::new(file)?, checksums: Arc::clone(&checksums) };
-        Ok(Self { database: database_builder().create_with_backend(backend)?, checksums: Some(checksums) })
+        Ok(Self::new(database_builder().create_with_backend(backend)?, Some(checksums)))
     }
 
     /// Creates an empty database at the path of the compacted copy, with the permissions `mode`.
@@ -114,26 +115,46 @@ pub fn replace_damaged_file(
     replace().inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
+/// Copies the intact rows of a damaged file that `is_wanted` selects. Returns whether all rows were intact.
+fn copy_intact_rows(
+    file: &File,
+    storage: &Storage,
+    mut is_wanted: impl FnMut(&Write) -> bool,
+) -> Result<bool, StorageError> {
+    let (mut writes, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
+    let is_whole = FileReader::new(file, &|_, _| {})?.read_rows(&mut |table, key, value| {
+        writes.extend(writes_for_row(table, key.to_vec(), value.to_vec()).into_iter().filter(&mut is_wanted));
+        bytes += key.len() + value.len();
+        if bytes >= SALVAGE_TRANSACTION_BYTES {
+            let writes = std::mem::take(&mut writes);
+            (result, bytes) = (std::mem::replace(&mut result, Ok(())).and_then(|()| storage.commit(&writes)), 0);
+        }
+    });
+    result.and_then(|()| storage.commit(&writes)).map(|()| is_whole)
+}
+
+/// Copies values from a damaged file. Returns those that it has lost, and marks `storage` as damaged if there are any.
+pub fn copy_values(file: &File, storage: &Storage, values: &[StoredValue]) -> Result<Vec<StoredValue>, StorageError> {
+    let mut missing: BTreeMap<Vec<u8>, &StoredValue> = values.iter().map(|value| (value.disk_key(), value)).collect();
+    if !missing.is_empty() {
+        copy_intact_rows(file, storage, |write| {
+            let Write::PutEntry { key, value: entry } = write else { return false };
+            missing.get(key).is_some_and(|value| value.parse(entry).is_some()) && missing.remove(key).is_some()
+        })?;
+    }
+    storage.commit((!missing.is_empty()).then(Node::damage_marker).as_ref())?;
+    Ok(missing.into_values().cloned().collect())
+}
+
 fn salvage(path: &Path, file: &File) -> Result<(), StorageError> {
-    let reader = FileReader::new(file, &|_, _| {})?;
     drop(replace_damaged_file(path, |storage| {
-        let (mut writes, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
-        let is_whole = reader.read_rows(&mut |table, key, value| {
-            writes.extend(writes_for_row(table, key.to_vec(), value.to_vec()));
-            bytes += key.len() + value.len();
-            if bytes >= SALVAGE_TRANSACTION_BYTES {
-                let writes = std::mem::take(&mut writes);
-                (result, bytes) =
-                    (std::mem::replace(&mut result, Ok(())).and_then(|()| storage.commit(&writes)), 0);
-            }
-        });
+        let is_whole = copy_intact_rows(file, storage, |_| true)?;
         let outcome = if is_whole { "no data was lost" } else { "the other nodes restore what is missing" };
         tracing::warn!(
             "{} is damaged, and is being rebuilt from its intact parts; {outcome}",
             path.display()
         );
-        writes.extend((!is_whole).then(Node::damage_marker));
-        result.and_then(|()| storage.commit(&writes))
+        storage.commit((!is_whole).then(Node::damage_marker).as_ref())
     })?);
     Ok(orbweave_platform::sync_dir(parent_dir(path))?)
 }

@@ -1,7 +1,8 @@
 //! The background task that writes to the store. If the disk is temporarily full, read-only or failing, the
 //! task retries until the pending writes are durable, and acknowledges them only then.
 
-use super::Storage;
+use super::{Storage, ValueReader};
+use orbweave_core::StoredValue;
 use super::location::{CommitError, DatabaseLocation};
 use super::pending::PendingWrites;
 use orbweave_core::io::{BatchId, Write};
@@ -48,6 +49,7 @@ pub struct Progress {
 pub struct Writer {
     queue: Arc<WriteQueue>,
     task: JoinHandle<()>,
+    reader: ValueReader,
 }
 
 #[derive(Default)]
@@ -58,16 +60,19 @@ struct WriteQueue {
     /// Notified when the queued writes exceed [`QUEUED_BYTES_MAX`].
     overflow_signal: Notify,
     full_state: Mutex<FullState>,
+    /// The values that the replacement of a damaged file has lost.
+    lost_values: Mutex<Vec<StoredValue>>,
 }
 
 /// The exchange in which the writer obtains the node's whole state, to replace a damaged file.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Default, PartialEq, Eq)]
 enum FullState {
     #[default]
     NotNeeded,
     Wanted,
     Requested,
-    InBatch(BatchId),
+    /// The batch with the state, and the values that must be taken from the damaged file.
+    InBatch(BatchId, Arc<[StoredValue]>),
 }
 
 impl WriteQueue {
@@ -96,14 +101,18 @@ impl Writer {
     pub fn spawn(storage: Storage, location: impl DatabaseLocation) -> (Self, watch::Receiver<Progress>) {
         let queue = Arc::new(WriteQueue::default());
         let (progress_tx, progress_rx) = watch::channel(Progress { durable: BatchId(0), refusal: None });
+        let reader = ValueReader::default();
+        reader.use_storage(Some(&storage));
         let store = ReopenableDatabase {
+            reader: reader.clone(),
+            lost_values: Vec::new(),
             storage: Some(storage),
             location,
             low_space_reason: None,
             last_write_at: None,
         };
         let task = tokio::spawn(run_writer(store, Arc::clone(&queue), progress_tx));
-        (Self { queue, task }, progress_rx)
+        (Self { queue, task, reader }, progress_rx)
     }
 
     /// Queues the next batch without blocking.
@@ -124,8 +133,16 @@ impl Writer {
         (*state == FullState::Wanted).then(|| *state = FullState::Requested).is_some()
     }
 
-    pub fn expect_full_state_in(&self, batch: BatchId) {
-        *self.queue.full_state() = FullState::InBatch(batch);
+    pub fn expect_full_state_in(&self, batch: BatchId, kept_values: Vec<StoredValue>) {
+        *self.queue.full_state() = FullState::InBatch(batch, kept_values.into());
+    }
+
+    pub(crate) fn take_lost_values(&self) -> Vec<StoredValue> {
+        std::mem::take(&mut self.queue.lost_values.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn value_reader(&self) -> ValueReader {
+        self.reader.clone()
     }
 
     /// Closes the queue, and waits until all queued batches are durable or one more write attempt has failed.
@@ -147,6 +164,8 @@ struct ReopenableDatabase<P> {
     /// rejects all writes after a failure.
     storage: Option<Storage>,
     location: P,
+    reader: ValueReader,
+    lost_values: Vec<StoredValue>,
     /// The reason to reject new data although writes still succeed, such as low disk space.
     low_space_reason: Option<String>,
     /// The time of the last commit, unless an empty one has followed it.
@@ -154,26 +173,26 @@ struct ReopenableDatabase<P> {
 }
 
 impl<P: DatabaseLocation> ReopenableDatabase<P> {
-    /// Commits the pending writes, clears them on success, and returns the ID of their last batch.
+    /// Commits the pending writes, clears them on success, and returns the ID of their last batch. With
+    /// `kept_values`, they are the node's whole state.
     fn commit(
         &mut self,
         pending: &mut PendingWrites,
-        has_full_state: bool,
+        kept_values: Option<&[StoredValue]>,
     ) -> Result<Option<BatchId>, CommitError> {
         let durable = pending.last_batch();
         if self.location.is_damaged(self.storage.as_ref()) {
             self.storage = None;
-            if !has_full_state {
-                return Err(CommitError::FileDamaged);
-            }
-            self.storage = Some(self.location.rebuild(pending)?);
-        } else if durable.is_some() {
+            let (storage, lost) = self.location.rebuild(pending, kept_values.ok_or(CommitError::FileDamaged)?)?;
+            (self.storage, self.lost_values) = (Some(storage), lost);
+        } else if durable.is_some() || self.storage.is_none() {
             let storage = match self.storage.take() {
                 Some(storage) => storage,
                 None => self.location.reopen()?.ok_or(CommitError::FileReplaced)?,
             };
             // A reopened file has new checksums, which the location must know before they can reveal damage.
             self.location.is_damaged(Some(&storage));
+            self.reader.use_storage(Some(&storage));
             storage.commit(pending.writes())?;
             self.storage = Some(storage);
         } else if self.last_write_at.take_if(|at| at.elapsed() >= FREE_SPACE_CHECK_INTERVAL).is_some() {
@@ -183,6 +202,7 @@ impl<P: DatabaseLocation> ReopenableDatabase<P> {
         self.last_write_at = durable.map(|_| Instant::now()).or(self.last_write_at);
         let committed = std::mem::take(pending);
         self.storage = self.storage.take().and_then(|storage| self.location.compact(storage, committed));
+        self.reader.use_storage(self.storage.as_ref());
         self.low_space_reason = self.location.low_space_reason(self.low_space_reason.is_some());
         Ok(durable)
     }
@@ -209,10 +229,13 @@ async fn run_writer<P: DatabaseLocation>(
             pending.append(std::mem::take(&mut queue.0));
             queue.1
         };
-        let has_full_state =
-            matches!(*queue.full_state(), FullState::InBatch(batch) if pending.last_batch() >= Some(batch));
+        let kept_values = match &*queue.full_state() {
+            FullState::InBatch(batch, kept) if pending.last_batch() >= Some(*batch) => Some(Arc::clone(kept)),
+            _ => None,
+        };
+        let has_full_state = kept_values.is_some();
         let mut commit_task = tokio::task::spawn_blocking(move || {
-            let result = store.commit(&mut pending, has_full_state);
+            let result = store.commit(&mut pending, kept_values.as_deref());
             (store, pending, result)
         });
         let report_refusal = |reason: String, attempts| {
@@ -237,6 +260,7 @@ async fn run_writer<P: DatabaseLocation>(
             Ok(durable) => {
                 if has_full_state {
                     *queue.full_state() = FullState::NotNeeded;
+                    queue.lost_values.lock().unwrap_or_else(PoisonError::into_inner).append(&mut store.lost_values);
                 }
                 let refusal =
                     store.low_space_reason.clone().map(|reason| Refusal { why: reason, attempts: 0 });

@@ -114,7 +114,7 @@ fn undeclared_stores_are_limited_in_number_and_expire() {
     let try_create = |replica: &mut Replica, store: String| {
         let is_allowed = replica.accepts_undeclared_store(&store);
         if is_allowed {
-            replica.prepare((store, "a".to_owned()), Ballot(ballot_time_at(wall), 1), wall);
+            replica.prepare(&(store, "a".to_owned()), Ballot(ballot_time_at(wall), 1), wall).unwrap();
         }
         is_allowed
     };

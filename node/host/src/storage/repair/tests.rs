@@ -116,7 +116,7 @@ async fn damage_to_an_open_file_is_repaired_from_memory() {
         progress.changed().await.unwrap();
     }
     assert_eq!(progress.borrow().durable, BatchId(0), "nothing is written to a damaged file");
-    writer.expect_full_state_in(BatchId(2));
+    writer.expect_full_state_in(BatchId(2), Vec::new());
     writer.write(BatchId(2), writes());
     progress.wait_for(|Progress { durable, .. }| *durable == BatchId(2)).await.unwrap();
     writer.finish().await;
