@@ -47,6 +47,26 @@ pub struct Bounds {
     pub accelerator_milli: Option<u64>,
 }
 
+/// Limits on a namespace's data and jobs. `None` means unlimited. The keys follow those of a quota record.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode, Serialize, Deserialize, JsonSchema)]
+#[cbor(map)]
+#[serde(rename_all = "camelCase")]
+pub struct DataBounds {
+    /// Maximum sum of the sizes of the stores and containers that the mesh keeps, in bytes.
+    #[n(2)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_bytes: Option<u64>,
+    /// Maximum size of the published messages that wait on one node, in bytes.
+    #[n(3)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_bytes: Option<u64>,
+    /// Maximum number of unfinished jobs that one node coordinates.
+    #[n(4)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<u64>,
+}
+
 /// A resource that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Bounded {

@@ -4,9 +4,9 @@
 //! share the next transaction. A slow disk is therefore at most two transactions behind.
 
 use crate::interner::BytesInterner;
-use orbweave_core::{Restored, STORE_ENTRIES, StoredValue};
 use orbweave_core::copies::Ledger;
 use orbweave_core::io::{BatchId, Write};
+use orbweave_core::{Restored, STORE_ENTRIES, StoredValue};
 use orbweave_model::{Hash, PublicKey, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -118,7 +118,11 @@ impl Disk {
 
     /// Makes the `kept` values and the pending batches, up to `last`, replace all other contents. Returns the values
     /// that the disk has lost.
-    pub(crate) fn replace_with_batches_until(&mut self, last: BatchId, kept: Vec<StoredValue>) -> Vec<StoredValue> {
+    pub(crate) fn replace_with_batches_until(
+        &mut self,
+        last: BatchId,
+        kept: Vec<StoredValue>,
+    ) -> Vec<StoredValue> {
         let (mut new, mut lost) = (Box::<Self>::default(), Vec::new());
         for value in kept {
             let key = value.disk_key();

@@ -44,6 +44,8 @@ mod peer_links;
 pub mod plants;
 pub mod plot;
 pub mod run;
+#[doc(hidden)]
+pub mod scaling;
 pub mod schedule;
 mod setup;
 pub mod shrink;

@@ -113,7 +113,7 @@ impl OutputHasher {
                 self.add_bytes(result.as_ref().map_or_else(String::as_bytes, |()| &[]));
             }
             Output::Notify(event) => self.add_event(event),
-            Output::RoutesChanged => drop(self.add_tag(14)),
+            Output::RoutesChanged | Output::WorkloadChanged(_) => drop(self.add_tag(14)),
             Output::Published { id, result } => {
                 self.add_tag(22).add_u64(id.0);
                 self.add_bytes(format!("{result:?}").as_bytes());

@@ -31,22 +31,28 @@ pub const PARTS: &[Part] = &[
     Part { name: "schedule", state: None, uses: &["common", "job"] },
     Part { name: "protocol", state: None, uses: &["common", "job", "messaging", "object", "schedule"] },
     Part { name: "durability", state: None, uses: &["common", "object", "protocol"] },
+    Part { name: "scope", state: None, uses: &["job", "protocol", "schedule"] },
     // Deliberately shared by all other parts.
     Part { name: "interface", state: None, uses: &["durability", "messaging", "protocol"] },
     Part { name: "context", state: None, uses: &["common", "job", "protocol"] },
-    Part { name: "catalogue", state: Some("Catalogue"), uses: &["protocol", "context", "messaging"] },
+    Part {
+        name: "catalogue",
+        state: Some("Catalogue"),
+        uses: &["scope", "protocol", "context", "messaging"],
+    },
     Part { name: "partition", state: Some("PartitionDetector"), uses: &[] },
     Part { name: "links", state: Some("Links"), uses: &["common", "protocol", "context"] },
     Part { name: "zones", state: Some("Zones"), uses: &["protocol", "context", "catalogue"] },
     Part {
         name: "records",
         state: Some("Records"),
-        uses: &["protocol", "context", "zones", "secrets", "durability"],
+        uses: &["scope", "protocol", "context", "zones", "secrets", "durability"],
     },
     Part {
         name: "secrets",
         state: None,
         uses: &[
+            "scope",
             "common",
             "job",
             "protocol",
@@ -70,6 +76,7 @@ pub const PARTS: &[Part] = &[
         state: Some("Agent"),
         uses: &["common", "protocol", "context", "catalogue", "zones"],
     },
+    Part { name: "scaling", state: Some("Scaler"), uses: &["protocol"] },
     Part { name: "sync", state: Some("Sync"), uses: &["protocol", "context"] },
     Part { name: "leases", state: Some("Leases"), uses: &["common", "protocol", "context"] },
     Part {
@@ -101,7 +108,7 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "job_view",
         state: None,
-        uses: &["job", "protocol", "schedule", "context", "contacts", "links"],
+        uses: &["scope", "job", "protocol", "schedule", "context", "contacts", "links"],
     },
     Part {
         name: "submitter",
@@ -111,7 +118,7 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "schedules",
         state: Some("Schedules"),
-        uses: &["common", "job", "protocol", "schedule", "context", "job_view"],
+        uses: &["scope", "common", "job", "protocol", "schedule", "context", "job_view"],
     },
     Part {
         name: "copies",

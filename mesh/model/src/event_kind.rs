@@ -96,6 +96,10 @@ pub enum EventKind {
     MessageExpired,
     /// A message was dropped to free space for others.
     MessageDropped,
+    /// A zone added or removed replicas because of their load.
+    Scaled,
+    /// A node is comparing a new revision that fails requests with the previous one.
+    RevisionTested,
     /// The node has started and is serving requests.
     NodeReady,
     /// A peer's connection was rejected.

@@ -19,7 +19,7 @@ pub use permission::{PERMISSIONS_MAX, Permission};
 #[doc(hidden)]
 pub use plugin::PluginInterface;
 #[doc(hidden)]
-pub use runtime::{EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_MAX};
+pub use runtime::{Autoscale, EXTENSIONS_LABEL, InstanceReuse, PLUGIN_LABEL_PREFIX, PLUGINS_MAX};
 pub use secret::SecretUse;
 #[doc(hidden)]
 pub use shared::{SHARED_STORE_ENTRY_NAME, SHARED_STORES_LABEL, SharedStoreName, SharedStoreNameError};
@@ -147,6 +147,10 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(22)]
     pub mirror_to: Option<String>,
+    /// The settings for adding replicas under load.
+    #[doc(hidden)]
+    #[n(23)]
+    pub autoscale: Option<Autoscale>,
 }
 
 /// The configuration of a workload's key-value store.

@@ -134,11 +134,19 @@ impl Discovery {
         (events, tunnels): (mpsc::Sender<NetEvent>, mpsc::Sender<TcpStream>),
         counts: Arc<AtomicCounters>,
         stop: CancellationToken,
+        limits: crate::limit::TcpLimits,
     ) -> Result<Self, NetError> {
         let names = ProtocolNames::new(&config.mesh, &config.zone);
         let key = to_libp2p_keypair(&config.secret).map_err(behaviour::setup_error)?;
-        let mut swarm =
-            behaviour::build_swarm(&key, &names, Arc::clone(&counts), tunnels, config.mdns, config.gossip)?;
+        let mut swarm = behaviour::build_swarm(
+            &key,
+            &names,
+            Arc::clone(&counts),
+            tunnels,
+            config.mdns,
+            config.gossip,
+            limits,
+        )?;
         // libp2p's IPv6 sockets do not accept IPv4.
         let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
         for address in [address].into_iter().chain((address.ip() == Ipv6Addr::UNSPECIFIED).then_some(ipv4)) {

@@ -129,3 +129,26 @@ pub const LIBP2P_STREAMS_MAX: usize = 64;
 pub const LIBP2P_MEMORY_SHARE_MAX: f64 = 0.9;
 /// Maximum number of users' sessions that members relay to a node. They must leave most streams of a link free.
 pub(crate) const RELAYED_SESSIONS_MAX: usize = 64;
+
+/// The limits on TCP connections, reduced in proportion if the process may open few files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TcpLimits {
+    pub established: u32,
+    /// For each direction.
+    pub pending: u32,
+    pub pending_tunnels: usize,
+    pub pending_tunnels_per_ip: usize,
+}
+
+impl TcpLimits {
+    pub fn within(connections_max: usize) -> Self {
+        let all = (LIBP2P_CONNECTIONS_MAX + 2 * LIBP2P_PENDING_MAX) as usize + PENDING_TUNNELS_MAX;
+        let share = |max: usize| (max * connections_max.min(all) / all).max(4);
+        Self {
+            established: share(LIBP2P_CONNECTIONS_MAX as usize) as u32,
+            pending: share(LIBP2P_PENDING_MAX as usize) as u32,
+            pending_tunnels: share(PENDING_TUNNELS_MAX),
+            pending_tunnels_per_ip: share(PENDING_TUNNELS_PER_IP_MAX),
+        }
+    }
+}

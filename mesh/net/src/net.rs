@@ -116,7 +116,13 @@ impl Net {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (tunnels, from_mesh_port) = mpsc::channel(HANDSHAKES_MAX);
         let blobs = BlobStore::open(&config.blob_dir, Arc::clone(&counts)).await?;
-        let (udp, address, discovery) = bind_udp_and_tcp(&config, (&events, &tunnels), &counts, &stop)?;
+        let (udp, address, discovery) = bind_udp_and_tcp(
+            &config,
+            (&events, &tunnels),
+            &counts,
+            &stop,
+            crate::limit::TcpLimits::within(options.tcp_connections_max),
+        )?;
         let fallback_port = options.fallback_port.filter(|port| *port != address.port());
         let fallback = fallback_port.map(|port| {
             let address = SocketAddr::new(address.ip(), port);
@@ -482,6 +488,7 @@ fn bind_udp_and_tcp(
     (events, tunnels): (&mpsc::Sender<NetEvent>, &mpsc::Sender<TcpStream>),
     counts: &Arc<AtomicCounters>,
     stop: &CancellationToken,
+    limits: crate::limit::TcpLimits,
 ) -> Result<(UdpSocket, SocketAddr, Discovery), NetError> {
     let mut tries = if config.listen.port() == 0 { FREE_PORT_ATTEMPTS_MAX } else { 1 };
     loop {
@@ -494,6 +501,7 @@ fn bind_udp_and_tcp(
             (events.clone(), tunnels.clone()),
             Arc::clone(counts),
             stop.clone(),
+            limits,
         );
         tries -= 1;
         match discovery {

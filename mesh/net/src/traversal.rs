@@ -28,12 +28,20 @@ pub struct Options {
     /// The emulated links to send through, if any. They carry UDP only, so using them disables libp2p and the
     /// TCP fallback.
     pub emulated_links: Option<EmulatedLinks>,
+    /// Maximum number of TCP connections for discovery, and for tunnels whose peer is not linked yet.
+    pub tcp_connections_max: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let relay_bytes_per_s = Some(RELAY_BYTES_PER_S_DEFAULT);
-        Self { relay_bytes_per_s, fallback_port: None, is_on_scheduled_links: false, emulated_links: None }
+        Self {
+            relay_bytes_per_s,
+            fallback_port: None,
+            is_on_scheduled_links: false,
+            emulated_links: None,
+            tcp_connections_max: usize::MAX,
+        }
     }
 }
 

@@ -16,8 +16,8 @@ use crate::paths::Paths;
 use crate::secret::{SecretView, SetSecret};
 use crate::sky::{LinkView, Sky};
 use crate::types::{
-    CallRequest, CallResponse, Describe, InstanceView, LogLine, NodeView, Plan, QuotaView, Status, Why,
-    WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+    CallRequest, CallResponse, Describe, InstanceView, LogLine, NodeView, Plan, QuotaDetails, QuotaView,
+    Status, Why, WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use crate::uses::MigrationView;
 use crate::voters::GroupView;
@@ -101,8 +101,24 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn zones(&self) -> impl Future<Output = Vec<ZoneView>> + Send;
     /// Returns the quota and usage of every known namespace.
     fn quotas(&self) -> impl Future<Output = Vec<QuotaView>> + Send;
+    /// Like [`Self::quotas`], with the limits on data and jobs.
+    #[doc(hidden)]
+    fn quota_details(&self) -> impl Future<Output = Vec<QuotaDetails>> + Send {
+        let quotas = self.quotas();
+        let details = |quota| QuotaDetails { quota, data_bounds: Default::default(), storage_bytes: 0 };
+        async move { quotas.await.into_iter().map(details).collect() }
+    }
     /// Returns all known workloads, including deleted ones.
     fn workloads(&self) -> impl Future<Output = Vec<WorkloadView>> + Send;
+    /// Returns the workloads of an application.
+    #[doc(hidden)]
+    fn workloads_of_application(
+        &self,
+        application: WorkloadName,
+    ) -> impl Future<Output = Vec<WorkloadView>> + Send {
+        let all = self.workloads();
+        async move { all.await.into_iter().filter(|of| of.application.as_ref() == Some(&application)).collect() }
+    }
     /// Returns every slot of every workload.
     fn instances(&self) -> impl Future<Output = Vec<InstanceView>> + Send;
     /// Returns the positions of ground stations and satellites, and the times at which the satellites are

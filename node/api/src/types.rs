@@ -19,7 +19,7 @@ use orbweave_model::{
     Hash, InstanceId, Labels, MeshId, Namespace, NodeId, PublicKey, Resources, Selector, WorkloadName,
 };
 use orbweave_scheduler::contract::Contract;
-use orbweave_scheduler::quota::Bounds;
+use orbweave_scheduler::quota::{Bounds, DataBounds};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -197,6 +197,22 @@ pub struct QuotaView {
     pub used: Resources,
     /// Number of desired replicas that do not run because they would exceed the quota.
     pub uncovered: u32,
+}
+
+/// A namespace's quota and usage, with its limits on data and jobs.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct QuotaDetails {
+    /// The limits on replicas.
+    #[serde(flatten)]
+    pub quota: QuotaView,
+    /// The limits on data and jobs.
+    #[serde(default)]
+    pub data_bounds: DataBounds,
+    /// The sum of the sizes to which the namespace's stores and containers may grow, in bytes.
+    #[serde(default)]
+    pub storage_bytes: u64,
 }
 
 /// A workload's ingress route.

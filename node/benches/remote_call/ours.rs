@@ -216,8 +216,7 @@ pub fn connect_caller(
     let (replicas, remote) = (vec![replica], Vec::new());
     let entry =
         RouteEntry { name: workload.clone(), http: None, deadline: CALL_TIMEOUT, replicas, beyond: remote };
-    let routes =
-        Arc::new(RouteTable::new([entry]).with_isolation(isolation(&workload).into(), Default::default()));
+    let routes = Arc::new(RouteTable::new([entry]).with_isolation(isolation(&workload).into()));
     let end = |net, service| LinkEnd {
         net,
         service,

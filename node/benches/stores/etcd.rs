@@ -33,6 +33,10 @@ fn free_port() -> u16 {
 }
 
 impl Cluster {
+    pub fn pids(&self) -> Vec<u32> {
+        self.members.iter().map(Child::id).collect()
+    }
+
     pub async fn start() -> Self {
         let disk = tempfile::tempdir().expect("a directory");
         let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();

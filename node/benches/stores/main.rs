@@ -6,6 +6,9 @@
 //! etcd-server package.
 
 mod etcd;
+#[allow(dead_code, reason = "likewise")]
+#[path = "../support/process.rs"]
+mod process;
 #[allow(dead_code, unused_imports, reason = "this benchmark uses only part of the test support code")]
 #[path = "../../tests/mesh/support/mod.rs"]
 mod support;
@@ -127,13 +130,18 @@ async fn run<C: Client>(to: &[SocketAddr], work: AccessPattern, time: Duration) 
 }
 
 /// Fills the store, and returns the requests per second for `Put`, `Get` and `PutOne`.
-async fn measure<C: Client>(name: &str, to: &[SocketAddr], time: Duration) -> [f64; 3] {
+async fn measure<C: Client>(name: &str, (to, pids): (&[SocketAddr], &[u32]), time: Duration) -> [f64; 3] {
     run::<C>(to, AccessPattern::Fill, time).await;
     let mut rates = [0.0; 3];
     for (rate, work) in rates.iter_mut().zip([AccessPattern::Put, AccessPattern::Get, AccessPattern::PutOne])
     {
+        let written = || pids.iter().map(|pid| process::written_bytes(*pid)).sum::<u64>();
+        let before = written();
         let Measurement { per_second, median, p99 } = run::<C>(to, work, time).await;
-        println!("{name:8} {work:?}: {per_second:8.0}/s, median {median:?}, p99 {p99:?}");
+        let bytes = (written() - before) as f64 / (per_second * time.as_secs_f64()) / pids.len() as f64;
+        println!(
+            "{name:8} {work:?}: {per_second:8.0}/s, median {median:?}, p99 {p99:?}, {bytes:.0} bytes written per request and node"
+        );
         *rate = per_second;
     }
     rates
@@ -145,7 +153,7 @@ async fn main() {
     let time = secs(args.next().map_or(10, |text| text.parse().expect("seconds")));
     let etcd_rates = {
         let cluster = etcd::Cluster::start().await;
-        measure::<etcd::Grpc>("etcd", &cluster.clients, time).await
+        measure::<etcd::Grpc>("etcd", (&cluster.clients, &cluster.pids()), time).await
     };
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     let spec = format!(
@@ -161,7 +169,8 @@ async fn main() {
         })
         .await;
     }
-    let orbweave_rates = measure::<Service>("orbweave", &to, time).await;
+    let pids: Vec<u32> = mesh.nodes.iter().map(Node::pid).collect();
+    let orbweave_rates = measure::<Service>("orbweave", (&to, &pids), time).await;
     for (work, (orbweave_rates, etcd_rates)) in
         ["put", "get", "put to one key"].iter().zip(orbweave_rates.iter().zip(etcd_rates))
     {

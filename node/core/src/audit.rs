@@ -2,8 +2,8 @@
 
 use crate::cordon::{Cordon, Service};
 use crate::job::ticket::JobSpec;
-use crate::protocol::scope;
 use crate::schedule::record::Schedule;
+use crate::scope;
 use crate::secrets::Secret;
 use crate::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::isolation::DEFAULT;

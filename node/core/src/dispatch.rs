@@ -46,6 +46,10 @@ impl Node {
                 });
                 return false;
             }
+            PeerMessage::Load(name, load) => {
+                self.on_replica_load(from, name, load);
+                return false;
+            }
             PeerMessage::Spares(message) => self.on_spare_message(from, message),
             PeerMessage::Mirror(name, id, message) => self.on_mirror_message(from, (name, id), message),
             PeerMessage::Copy(..)

@@ -109,9 +109,12 @@ mod registers;
 mod relay;
 mod replica;
 pub mod report;
+mod scaling;
 mod schedule;
 #[doc(hidden)]
 pub mod schedules;
+#[doc(hidden)]
+pub mod scope;
 pub mod secrets;
 pub mod sky;
 mod submitter;
@@ -140,13 +143,13 @@ pub use links::{fleet, standing};
 pub use node::{ContactProfileError, MirrorReport, SiteReport, ZoneMembers};
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
+pub use protocol::stored_value::STORE_ENTRIES;
 pub use protocol::{
     allotment, claim, cordon, entry, exclusive, io, link_plan, message, node_info, quota, register, summary,
     vault, voting, workload,
 };
 #[doc(hidden)]
-pub use protocol::{claim_fields, lineage, peer_message, scope};
-pub use protocol::stored_value::STORE_ENTRIES;
+pub use protocol::{claim_fields, lineage, peer_message};
 pub use workload::{Route, WorkloadSpec};
 pub use zones::{gateway, zone};
 

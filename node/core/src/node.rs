@@ -34,6 +34,7 @@ mod relay;
 mod renewal;
 mod restoring;
 mod revoking;
+mod scaling;
 mod schedules;
 mod secrets;
 mod sites;
@@ -122,6 +123,7 @@ pub struct Node {
     exclusive_admission: exclusive_admission::ExclusiveAdmission,
     known_zones: known_zones::KnownZones,
     pub(crate) replica_agent: Agent,
+    scaler: crate::scaling::Scaler,
     pub(crate) record_sync: RecordSync,
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
@@ -289,7 +291,7 @@ impl Node {
         let deadlines = [
             self.placer.next_due(),
             self.reconcile_queue.next_due(),
-            Some(self.replica_agent.next_deadline()),
+            self.replica_agent.next_deadline(),
             lease,
             slot_store,
             gossip_due,
@@ -420,6 +422,8 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.reconcile_queue.enqueue_many(self.replica_agent.workloads_with_pending_moves().cloned());
+        self.with_agent(Agent::prune);
+        self.tick_scaling();
         self.tick_jobs();
         self.tick_spares();
         self.tick_schedules();

@@ -231,8 +231,14 @@ impl Node {
         });
         let drops_stores = desired.deletes_stores_with_workload.then_some(true);
         let across_zones = desired.spreads_voters_across_zones.then_some(true);
-        let options =
-            WorkloadOptions { topics, uses, stores, drops_stores, spread_voters_across_zones: across_zones };
+        let options = WorkloadOptions {
+            topics,
+            uses,
+            stores,
+            drops_stores,
+            spread_voters_across_zones: across_zones,
+            deployment: desired.body.deployment,
+        };
         if exclusive == desired.spec.exclusive {
             return Some(desired.spec.encode_with(&options));
         }

@@ -292,6 +292,33 @@ impl Node {
         self.catalogue.components()
     }
 
+    /// Returns the hashes of one workload's components.
+    #[doc(hidden)]
+    pub fn components_of(&self, name: &WorkloadName) -> impl Iterator<Item = Hash> {
+        self.catalogue.components_of(name)
+    }
+
+    /// Returns the names of all workloads, including deleted ones.
+    #[doc(hidden)]
+    pub fn workload_names(&self) -> impl Iterator<Item = &WorkloadName> {
+        self.catalogue.workloads().keys()
+    }
+
+    /// Returns the name and the specification of every workload, with the hash of its revision.
+    #[doc(hidden)]
+    pub fn specifications(&self) -> impl Iterator<Item = (&WorkloadName, &WorkloadSpec, Hash)> {
+        self.catalogue.workloads().iter().map(|(name, desired)| (name, &*desired.spec, desired.revision_hash))
+    }
+
+    /// Returns the names of an application's workloads.
+    #[doc(hidden)]
+    pub fn workloads_of_application(
+        &self,
+        application: &WorkloadName,
+    ) -> impl Iterator<Item = &WorkloadName> {
+        self.catalogue.workloads_by_application().get(application).into_iter().flatten()
+    }
+
     /// Returns the live members.
     pub fn alive(&self) -> Vec<NodeId> {
         self.membership.alive().collect()
@@ -430,28 +457,30 @@ impl Node {
     /// Returns the routing information for every workload that is not deleted, including its running
     /// replicas.
     pub fn routes(&self) -> Vec<RouteReport> {
-        let live = self.catalogue.workloads().iter().filter(|(_, d)| !d.spec.deleted);
-        live.map(|(name, desired)| {
-            let mut replicas = Vec::new();
-            for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
-                let dark = self.links.is_on_scheduled_links(holder) && !self.links.is_linked(holder);
-                let is_untrusted = self
-                    .nodes
-                    .get(&holder)
-                    .is_some_and(|info| !desired.spec.requires.matches_trusted(&info.labels));
-                if !self.counts(holder) || dark || is_untrusted || self.membership.is_seen_indirectly(holder)
-                {
-                    continue;
-                }
-                let rtt = if holder == self.ctx.me { Some(Duration::ZERO) } else { self.links.rtt(holder) };
-                for range in claim.ranges.iter().filter(|r| r.phase == Phase::Running) {
-                    replicas.extend((range.slots.start..range.slots.end).map(|slot| (holder, slot, rtt)));
-                }
+        self.workload_names().filter_map(|name| self.route_of(name)).collect()
+    }
+
+    /// Returns the routing information for one workload, unless it is unknown or deleted.
+    #[doc(hidden)]
+    pub fn route_of(&self, name: &WorkloadName) -> Option<RouteReport> {
+        let desired = self.catalogue.workloads().get(name).filter(|desired| !desired.spec.deleted)?;
+        let mut replicas = Vec::new();
+        for (&holder, claim) in self.catalogue.claims().get(name).into_iter().flatten() {
+            let dark = self.links.is_on_scheduled_links(holder) && !self.links.is_linked(holder);
+            let is_untrusted = self
+                .nodes
+                .get(&holder)
+                .is_some_and(|info| !desired.spec.requires.matches_trusted(&info.labels));
+            if !self.counts(holder) || dark || is_untrusted || self.membership.is_seen_indirectly(holder) {
+                continue;
             }
-            let route = desired.spec.route.clone().filter(|route| self.check_route(name, route).is_ok());
-            let beyond = self.gateways_to_remote_replicas(name);
-            RouteReport { name: name.clone(), route, replicas, beyond }
-        })
-        .collect()
+            let rtt = if holder == self.ctx.me { Some(Duration::ZERO) } else { self.links.rtt(holder) };
+            for range in claim.ranges.iter().filter(|r| r.phase == Phase::Running) {
+                replicas.extend((range.slots.start..range.slots.end).map(|slot| (holder, slot, rtt)));
+            }
+        }
+        let route = desired.spec.route.clone().filter(|route| self.check_route(name, route).is_ok());
+        let beyond = self.gateways_to_remote_replicas(name);
+        Some(RouteReport { name: name.clone(), route, replicas, beyond })
     }
 }

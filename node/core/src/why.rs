@@ -149,8 +149,8 @@ impl Node {
         if let Some(why) = self.catalogue.quota_refusal_reason(name, slot) {
             return format!("{name}/{slot} is not running: {why}");
         }
-        if slot >= spec.replicas {
-            return format!("{name} has {} slots, numbered from 0", spec.replicas);
+        if slot >= desired.replica_count() {
+            return format!("{name} has {} slots, numbered from 0", desired.replica_count());
         }
         if let Some(why) = self.release_rejection_reason(name, slot) {
             return format!("{name}/{slot} is not running: this node rejected its release: {why}");
@@ -284,8 +284,8 @@ impl Node {
             text.push_str("; the workload is deleted, so the replica is finishing its pending requests");
         } else if let Some(why) = self.catalogue.quota_refusal_reason(name, slot) {
             let _ = write!(text, "; {why}, so the replica is finishing its pending requests");
-        } else if slot >= desired.spec.replicas {
-            let wanted = desired.spec.replicas;
+        } else if slot >= desired.replica_count() {
+            let wanted = desired.replica_count();
             let _ = write!(
                 text,
                 "; the replica count is {wanted}, so this replica is finishing its pending requests"

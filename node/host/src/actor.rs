@@ -1,5 +1,7 @@
 //! The actor: the task that owns the sans-IO `Node`, feeds it inputs, and executes its outputs.
 
+mod publishing;
+
 use crate::clock::{MeshClock, MonotonicClock, wall_now};
 use crate::executor::jobs::{BatchExecutor, JobContext};
 use crate::executor::leases::{ExclusiveInstances, LeaseWatchdog};
@@ -8,13 +10,13 @@ use crate::executor::{Executor, ReplicaContext};
 use crate::inbox::{ActorHandle, ActorReceivers, Message, Publisher};
 use crate::ingress::{LocalReplicaRegistry, SharedRouteTable};
 use crate::journal::{EventLog, SharedFailureReason};
+use crate::peers;
 use crate::peers::emulation::register_emulated_members;
 use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::ReconciliationStreams;
 use crate::policy::StartCheck;
 use crate::storage::{Progress, Refusal, Writer};
-use crate::{peers, view};
 use bytes::Bytes;
 use orbweave_core::durability::{ObjectFetch, StoreError};
 use orbweave_core::interface::{Event, EventKind, Input, Output};
@@ -25,11 +27,11 @@ use orbweave_core::vault::Outcome;
 use orbweave_core::{ExecutorEvent, Node, StoredValue};
 use orbweave_data::StoreDriver;
 use orbweave_model::uses::Uses;
-use orbweave_model::{NodeId, Now, Wall};
+use orbweave_model::{NodeId, Now, Wall, WorkloadName};
 use orbweave_net::{Net, NetEvent, PeerAddress, StreamKind};
 use orbweave_providers::NodeProviders;
 use orbweave_wasm::Runtime;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -97,6 +99,7 @@ pub struct Actor {
     last_command_id: u64,
     clock: MonotonicClock,
     routes_changed: bool,
+    changed_workloads: BTreeSet<WorkloadName>,
     trust_document_count: usize,
     last_seen_record_store_version: Option<StoreVersion>,
     is_stop_requested: bool,
@@ -141,6 +144,7 @@ impl Actor {
             context: parts,
             clock,
             routes_changed: true,
+            changed_workloads: BTreeSet::new(),
             trust_document_count: 0,
             last_seen_record_store_version: None,
             is_stop_requested: false,
@@ -361,7 +365,8 @@ impl Actor {
     }
 
     fn read_values(&self, id: u64, values: Vec<StoredValue>) {
-        let (reader, reports) = (self.database_writer.value_reader(), self.context.actor.report_sender().clone());
+        let (reader, reports) =
+            (self.database_writer.value_reader(), self.context.actor.report_sender().clone());
         tokio::spawn(async move {
             let contents = tokio::task::spawn_blocking(move || reader.read(&values)).await.ok().flatten();
             let _ = reports.send(Input::ValuesRead { id, contents }).await;
@@ -376,20 +381,6 @@ impl Actor {
             }
         }
         self.routes_changed = true;
-    }
-
-    /// Returns the resources that a workload is allowed to use. A deleted workload keeps its grants until its
-    /// last local instance has stopped.
-    fn granted_resources(&self, name: &str) -> Option<Uses> {
-        let workload = name.parse().ok()?;
-        let is_terminating = || {
-            let is_deleted = self.node.workload(&workload).is_some_and(|report| report.spec.deleted);
-            is_deleted && self.context.local_replicas.select_local_replica(&workload).is_some()
-        };
-        match self.node.granted_external_resources(&workload) {
-            None if is_terminating() => self.context.providers.uses(name),
-            uses => uses,
-        }
     }
 
     /// Executes all pending outputs of the node.
@@ -459,8 +450,7 @@ impl Actor {
                     self.replica_executor.start(*start, uses, check);
                 }
                 Output::Stop { instance } => {
-                    self.replica_executor.stop(instance);
-                    self.routes_changed = true;
+                    self.changed_workloads.extend(self.replica_executor.stop(instance))
                 }
                 Output::Persist { batch, writes } => self.database_writer.write(batch, writes),
                 Output::Reply { id, result } => {
@@ -472,6 +462,7 @@ impl Actor {
                 }
                 Output::Notify(event) => self.record_event(*event),
                 Output::RoutesChanged => self.routes_changed = true,
+                Output::WorkloadChanged(name) => drop(self.changed_workloads.insert(name)),
                 Output::Published { id, result } => {
                     if let Some(publisher) = self.pending_publishers.remove(&id) {
                         publisher.answer(result);
@@ -489,17 +480,14 @@ impl Actor {
                 Output::Audit(record) => {
                     self.context.spares.audit.append(self.node.authority(), vec![record])
                 }
-                Output::FullState { batch, kept_values } => self.database_writer.expect_full_state_in(batch, kept_values),
+                Output::FullState { batch, kept_values } => {
+                    self.database_writer.expect_full_state_in(batch, kept_values)
+                }
                 Output::ReadValues { id, values } => self.read_values(id, values),
                 // The lint above fails if the core has a variant that is missing here.
                 _ => {}
             }
         }
-        if std::mem::take(&mut self.routes_changed) {
-            self.context.authorizer.set_components(self.node.components());
-            self.context.authorizer.set_zone_members(self.node.zone_members());
-            self.context.routes.set(view::route_table(&self.node));
-            self.context.providers.review(|name| self.granted_resources(name));
-        }
+        self.publish_changes();
     }
 }

@@ -28,6 +28,7 @@ mod host;
 mod http2;
 pub mod invoke;
 pub mod listener;
+mod local_replica;
 pub mod mesh;
 mod node;
 mod node_down;
@@ -53,7 +54,7 @@ pub use failure::{CallFailure, without_backtrace};
 #[doc(hidden)]
 pub use fair_permits::FairPermits;
 #[doc(hidden)]
-pub use node::LocalReplica;
+pub use local_replica::{LocalReplica, Restart};
 pub use server::{ATTEMPTS_HEADER, REPLICA_HEADER};
 #[doc(hidden)]
 pub use server::{handle_workload_request, has_internal_route};

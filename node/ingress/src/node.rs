@@ -2,13 +2,13 @@
 
 use super::body::{BodyError, IngressBody};
 use super::failure::CallFailure;
+use super::local_replica::LocalReplica;
 use super::mesh::{Cancelled, LocalService};
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use orbweave_net::SendStream;
 use orbweave_telemetry::{
-    Invocation, ReplicaTelemetry, TraceContext, Traced, Trigger, method_label, read_traceparent,
-    write_traceparent,
+    Invocation, TraceContext, Traced, Trigger, method_label, read_traceparent, write_traceparent,
 };
 use orbweave_wasm::{CallError, Service};
 use std::pin::{Pin, pin};
@@ -51,27 +51,29 @@ impl LocalService for Service {
     }
 }
 
-/// A service on this node whose calls are measured and traced.
-pub struct LocalReplica {
-    /// The service.
-    pub service: Service,
-    /// The outcomes of its calls.
-    pub telemetry: Arc<ReplicaTelemetry>,
-}
-
 impl LocalReplica {
-    async fn observe_call<T>(
-        &self,
+    /// Starts to measure a call, and returns the service with the time that is left.
+    async fn start_call(
+        self: &Arc<Self>,
         function: &str,
         deadline: Duration,
-        call: Pin<&mut impl Future<Output = Result<T, CallError>>>,
-    ) -> Result<T, CallFailure> {
-        let deadline = deadline.min(self.service.call_time());
+    ) -> Result<(Invocation, Arc<Service>, Duration), CallFailure> {
+        let deadline = deadline.min(self.call_time);
         let mut invocation = self.telemetry.start(Trigger::Call, TraceContext::current(), function, deadline);
-        let result = Traced::new(invocation.span.context(), call).await;
-        invocation.set_result(&result);
-        result.map_err(|error| to_call_failure(redact(&invocation, error), deadline))
+        let started = self.service_within(deadline).await.inspect_err(|error| invocation.set_error(error));
+        let (service, time_left) = started.map_err(|error| to_call_failure(error, deadline))?;
+        Ok((invocation, service, time_left))
     }
+}
+
+async fn observe_call<T>(
+    mut invocation: Invocation,
+    deadline: Duration,
+    call: Pin<&mut impl Future<Output = Result<T, CallError>>>,
+) -> Result<T, CallFailure> {
+    let result = Traced::new(invocation.span.context(), call).await;
+    invocation.set_result(&result);
+    result.map_err(|error| to_call_failure(redact(&invocation, error), deadline))
 }
 
 impl LocalService for Arc<LocalReplica> {
@@ -80,8 +82,7 @@ impl LocalService for Arc<LocalReplica> {
         mut request: Request<IngressBody>,
         deadline: Duration,
     ) -> Result<Response<IngressBody>, CallFailure> {
-        let (deadline, parent) =
-            (deadline.min(self.service.call_time()), read_traceparent(request.headers()));
+        let (deadline, parent) = (deadline.min(self.call_time), read_traceparent(request.headers()));
         let method = method_label(request.method());
         let mut invocation = self.telemetry.start(Trigger::Http, parent, method, deadline);
         let context = invocation.span.context();
@@ -90,8 +91,12 @@ impl LocalService for Arc<LocalReplica> {
             invocation.span.set_text("http.request.method", method);
         }
         let caller = super::call_context::read_caller(request.headers());
-        let response =
-            Traced::new(context, pin!(self.service.http_stream(request, deadline))).with_caller(caller).await;
+        let response = match self.service_within(deadline).await {
+            Ok((service, time_left)) => {
+                Traced::new(context, pin!(service.http_stream(request, time_left))).with_caller(caller).await
+            }
+            Err(error) => Err(error),
+        };
         let response = response.map_err(|error| {
             invocation.set_error(&error);
             to_call_failure(redact(&invocation, error), deadline)
@@ -106,7 +111,8 @@ impl LocalService for Arc<LocalReplica> {
     }
 
     async fn call(&self, function: &str, args: &str, deadline: Duration) -> Result<String, CallFailure> {
-        self.observe_call(function, deadline, pin!(self.service.call(function, args, deadline))).await
+        let (invocation, service, deadline) = self.start_call(function, deadline).await?;
+        observe_call(invocation, deadline, pin!(Service::call(&service, function, args, deadline))).await
     }
 
     async fn call_encoded(
@@ -115,8 +121,10 @@ impl LocalService for Arc<LocalReplica> {
         args: &[u8],
         deadline: Duration,
     ) -> Result<Vec<u8>, CallFailure> {
-        let id = self.service.resolve(function).map_err(|error| to_call_failure(error, deadline))?;
-        self.observe_call(function, deadline, pin!(self.service.call_encoded(id, args, deadline))).await
+        let (invocation, service, deadline) = self.start_call(function, deadline).await?;
+        let call =
+            async { Service::call_encoded(&service, service.resolve(function)?, args, deadline).await };
+        observe_call(invocation, deadline, pin!(call)).await
     }
 }
 

@@ -1,11 +1,12 @@
 //! The route table, which maps requests to workloads and workloads to their replicas.
 //!
-//! The driver builds a new table whenever its view of the mesh changes. Readers hold a snapshot.
+//! The driver publishes a new table whenever its view of the mesh changes, and readers hold a snapshot. Clones share
+//! their entries, so that neither a change nor a lookup takes longer with more workloads.
 
 use crate::failure::CallFailure;
 use orbweave_model::isolation::{DEFAULT, Isolation, SEPARATOR};
 use orbweave_model::{NodeId, WorkloadName};
-use std::cmp::Reverse;
+use rpds::{RedBlackTreeMapSync as SharedMap, RedBlackTreeSetSync as SharedSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,38 +73,98 @@ impl RouteEntry {
 /// The routes of all workloads, sorted by name, and the set of nodes that are declared down.
 #[derive(Debug, Clone, Default)]
 pub struct RouteTable {
-    entries: Vec<Arc<RouteEntry>>,
-    down_nodes: BTreeSet<NodeId>,
+    entries: SharedMap<WorkloadName, Arc<RouteEntry>>,
+    routes_by_host: SharedMap<String, RoutesByPath>,
+    routes_without_host: RoutesByPath,
+    /// The hosts and paths that have several workloads.
+    contested: SharedSet<RouteKey>,
+    /// The length of the longest path that was ever added.
+    path_bytes_max: usize,
+    down_nodes: Arc<BTreeSet<NodeId>>,
     may_be_missing_workloads: bool,
-    stripped_prefixes: BTreeMap<WorkloadName, String>,
+    stripped_prefixes: SharedMap<WorkloadName, String>,
     isolation: Arc<Isolation>,
     /// The workloads whose routes only other workloads can reach.
-    internal: BTreeSet<WorkloadName>,
+    internal: SharedSet<WorkloadName>,
     /// This site's workload for each service that runs in each site.
-    site_workloads: BTreeMap<WorkloadName, WorkloadName>,
+    site_workloads: Arc<BTreeMap<WorkloadName, WorkloadName>>,
 }
+
+/// The workloads that have each path, sorted by name. The paths have no trailing slash.
+type RoutesByPath = SharedMap<String, Vec<WorkloadName>>;
 
 impl RouteTable {
     /// Creates a table from the given entries.
     pub fn new(entries: impl IntoIterator<Item = RouteEntry>) -> Self {
-        let mut entries: Vec<_> = entries
-            .into_iter()
-            .map(|mut entry| {
-                if let Some(host) = entry.http.as_mut().and_then(|http| http.host.as_mut()) {
-                    host.make_ascii_lowercase();
-                }
-                entry.replicas.sort_unstable();
-                Arc::new(entry)
-            })
-            .collect();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
-        Self { entries, ..Self::default() }
+        let mut table = Self::default();
+        entries.into_iter().for_each(|entry| table.insert(entry, None, false));
+        table
+    }
+
+    /// Adds or replaces a workload. `stripped_prefix` is removed from its requests, and with `is_internal` only
+    /// other workloads can reach its route.
+    #[doc(hidden)]
+    pub fn insert(&mut self, mut entry: RouteEntry, stripped_prefix: Option<String>, is_internal: bool) {
+        let name = entry.name.clone();
+        self.remove(&name);
+        if let Some(http) = &mut entry.http {
+            http.host.iter_mut().for_each(|host| host.make_ascii_lowercase());
+            self.change_workloads_of_route(index_key(&name, http), |names| {
+                names.insert(names.partition_point(|other| *other < name), name.clone());
+            });
+        }
+        if let Some(prefix) = stripped_prefix {
+            self.stripped_prefixes.insert_mut(name.clone(), prefix);
+        }
+        if is_internal {
+            self.internal.insert_mut(name.clone());
+        }
+        entry.replicas.sort_unstable();
+        self.entries.insert_mut(name, Arc::new(entry));
+    }
+
+    /// Removes a workload.
+    #[doc(hidden)]
+    pub fn remove(&mut self, name: &WorkloadName) {
+        let Some(entry) = self.entries.get(name).cloned() else { return };
+        if let Some(http) = &entry.http {
+            self.change_workloads_of_route(index_key(name, http), |names| {
+                names.retain(|other| other != name)
+            });
+        }
+        self.entries.remove_mut(name);
+        self.stripped_prefixes.remove_mut(name);
+        self.internal.remove_mut(name);
+    }
+
+    fn routes_of_host(&self, host: Option<&str>) -> Option<&RoutesByPath> {
+        host.map_or(Some(&self.routes_without_host), |host| self.routes_by_host.get(host))
+    }
+
+    fn workloads_of_route(&self, (host, path): &RouteKey) -> &[WorkloadName] {
+        self.routes_of_host(host.as_deref()).and_then(|routes| routes.get(path)).map_or(&[], Vec::as_slice)
+    }
+
+    fn change_workloads_of_route(&mut self, key: RouteKey, change: impl FnOnce(&mut Vec<WorkloadName>)) {
+        let mut names = self.workloads_of_route(&key).to_vec();
+        change(&mut names);
+        self.contested =
+            if names.len() > 1 { self.contested.insert(key.clone()) } else { self.contested.remove(&key) };
+        let (host, path) = key;
+        self.path_bytes_max = self.path_bytes_max.max(path.len());
+        let routes = self.routes_of_host(host.as_deref()).cloned().unwrap_or_default();
+        let routes = if names.is_empty() { routes.remove(&path) } else { routes.insert(path, names) };
+        match host {
+            None => self.routes_without_host = routes,
+            Some(host) if routes.is_empty() => drop(self.routes_by_host.remove_mut(&host)),
+            Some(host) => self.routes_by_host.insert_mut(host, routes),
+        }
     }
 
     /// Sets the nodes that are declared down.
     #[must_use]
     pub fn with_down(self, down: BTreeSet<NodeId>) -> Self {
-        Self { down_nodes: down, ..self }
+        Self { down_nodes: Arc::new(down), ..self }
     }
 
     /// Sets whether the node has received all of the mesh's workloads since it started.
@@ -113,25 +174,18 @@ impl RouteTable {
         Self { may_be_missing_workloads: !has_caught_up, ..self }
     }
 
-    /// Sets the path prefixes that are removed from the requests to workloads.
+    /// Sets the namespaces, and the permissions between them.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_stripped_prefixes(self, stripped_prefixes: BTreeMap<WorkloadName, String>) -> Self {
-        Self { stripped_prefixes, ..self }
-    }
-
-    /// Sets the namespaces, and the workloads whose routes only other workloads can reach.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_isolation(self, isolation: Arc<Isolation>, internal: BTreeSet<WorkloadName>) -> Self {
-        Self { isolation, internal, ..self }
+    pub fn with_isolation(self, isolation: Arc<Isolation>) -> Self {
+        Self { isolation, ..self }
     }
 
     /// Sets this site's workload for each service that runs in each site.
     #[doc(hidden)]
     #[must_use]
     pub fn with_site_workloads(self, site_workloads: BTreeMap<WorkloadName, WorkloadName>) -> Self {
-        Self { site_workloads, ..self }
+        Self { site_workloads: Arc::new(site_workloads), ..self }
     }
 
     /// Returns the workload that a name stands for in this site.
@@ -207,32 +261,31 @@ impl RouteTable {
 
     /// Returns the entry of the named workload.
     pub fn workload(&self, name: &WorkloadName) -> Option<&Arc<RouteEntry>> {
-        let i = self.entries.binary_search_by(|e| e.name.cmp(name)).ok()?;
-        self.entries.get(i)
+        self.entries.get(name)
     }
 
     /// Returns another workload whose route has the same host and path as `http`, together with the formatted
     /// route.
     pub fn rival(&self, name: &WorkloadName, http: &HttpRoute) -> Option<(&WorkloadName, String)> {
         let wanted = route_key(&self.isolation, name, http);
-        let conflicts = |e: &&Arc<RouteEntry>| {
-            e.name != *name
-                && e.http.as_ref().is_some_and(|http| route_key(&self.isolation, &e.name, http) == wanted)
-        };
-        self.entries.iter().find(conflicts).map(|e| (&e.name, format_route(&wanted)))
+        let mut others =
+            self.workloads_of_route(&index_key(name, http)).iter().filter(|other| *other != name);
+        let rival = others.find(|other| self.route_key_of(other).as_ref() == Some(&wanted))?;
+        Some((rival, format_route(&wanted)))
+    }
+
+    fn route_key_of(&self, name: &WorkloadName) -> Option<RouteKey> {
+        Some(route_key(&self.isolation, name, self.entries.get(name)?.http.as_ref()?))
     }
 
     /// Returns the routes that more than one workload uses. Such conflicts arise when the workloads are
     /// deployed on different sides of a network partition.
     pub fn conflicts(&self) -> Vec<Conflict> {
         let mut by_key: BTreeMap<RouteKey, Vec<WorkloadName>> = BTreeMap::new();
-        for entry in &self.entries {
-            if let Some(http) = &entry.http {
-                by_key
-                    .entry(route_key(&self.isolation, &entry.name, http))
-                    .or_default()
-                    .push(entry.name.clone());
-            }
+        for name in self.contested.iter().flat_map(|key| self.workloads_of_route(key)) {
+            self.route_key_of(name)
+                .into_iter()
+                .for_each(|key| by_key.entry(key).or_default().push(name.clone()));
         }
         let shared = by_key.into_iter().filter(|(_, workloads)| workloads.len() > 1);
         shared.map(|(key, workloads)| Conflict { place: format_route(&key), workloads }).collect()
@@ -247,14 +300,19 @@ impl RouteTable {
     fn best_match(&self, host: Option<&str>, path: &str, is_from_workload: bool) -> Option<&Arc<RouteEntry>> {
         let (host, namespaces) = (host.map(normalize_host), &self.isolation.namespaces);
         let owner = host.as_deref().map_or(DEFAULT, |host| namespaces.host_owner(host));
-        self.entries
-            .iter()
-            .filter_map(|e| Some((rank_route_match(e, host.as_deref(), path)?, e)))
+        let first_match = |routes: Option<&RoutesByPath>, is_allowed: &dyn Fn(&WorkloadName) -> bool| {
+            let routes = routes.filter(|routes| !routes.is_empty())?;
+            let mut names = whole_segment_prefixes(path, self.path_bytes_max)
+                .filter_map(|prefix| routes.get(prefix))
+                .flatten();
+            self.entries
+                .get(names.find(|name| is_allowed(name) && (is_from_workload || !self.is_internal(name)))?)
+        };
+        first_match(host.as_deref().and_then(|host| self.routes_by_host.get(host)), &|_| true)
             // A route without a host matches only the hosts of its own namespace.
-            .filter(|((names_host, _), e)| *names_host || namespaces.owner(e.name.as_str()) == owner)
-            .filter(|(_, e)| is_from_workload || !self.is_internal(&e.name))
-            .min_by_key(|(rank, e)| (Reverse(*rank), &e.name))
-            .map(|(_, e)| e)
+            .or_else(|| {
+                first_match(Some(&self.routes_without_host), &|name| namespaces.owner(name.as_str()) == owner)
+            })
     }
 }
 
@@ -270,37 +328,26 @@ pub struct Conflict {
 /// The normalized host and path of a route. A host of `None` matches any host.
 type RouteKey = (Option<String>, String);
 
-fn route_key(isolation: &Isolation, name: &WorkloadName, http: &HttpRoute) -> RouteKey {
-    let host = match (&http.host, &http.path) {
-        (Some(host), _) => Some(host.to_ascii_lowercase()),
-        (None, None) => Some(format!("{name}{MESH_SUFFIX}")),
-        (None, Some(_)) => Some(isolation.namespaces.owner(name.as_str()))
-            .filter(|owner| *owner != DEFAULT)
-            .map(|owner| format!("{owner}{SEPARATOR}*")),
-    };
+fn index_key(name: &WorkloadName, http: &HttpRoute) -> RouteKey {
+    let default_host = || http.path.is_none().then(|| format!("{name}{MESH_SUFFIX}"));
+    let host = http.host.as_deref().map(str::to_ascii_lowercase).or_else(default_host);
     (host, http.path.as_deref().unwrap_or_default().trim_end_matches('/').to_owned())
+}
+
+/// Like [`index_key`], but routes without a host differ by their namespace.
+fn route_key(isolation: &Isolation, name: &WorkloadName, http: &HttpRoute) -> RouteKey {
+    let ((host, path), owner) = (index_key(name, http), isolation.namespaces.owner(name.as_str()));
+    (host.or_else(|| (owner != DEFAULT).then(|| format!("{owner}{SEPARATOR}*"))), path)
 }
 
 fn format_route((host, path): &RouteKey) -> String {
     format!("{}{}", host.as_deref().unwrap_or("*"), if path.is_empty() { "/" } else { path })
 }
 
-/// Ranks how well a route matches a request, first by host and then by path length. Returns `None` if it does
-/// not match.
-fn rank_route_match(entry: &RouteEntry, host: Option<&str>, path: &str) -> Option<(bool, usize)> {
-    let http = entry.http.as_ref()?;
-    let host_matches = match &http.host {
-        Some(wanted) => (host? == wanted).then_some(true)?,
-        None if http.path.is_none() => {
-            (host?.strip_suffix(MESH_SUFFIX)? == entry.name.as_str()).then_some(true)?
-        }
-        None => false,
-    };
-    let path_length = match &http.path {
-        Some(prefix) => match_path_prefix(prefix, path)?,
-        None => 0,
-    };
-    Some((host_matches, path_length))
+/// Returns the prefixes of `path` that end with a whole segment and have at most `bytes_max` bytes, longest first.
+fn whole_segment_prefixes(path: &str, bytes_max: usize) -> impl Iterator<Item = &str> {
+    let is_end = move |end: &usize| *end == 0 || path.as_bytes().get(*end).is_none_or(|byte| *byte == b'/');
+    (0..=path.len().min(bytes_max)).rev().filter(is_end).filter_map(|end| path.get(..end))
 }
 
 /// Returns the length of `prefix` if it matches `path` in whole segments: `/a` matches `/a` and `/a/b`, but
@@ -408,6 +455,20 @@ mod tests {
         );
         assert_eq!(conflict_with("c", Some("shop.mesh"), Some("/other")), None);
         assert_eq!(conflict_with("c", None, None), None);
+    }
+
+    #[test]
+    fn a_change_replaces_the_route_of_one_workload_and_leaves_snapshots_alone() {
+        let before = RouteTable::new([entry("a", Some("h"), Some("/x")), entry("b", Some("h"), Some("/x"))]);
+        let mut table = before.clone();
+        table.insert(entry("a", Some("moved"), None), None, false);
+        assert_eq!((table.conflicts().len(), before.conflicts().len()), (0, 1));
+        assert_eq!(find_name(&before, "h", "/x/y").as_deref(), Some("a"));
+        assert_eq!(find_name(&table, "h", "/x/y").as_deref(), Some("b"));
+        assert_eq!(find_name(&table, "moved", "/x/y").as_deref(), Some("a"));
+        table.insert(entry("a", Some("moved"), None), None, true);
+        table.remove(&"b".parse().unwrap());
+        assert_eq!((find_name(&table, "moved", "/"), find_name(&table, "h", "/x")), (None, None));
     }
 
     #[test]

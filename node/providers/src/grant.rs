@@ -114,6 +114,7 @@ struct NodeProvidersInner {
     mesh_stores: Option<Arc<dyn MeshStores>>,
     migration_peers: Option<Arc<dyn Peers>>,
     plugins: Plugins,
+    job_outages: Arc<outages::JobOutages>,
     workloads_by_name: Mutex<BTreeMap<String, Arc<WorkloadProviders>>>,
 }
 
@@ -121,6 +122,8 @@ struct NodeProvidersInner {
 struct WorkloadProviders {
     granted_resources: ArcSwap<GrantedResources>,
     retained_state: RetainedWorkloadState,
+    /// For a batch of a job, where its outages are kept when it ends.
+    job_outages: OnceLock<Arc<outages::JobOutages>>,
 }
 
 /// The state of a workload that is retained when its grants change.
@@ -186,6 +189,7 @@ impl NodeProviders {
             mesh_stores: mesh,
             migration_peers: peers,
             plugins: Plugins::new(plugins),
+            job_outages: Arc::default(),
             workloads_by_name: workloads,
         }))
     }
@@ -229,7 +233,9 @@ impl NodeProviders {
     /// Like [`Self::grant_job`], including shared stores. The caller has checked that the job may open them.
     #[doc(hidden)]
     pub fn grant_checked_job(&self, job: &str, uses: &Uses) -> Providers {
-        self.new_workload(format!("{JOB_PREFIX}{job}"), uses).into_providers(self.0.file_space.as_ref())
+        let providers = self.new_workload(format!("{JOB_PREFIX}{job}"), uses);
+        self.0.job_outages.watch(&providers);
+        providers.into_providers(self.0.file_space.as_ref())
     }
 
     /// Opens the directory that the operator allows as `name`. If there is none, every operation fails.
@@ -248,7 +254,11 @@ impl NodeProviders {
             next_generation: AtomicU64::new(0),
         };
         let grants = ArcSwap::from_pointee(self.build_granted_resources(&retained, uses));
-        Arc::new(WorkloadProviders { granted_resources: grants, retained_state: retained })
+        Arc::new(WorkloadProviders {
+            granted_resources: grants,
+            retained_state: retained,
+            job_outages: OnceLock::new(),
+        })
     }
 
     /// Returns the resources currently granted to a workload.
@@ -287,13 +297,20 @@ impl NodeProviders {
     /// `None`, the workload loses all grants and its in-memory stores.
     pub fn review(&self, uses_of: impl Fn(&str) -> Option<Uses>) {
         let names: Vec<String> = self.lock_workloads().keys().cloned().collect();
-        for name in names {
-            match uses_of(&name) {
-                Some(uses) => drop(self.grant(&name, &uses)),
-                None => {
-                    self.grant(&name, &Uses::default());
-                    self.lock_workloads().remove(&name);
-                }
+        names.iter().for_each(|name| self.review_one(name, &uses_of));
+    }
+
+    /// Like [`Self::review`], for one workload.
+    #[doc(hidden)]
+    pub fn review_one(&self, name: &str, uses_of: impl Fn(&str) -> Option<Uses>) {
+        if !self.lock_workloads().contains_key(name) {
+            return;
+        }
+        match uses_of(name) {
+            Some(uses) => drop(self.grant(name, &uses)),
+            None => {
+                self.grant(name, &Uses::default());
+                self.lock_workloads().remove(name);
             }
         }
     }

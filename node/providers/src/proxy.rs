@@ -72,17 +72,61 @@ async fn request_tunnel(
     }
 }
 
-/// Offers a tunnel on a loopback port, for one connection of a client library that can only dial addresses.
-pub(crate) async fn offer_on_loopback(mut tunnel: TcpStream) -> io::Result<(SocketAddr, AbortOnDropTask)> {
+/// Offers a connection on a loopback port, for one connection of a client library that can only dial addresses. The
+/// client receives at most `bytes_max` bytes before `released` completes.
+pub(crate) async fn offer_on_loopback(
+    mut tunnel: TcpStream,
+    bytes_max: u64,
+    released: impl Future + Send + 'static,
+) -> io::Result<(SocketAddr, AbortOnDropTask)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
     let task = tokio::spawn(async move {
         if let Ok((mut client, _)) = listener.accept().await {
             let _ = client.set_nodelay(true);
-            let _ = tokio::io::copy_bidirectional(&mut client, &mut tunnel).await;
+            let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+                (client.split(), tunnel.split());
+            let receiving = async {
+                let mut first = tokio::io::AsyncReadExt::take(&mut from_server, bytes_max);
+                if tokio::io::copy(&mut first, &mut to_client).await? == bytes_max {
+                    released.await;
+                }
+                tokio::io::copy(&mut from_server, &mut to_client).await
+            };
+            tokio::select! {
+                _ = receiving => {}
+                _ = tokio::io::copy(&mut from_client, &mut to_server) => {}
+            }
         }
+        drop(tunnel);
         // The port stays bound, so that a client which reconnects cannot send its login to another program.
         std::future::pending::<()>().await;
     });
     Ok((address, AbortOnDropTask(task.abort_handle())))
+}
+
+#[cfg(test)]
+mod loopback_tests {
+    use super::offer_on_loopback;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    #[tokio::test]
+    async fn a_client_receives_no_more_than_the_limit_until_it_is_released() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let tunnel = TcpStream::connect(server.local_addr().unwrap()).await.unwrap();
+        let (mut peer, (release, released)) =
+            (server.accept().await.unwrap().0, tokio::sync::oneshot::channel::<()>());
+        let (address, _task) = offer_on_loopback(tunnel, 4, released).await.unwrap();
+        peer.write_all(b"0123456789").await.unwrap();
+        let (mut client, mut buffer) = (TcpStream::connect(address).await.unwrap(), [0; 10]);
+        // The relay has seen all ten bytes once this round trip has ended.
+        client.write_all(b"?").await.unwrap();
+        peer.read_u8().await.unwrap();
+        assert_eq!(client.read(&mut buffer).await.unwrap(), 4);
+        drop((release, peer));
+        let mut rest = Vec::new();
+        client.read_to_end(&mut rest).await.unwrap();
+        assert_eq!(rest, b"456789");
+    }
 }

@@ -45,7 +45,7 @@ pub use providers::Observed;
 pub use queue::Signal;
 pub use recent::{LIVE_SECONDS, Tally, WorkloadReport};
 pub use registry::{JOBS, Telemetry};
-pub use replica::{Invocation, ReplicaTelemetry};
+pub use replica::{Invocation, ReplicaOutcomes, ReplicaTelemetry};
 pub use sink::{Severity, Sink};
 pub use span::{Span, SpanKind, method_label, read_traceparent, write_traceparent};
 pub use workload::{Trigger, WorkloadTelemetry};

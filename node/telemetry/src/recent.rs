@@ -114,8 +114,14 @@ impl Recent {
             self.outcomes.push_back((now_s, std::mem::take(&mut interval.outcomes)));
             self.minutes.entry(minute).or_default().add(&interval.received);
         }
-        self.live.push_back((now_s, interval));
+        let Interval { received, handled, cpu_time, memory_bytes, .. } = &interval;
+        if [received, handled] != [&Tally::default(); 2] || !cpu_time.is_zero() || *memory_bytes > 0 {
+            self.live.push_back((now_s, interval));
+        }
         self.live.retain(|(at, _)| at + LIVE_SECONDS > now_s);
+        if self.live.is_empty() {
+            self.live.shrink_to_fit();
+        }
         self.outcomes.retain(|(at, _)| at + WINDOW_SECONDS[WINDOW_SECONDS.len() - 1] > now_s);
         self.minutes.retain(|at, _| at.abs_diff(minute) <= HISTORY_MINUTES);
         self.callers.retain(|(.., at)| at + 60 * HISTORY_MINUTES > now_s);

@@ -5,6 +5,7 @@ use crate::series::OTHER;
 use crate::sink::Sink;
 use crate::workload::{self, WorkloadTelemetry};
 use arc_swap::ArcSwap;
+use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,13 +14,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The name under which all jobs are measured together, because their own names are short-lived.
 pub const JOBS: &str = "_JOBS";
 /// Maximum number of workloads that are measured separately.
-pub(crate) const WORKLOADS_MAX: usize = 4_096;
+pub(crate) const WORKLOADS_MAX: usize = 16_384;
 
 /// A node's telemetry. The default measures, but exports nothing.
 #[derive(Default)]
 pub struct Telemetry {
     sink: Arc<Sink>,
-    workloads: ArcSwap<BTreeMap<Arc<str>, Arc<WorkloadTelemetry>>>,
+    workloads: ArcSwap<RedBlackTreeMapSync<Arc<str>, Arc<WorkloadTelemetry>>>,
     /// Held while `workloads` is replaced.
     update_lock: Mutex<()>,
     now_s: AtomicU64,
@@ -39,15 +40,17 @@ impl Telemetry {
         let known = self.workloads.load();
         match known.get(name) {
             Some(workload) => return Arc::clone(workload),
-            None if known.len() >= WORKLOADS_MAX && name != OTHER => return self.workload(OTHER),
+            None if known.size() >= WORKLOADS_MAX && name != OTHER => return self.workload(OTHER),
             None => {}
         }
         let _updating = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut workloads = BTreeMap::clone(&self.workloads.load());
-        let create =
-            || Arc::new(WorkloadTelemetry::new(name, Arc::clone(&self.sink), self.now_s.load(Relaxed)));
-        let workload = Arc::clone(workloads.entry(name.into()).or_insert_with(create));
-        self.workloads.store(Arc::new(workloads));
+        let known = self.workloads.load();
+        if let Some(workload) = known.get(name) {
+            return Arc::clone(workload);
+        }
+        let workload =
+            Arc::new(WorkloadTelemetry::new(name, Arc::clone(&self.sink), self.now_s.load(Relaxed)));
+        self.workloads.store(Arc::new(known.insert(name.into(), Arc::clone(&workload))));
         workload
     }
 
@@ -68,8 +71,7 @@ impl Telemetry {
             }
         }
         if !unused.is_empty() {
-            let mut workloads = BTreeMap::clone(&known);
-            workloads.retain(|name, _| unused.binary_search(&name).is_err());
+            let workloads = unused.into_iter().fold((**known).clone(), |all, name| all.remove(name));
             self.workloads.store(Arc::new(workloads));
         }
     }

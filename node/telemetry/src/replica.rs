@@ -6,22 +6,57 @@ use crate::workload::{Trigger, WorkloadTelemetry};
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, StatusCode};
 use orbweave_wasm::{CallError, TraceContext};
-use std::sync::atomic::AtomicU32;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The outcomes of one replica, by which a rollout judges its revision.
+/// The outcomes of one replica, by which a rollout judges its revision, and its load.
 pub struct ReplicaTelemetry {
     workload: Arc<WorkloadTelemetry>,
-    successes: AtomicU32,
-    /// The number of failures, and the latest error.
-    failures: Mutex<(u32, String)>,
+    state: Mutex<State>,
+}
+
+/// The runs of a replica in some period.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ReplicaOutcomes {
+    pub successes: u32,
+    /// The failures that the revision may have caused, and the latest error.
+    pub failures: u32,
+    pub error: String,
+    /// The runs that were refused, or timed out, because of overload.
+    pub shed: u32,
+    /// The sum of the times for which runs were waiting or running.
+    pub busy_time: Duration,
+}
+
+struct State {
+    outcomes: ReplicaOutcomes,
+    unfinished_runs: u32,
+    /// The time up to which `busy_time` is counted. Without unfinished runs, the last one ended then.
+    counted_until: Instant,
+}
+
+impl State {
+    fn count_until(&mut self, now: Instant) {
+        self.outcomes.busy_time += now.saturating_duration_since(self.counted_until) * self.unfinished_runs;
+        self.counted_until = self.counted_until.max(now);
+    }
 }
 
 impl ReplicaTelemetry {
     pub fn new(workload: Arc<WorkloadTelemetry>) -> Arc<Self> {
-        Arc::new(Self { workload, successes: AtomicU32::new(0), failures: Mutex::default() })
+        let state =
+            State { outcomes: ReplicaOutcomes::default(), unfinished_runs: 0, counted_until: Instant::now() };
+        Arc::new(Self { workload, state: Mutex::new(state) })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the time since the replica last ran, or since it started.
+    pub fn idle_time(&self) -> Duration {
+        let state = self.lock();
+        if state.unfinished_runs == 0 { state.counted_until.elapsed() } else { Duration::ZERO }
     }
 
     pub fn workload(&self) -> &Arc<WorkloadTelemetry> {
@@ -42,22 +77,28 @@ impl ReplicaTelemetry {
             Trigger::Message => workload.span(parent, SpanKind::Consumer, || format!("process {name}")),
             Trigger::Task => Span::root(&workload.sink, None, SpanKind::Internal, || format!("task {name}")),
         };
+        let (started, mut state) = (Instant::now(), self.lock());
+        state.count_until(started);
+        state.unfinished_runs += 1;
         Invocation {
             replica: Arc::clone(self),
             trigger,
             span,
-            started: Instant::now(),
+            started,
             timeout,
             is_behind_queue: workload.usage.queued_calls() > 0,
+            is_shed: false,
             outcome: Outcome::Unfinished,
         }
     }
 
-    /// Returns the successes, the failures and the latest error since the previous call.
-    pub fn take_outcomes(&self) -> (u32, u32, String) {
-        let (failures, error) =
-            std::mem::take(&mut *self.failures.lock().unwrap_or_else(PoisonError::into_inner));
-        (self.successes.swap(0, Relaxed), failures, error)
+    /// Returns the outcomes since the previous call.
+    pub fn take_outcomes(&self) -> ReplicaOutcomes {
+        let mut state = self.lock();
+        if state.unfinished_runs > 0 {
+            state.count_until(Instant::now());
+        }
+        std::mem::take(&mut state.outcomes)
     }
 }
 
@@ -70,6 +111,7 @@ pub struct Invocation {
     timeout: Duration,
     /// Whether others were already waiting for an instance. A timeout is then put down to overload.
     is_behind_queue: bool,
+    is_shed: bool,
     outcome: Outcome,
 }
 
@@ -91,6 +133,7 @@ impl Invocation {
         let error_type = if error.ended_by_host() { "stopped" } else { error.code() };
         let is_overload =
             error.is_node_out_of_memory() || self.is_behind_queue && *error == CallError::DeadlineExceeded;
+        self.is_shed = is_overload || *error == CallError::NoCapacity;
         self.fail(
             error_type,
             &error.to_string(),
@@ -142,21 +185,27 @@ impl Drop for Invocation {
         {
             self.fail("caller-timeout", "the caller stopped waiting for a response", !self.is_behind_queue);
         }
+        let mut state = self.replica.lock();
+        state.count_until(self.started + duration);
+        state.unfinished_runs -= 1;
+        let outcomes = &mut state.outcomes;
+        outcomes.shed = outcomes.shed.saturating_add(self.is_shed.into());
         let (error_type, has_failed) = match &mut self.outcome {
             Outcome::Unfinished => ("cancelled", false),
             Outcome::Succeeded => {
-                self.replica.successes.fetch_add(1, Relaxed);
+                outcomes.successes = outcomes.successes.saturating_add(1);
                 ("", false)
             }
             Outcome::Failed { error_type, message, is_revision_at_fault } => {
                 self.span.fail(error_type, message);
                 if *is_revision_at_fault {
-                    let mut failures = self.replica.failures.lock().unwrap_or_else(PoisonError::into_inner);
-                    *failures = (failures.0.saturating_add(1), std::mem::take(message));
+                    (outcomes.failures, outcomes.error) =
+                        (outcomes.failures.saturating_add(1), std::mem::take(message));
                 }
                 (*error_type, true)
             }
         };
+        drop(state);
         self.replica.workload.record_invocation([self.trigger.label(), error_type], duration, has_failed);
     }
 }

@@ -93,10 +93,14 @@ fn only_failures_of_the_guest_count_against_a_revision() {
     start(MS).set_response(http::StatusCode::SERVICE_UNAVAILABLE, &retry_after);
     start(MS).set_response(http::StatusCode::NOT_FOUND, &retry_after);
     drop(start(Duration::MAX));
-    assert_eq!(replica.take_outcomes(), (1, 0, String::new()));
+    let outcomes = || {
+        let taken = replica.take_outcomes();
+        (taken.successes, taken.failures, taken.shed, taken.error)
+    };
+    assert_eq!(outcomes(), (1, 0, 1, String::new()));
     start(MS).set_response(http::StatusCode::BAD_GATEWAY, &retry_after);
     drop(start(Duration::ZERO));
-    assert_eq!(replica.take_outcomes(), (0, 2, CallError::DeadlineExceeded.to_string()));
+    assert_eq!(outcomes(), (0, 2, 0, CallError::DeadlineExceeded.to_string()));
 }
 
 #[test]

@@ -73,3 +73,35 @@ async fn application_is_deployed_linked_updated_and_deleted_as_a_unit() {
     .await;
     assert_eq!(first.run(&["delete", "shop"]).await.ok(), "Deleted shop-web\n");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_parts_of_an_interrupted_deploy_still_roll_back_together() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("n1", &[])]).await;
+    let (node, file) = (&mesh.nodes[0], mesh.root.path().join("shop.yaml"));
+    let deploy = async |version: u32, second: &str| {
+        let (hello, second) = (
+            component_path("hello-http"),
+            second.replace("TRAP", component_path("trap-on-call").to_str().unwrap()),
+        );
+        let second = second.replace("HELLO", hello.to_str().unwrap());
+        let parts = format!(
+            "a: {{ component: {}, version: {version}.0.0 }}, b: {{ version: {version}.0.0, {second} }}",
+            hello.display()
+        );
+        let head = "apiVersion: orbweave.dev/v1alpha1\nkind: Application\nmetadata: { name: shop }";
+        std::fs::write(&file, format!("{head}\nspec: {{ components: {{ {parts} }} }}\n")).unwrap();
+        node.run(&["deploy", "-f", file.to_str().unwrap(), "--wait"]).await
+    };
+    deploy(1, "component: HELLO").await.ok();
+    // The second part is refused, because its route is taken.
+    node.deploy(&crate::support::manifest("other", "hello-http", "route: { host: shop.mesh }")).await;
+    let failing = "component: TRAP, health: /, route: { host: shop.mesh }";
+    assert!(deploy(2, failing).await.stdout.contains("Deployed shop-a, generation 2"));
+    node.run(&["delete", "other"]).await.ok();
+    deploy(2, failing).await.failed();
+    wait_for("the rollback of the first part", secs(60), async || {
+        node.run(&["get", "shop-a"]).await.ok().contains("rolled back to 1").then_some(())
+    })
+    .await;
+}

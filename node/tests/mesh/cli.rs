@@ -42,6 +42,12 @@ async fn readme_commands_start_a_service_on_three_nodes() {
         let text = node.wait_for_response("hello.mesh", secs(10)).await;
         assert_eq!(text, "hello from the mesh: GET /\n");
     }
+    // Nodes that have only just met may both claim a slot, until each has the other's claim.
+    for node in [a, b] {
+        let has_two =
+            async || (node.get::<Vec<InstanceView>>("/v1/instances").await.len() == 2).then_some(());
+        wait_for("exactly two replicas", secs(20), has_two).await;
+    }
     assert_listings_consistent(&mesh).await;
     assert_deletion_persists(&mesh, &up).await;
     for node in &mesh.nodes {

@@ -300,3 +300,24 @@ async fn idle_clients_leave_descriptors_for_the_admin_api_and_the_mesh() {
     drop(clients);
     wait_for_readiness(&mesh.nodes[0], "ready").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_rejoin_timeout_a_node_is_not_ready_before_it_has_reached_its_zone() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::start(&[("a", &["--rejoin-timeout=5m"]), ("b", &[])]).await;
+    mesh.nodes.iter_mut().for_each(Node::kill);
+    mesh.nodes[0].spawn(&["up"]);
+    // This takes longer than a node waits without the flag.
+    wait_for("an uptime of 16 s", secs(90), async || {
+        let status = mesh.nodes[0].run(&["status", "-o", "json"]).await;
+        let status: serde_json::Value = serde_json::from_str(&status.stdout).ok()?;
+        (status["uptimeMs"].as_u64()? > 16_000).then_some(())
+    })
+    .await;
+    assert_eq!(
+        http_request(mesh.nodes[0].ingress(), "any.example", READY_PATH, "").await.unwrap().status,
+        503
+    );
+    mesh.nodes[1].up().await;
+    wait_for_readiness(&mesh.nodes[0], "ready").await;
+}

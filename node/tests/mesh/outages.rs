@@ -103,3 +103,31 @@ async fn nodes_check_a_bucket_before_it_becomes_the_provider() {
     );
     assert!(accepted.ok().contains("/photos"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provider_that_fails_in_a_job_is_reported_on_every_node() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("n1", &[]), ("n2", &[LOOPBACK, "--label=runs=jobs"])]).await;
+    let closed_port = tokio::net::TcpSocket::new_v4().unwrap();
+    closed_port.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let (program, address) = (
+        concat!(env!("CARGO_MANIFEST_DIR"), "/wasm/tests/guests/built/try-stores.wasm"),
+        closed_port.local_addr().unwrap(),
+    );
+    let file = mesh.root.path().join("jobs.yaml");
+    let job = format!(
+        "component: {program}, args: ['1', '', add, n, '2'], requires: [runs=jobs], \
+         uses: {{ keyvalue: {{ default: {{ redis: 'redis://{address}' }} }} }}"
+    );
+    let head = "apiVersion: orbweave.dev/v1alpha1\nkind: Jobs\nmetadata: { name: sums }";
+    std::fs::write(&file, format!("{head}\nspec: {{ jobs: {{ add: {{ {job} }} }} }}\n")).unwrap();
+    let run = mesh.nodes[0].run(&["job", "run", "-f", file.to_str().unwrap()]).await;
+    for node in &mesh.nodes {
+        let text = node.run(&["doctor"]).await.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            text.contains("has been failing on n2") && text.contains("(in a job)"),
+            "{text}\n{}",
+            run.stderr
+        );
+    }
+}

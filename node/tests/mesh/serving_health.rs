@@ -104,3 +104,19 @@ async fn a_service_that_outlasts_the_timeouts_of_its_clients_is_degraded() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_provokes_errors_after_an_update_causes_no_rollback() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[])]).await;
+    let (node, first) = (&mesh.nodes[0], manifest("shop", "answer-as-asked", "route: { host: shop.mesh }"));
+    node.deploy(&first).await;
+    send(node, "shop.mesh", "/", 50).await;
+    node.deploy(&first.replace("1.0.0", "2.0.0")).await;
+    wait_for("the end of the trial", secs(60), async || {
+        send(node, "shop.mesh", "/?status=500", 10).await;
+        node.run(&["events", "shop"]).await.ok().contains("generation 2 of shop stays").then_some(())
+    })
+    .await;
+    node.run(&["rollout", "status", "shop", "--wait"]).await.ok();
+}

@@ -1,7 +1,7 @@
 //! The runtime, which compiles verified components and starts them as services.
 
 use crate::cache::CacheDirs;
-use crate::compile::loaded::Loaded;
+use crate::compile::loaded::{CodeInUse, Loaded, MachineCode};
 use crate::compile::loader::{CodeLoader, LoadRequest, run_blocking};
 use crate::component::exports::ExportTable;
 use crate::component::outline::ComponentSummary;
@@ -41,6 +41,7 @@ const WASM_PAGE_BYTES: u64 = 64 * 1024;
 pub struct Runtime {
     engines: WasmtimeEngines,
     loader: CodeLoader,
+    code_in_use: CodeInUse,
     concurrent_instances_max: u32,
     resources: Arc<RuntimeResources>,
 }
@@ -71,6 +72,7 @@ impl Runtime {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Arc::new(Self {
             loader: CodeLoader::new(config, cache_dirs),
+            code_in_use: CodeInUse::default(),
             concurrent_instances_max: instances,
             resources: Arc::new(RuntimeResources {
                 instance_permits: Semaphore::new(instances as usize),
@@ -89,6 +91,12 @@ impl Runtime {
     #[doc(hidden)]
     pub fn limit_memory(&self, bytes: u64) {
         self.resources.memory.set_limit(bytes);
+    }
+
+    /// Returns how often calls have had to wait for memory, or have failed for lack of it.
+    #[doc(hidden)]
+    pub fn memory_shortage_count(&self) -> u64 {
+        self.resources.memory.shortage_count()
     }
 
     /// Loads a verified component from the cache, or compiles it in a child process.
@@ -115,20 +123,27 @@ impl Runtime {
             (code, renamed) = run_blocking(hash, move || (Hash::of(&bytes), bytes)).await?;
             wasm = &renamed;
         }
-        let request = LoadRequest { cache_key: code_cache_key(&code, host), component_hash: hash, wasm };
-        let engine = host.engine.clone();
-        let ((component, bytes), from_cache) =
-            self.loader.load(request, move |code| deserialize_machine_code(&engine, code)).await?;
+        let cache_key = code_cache_key(&code, host);
+        self.loader.cache_dirs().record_cache_key(hash, cache_key);
+        let (code, from_cache) = match self.code_in_use.get(&cache_key) {
+            Some(code) => (code, true),
+            None => {
+                let (request, engine) =
+                    (LoadRequest { cache_key, component_hash: hash, wasm }, host.engine.clone());
+                let (code, from_cache) =
+                    self.loader.load(request, move |code| deserialize_machine_code(&engine, code)).await?;
+                (self.code_in_use.share(cache_key, code), from_cache)
+            }
+        };
         let (name, compile_time, outline) = (statement.name.clone(), start.elapsed(), Arc::new(outline));
         Ok(Loaded {
-            component,
+            code,
             release_name: name,
             component_summary: outline,
             assets,
             hash,
             from_cache,
             compile_time,
-            machine_code_bytes: bytes,
         })
     }
 
@@ -148,6 +163,7 @@ impl Runtime {
     /// has used for `unused_for`. Blocks on file I/O.
     #[doc(hidden)]
     pub fn prune_code_cache(&self, live: &BTreeSet<Hash>, unused_for: Duration) {
+        self.code_in_use.forget_unused();
         self.loader.cache_dirs().remove_unused_entries(live, unused_for);
     }
 
@@ -197,7 +213,7 @@ impl Runtime {
                 granted: imports::format_provided_packages(),
             });
         }
-        check_component_fits_limits(&loaded.component, &limits)
+        check_component_fits_limits(&loaded.code.component, &limits)
             .map_err(|why| StartError::Limits { component: component.clone(), why })?;
         let link =
             |e: wasmtime::Error| StartError::Link { component: component.clone(), why: format!("{e:#}") };
@@ -206,22 +222,33 @@ impl Runtime {
             .get_or_create(loaded.component_summary.needs_concurrency, &self.resources.epoch_ticker)
             .map_err(|e| link(wasmtime::Error::msg(e)))?;
         let mut linker = Cow::Borrowed(&host.linker);
-        if crate::host::keyvalue::imports_spin_get_many(&loaded.component, &host.engine) {
+        if crate::host::keyvalue::imports_spin_get_many(&loaded.code.component, &host.engine) {
             crate::host::keyvalue::link_spin_get_many(linker.to_mut()).map_err(link)?;
         }
         if !stubbed.is_empty() {
-            stubs::link_stubs(linker.to_mut(), &loaded.component, &host.engine, &stubbed).map_err(link)?;
+            stubs::link_stubs(linker.to_mut(), &loaded.code.component, &host.engine, &stubbed)
+                .map_err(link)?;
         }
         if !links.is_empty() {
             linker = Cow::Owned(
-                links::linker_with_linked_imports(&linker, &loaded.component, &host.engine, links)
+                links::linker_with_linked_imports(&linker, &loaded.code.component, &host.engine, links)
                     .map_err(link)?,
             );
         }
-        let pre = linker.instantiate_pre(&loaded.component).map_err(link)?;
-        let table = ExportTable::from_component(&loaded.component, &host.engine);
+        let pre = linker.instantiate_pre(&loaded.code.component).map_err(link)?;
+        let table = ExportTable::from_component(&loaded.code.component, &host.engine);
         let assets = loaded.assets.clone();
-        let inputs = ServiceInputs { env, log_sink: logs, slot_store: data, messaging, providers, assets };
+        let memories = loaded.code.component.resources_required().map_or(1, |needs| needs.num_memories);
+        let permits_per_instance = host.pool_size.permits_for(memories).min(self.concurrent_instances_max);
+        let inputs = ServiceInputs {
+            permits_per_instance,
+            env,
+            log_sink: logs,
+            slot_store: data,
+            messaging,
+            providers,
+            assets,
+        };
         Service::new(Arc::clone(&self.resources), loaded, pre, table, limits, inputs).map_err(link)
     }
 }
@@ -270,11 +297,11 @@ fn check_component_fits_limits(component: &Component, limits: &InstanceLimits) -
 
 /// Deserializes machine code produced by our own compiler process.
 #[allow(unsafe_code)]
-fn deserialize_machine_code(engine: &Engine, code: &[u8]) -> wasmtime::Result<(Component, u64)> {
+fn deserialize_machine_code(engine: &Engine, code: &[u8]) -> wasmtime::Result<MachineCode> {
     // SAFETY: the bytes must be the unmodified output of `precompile_component`. They come either through a
     // pipe from the child that this process started, or from a cache file that such a child produced and
     // whose entire content was just verified against a MAC that only this user can compute. They are held in
     // memory, so they cannot change after the check.
     let component = unsafe { Component::deserialize(engine, code)? };
-    Ok((component, code.len() as u64))
+    Ok(MachineCode { component, bytes: code.len() as u64 })
 }

@@ -8,7 +8,7 @@ pub(crate) mod http;
 mod message;
 pub(crate) mod program;
 
-use crate::compile::loaded::Loaded;
+use crate::compile::loaded::{Loaded, MachineCode};
 use crate::component::exports::{ExportTable, Exports, FunctionId};
 use crate::config::InstanceLimits;
 use crate::cpu::offload::CallThreadPolicy;
@@ -38,6 +38,7 @@ pub struct Service {
     pub(crate) state: Arc<ServiceState>,
     entry_points: Arc<EntryPoints>,
     _pool_guard: Arc<ClosePoolOnDrop>,
+    _code: Arc<MachineCode>,
 }
 
 /// Drops a service's idle instances together with its last handle. They refer to the service's state, and
@@ -59,6 +60,7 @@ struct EntryPoints {
 
 /// The environment and bindings that the host provides to a service's guests.
 pub(crate) struct ServiceInputs {
+    pub permits_per_instance: u32,
     pub env: Vec<(String, String)>,
     pub log_sink: LogSink,
     pub slot_store: Option<Arc<dyn Data>>,
@@ -79,7 +81,15 @@ impl Service {
         pre: InstancePre<InstanceState>,
         table: ExportTable,
         limits: InstanceLimits,
-        ServiceInputs { env, log_sink: logs, slot_store: data, messaging, providers, assets }: ServiceInputs,
+        ServiceInputs {
+            permits_per_instance,
+            env,
+            log_sink: logs,
+            slot_store: data,
+            messaging,
+            providers,
+            assets,
+        }: ServiceInputs,
     ) -> wasmtime::Result<Self> {
         let (proxy, command) =
             (HttpHandler::from_exports(&pre, &table)?, ProgramEntryPoint::from_exports(&pre, &table)?);
@@ -93,6 +103,7 @@ impl Service {
         let shared = ServiceState {
             memory: ServiceMemory::new(Arc::clone(&runtime.memory), limits.memory_bytes),
             runtime_resources: runtime,
+            permits_per_instance,
             release_name: loaded.release_name.clone(),
             instance_pre: pre,
             instance_pool: InstancePool::new(),
@@ -116,7 +127,12 @@ impl Service {
         let entry_points =
             Arc::new(EntryPoints { http_handler: proxy, program_entry_point: command, message_handler });
         let state = Arc::new(shared);
-        Ok(Self { _pool_guard: Arc::new(ClosePoolOnDrop(Arc::clone(&state))), state, entry_points })
+        Ok(Self {
+            _pool_guard: Arc::new(ClosePoolOnDrop(Arc::clone(&state))),
+            state,
+            entry_points,
+            _code: Arc::clone(&loaded.code),
+        })
     }
 
     /// Unpacks the component's assets, if its guests may read them. If this method is not called, the first

@@ -6,10 +6,10 @@ use crate::disk::DISPLACED_KEY_PREFIX;
 use orbweave_core::WorkloadSpec;
 use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::Claim;
-use orbweave_core::claim_fields::ClaimFields;
+use orbweave_core::claim_fields::{AllotmentFields, ClaimFields};
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_core::summary::{Office, Summary};
-use orbweave_model::{NodeId, Wall};
+use orbweave_model::{NodeId, Slots, Wall};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Genesis, Roles};
@@ -192,6 +192,20 @@ impl Cluster {
         let record =
             records.filter_map(|bytes| self.read(bytes)).find(|record| record.id().author == holder.into());
         record.map(|record| ClaimFields::of_record_body(record.body())).unwrap_or_default()
+    }
+
+    /// Returns the slots in which a revision fails to start, as a leader's zone assignment in a host's records
+    /// reports them.
+    pub(super) fn failing_slots_on_host(
+        &self,
+        (i, scope): (usize, RecordScope),
+        (name, mark): (&str, u64),
+        leader: NodeId,
+    ) -> Option<Slots> {
+        let records = self.effective_records_on_host(i, scope, RecordKind::ALLOTMENT, Some(name));
+        let record = records.iter().find(|record| record.id().author == leader.into())?;
+        let failing = AllotmentFields::of_record_body(record.body()).failing_slots?;
+        (failing.revision_mark == mark).then_some(failing.slots)
     }
 
     /// Returns a workload's zone assignments from remote leaders, according to a host's records. Remote

@@ -168,7 +168,13 @@ fn check_started_revision(
             && !(on_each_node && fields.lacks_capacity == Some(true))
     };
     let blocking: Vec<&Claim> = all.iter().filter(blocks).map(|(_, claim)| claim).chain(shared()).collect();
-    let held = |slot: u32| blocking.iter().any(|claim| claim.at(slot).is_some());
+    let failing_elsewhere: Vec<_> = (elsewhere.iter().filter(|_| !on_each_node))
+        .filter_map(|(leader, _)| cluster.failing_slots_on_host((host, record_set), (name, mark), *leader))
+        .collect();
+    let held = |slot: u32| {
+        blocking.iter().any(|claim| claim.at(slot).is_some())
+            && !failing_elsewhere.iter().any(|slots| slots.contains(slot))
+    };
     let open = others().filter(|other| *other < slot && held(*other) && !settled(*other)).count();
     if vacancies + open < max_unavailable {
         return Ok(());

@@ -1,12 +1,12 @@
 //! The events that a host schedules for itself. [`step`](super::step) dispatches them when they are due.
 
-use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_core::contacts::Transfer;
 use orbweave_core::copies::SpareFetch;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::io::{LotOutput, SyncId};
 use orbweave_core::messages::{DeliveryId, MessageId};
 use orbweave_core::register::{Content, StoreOutcome};
+use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
 
 /// A delayed event on a host.

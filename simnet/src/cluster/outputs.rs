@@ -96,7 +96,7 @@ impl Cluster {
             Output::Audit(record) => {
                 self.hosts[i].disk.ledger_entries.insert((Ledger::Audit, Hash::of(record.bytes())));
             }
-            Output::RoutesChanged => {}
+            Output::RoutesChanged | Output::WorkloadChanged(_) => {}
             // The lint above fails if the core has a variant that is missing here.
             _ => {}
         }

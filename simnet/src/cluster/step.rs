@@ -4,9 +4,9 @@ use super::event::HostEvent;
 use super::observe::Observed;
 use super::{Cluster, QueuedEvent};
 use crate::disk::WRITE_RETRY_DELAY;
-use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_core::interface::Input;
 use orbweave_core::io::LotOutput;
+use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_model::Mono;
 use std::time::Duration;
 

@@ -5,9 +5,8 @@ use std::path::Path;
 use strum::VariantNames;
 
 /// The inputs that the simulator never produces, each with the tests that cover it instead.
-const NOT_SIMULATED: [(&str, &str); 3] = [
+const NOT_SIMULATED: [(&str, &str); 2] = [
     ("Discovered", "mDNS is not simulated: the core's tests of `links`"),
-    ("Served", "guests' requests are not simulated: the core's tests of `agent`, and those of real nodes"),
     ("FailingPlugins", "plugins are not simulated: the core's tests of `agent`, and those of real nodes"),
 ];
 

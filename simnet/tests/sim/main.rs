@@ -22,6 +22,7 @@ mod quotas;
 mod rebalancing;
 mod rollouts;
 mod satellite_jobs;
+mod scaling;
 mod schedules;
 mod sites;
 mod trust;

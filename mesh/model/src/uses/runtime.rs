@@ -24,3 +24,18 @@ pub struct InstanceReuse {
     #[n(2)]
     pub idle_ms: u64,
 }
+
+/// The settings for adding replicas under load. The specification's replica count is the minimum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(map)]
+pub struct Autoscale {
+    /// Maximum number of replicas.
+    #[n(0)]
+    pub replicas_max: u32,
+    /// The share of their `concurrency` that replicas should use.
+    #[n(1)]
+    pub target_load_percent: u32,
+    /// Time for which a replica must have been unnecessary before it is removed, in milliseconds.
+    #[n(2)]
+    pub down_after_ms: u64,
+}

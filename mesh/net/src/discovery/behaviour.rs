@@ -3,9 +3,7 @@
 use super::routing::RoutingBehaviour;
 use crate::counters::{AtomicCounters, CountedStream};
 use crate::error::NetError;
-use crate::limit::{
-    GOSSIP_BYTES_MAX, LIBP2P_CONNECTIONS_MAX, LIBP2P_MEMORY_SHARE_MAX, LIBP2P_PENDING_MAX, LIBP2P_STREAMS_MAX,
-};
+use crate::limit::{GOSSIP_BYTES_MAX, LIBP2P_MEMORY_SHARE_MAX, LIBP2P_STREAMS_MAX, TcpLimits};
 use libp2p::allow_block_list::{self, AllowedPeers};
 use libp2p::core::upgrade::Version;
 use libp2p::gossipsub::{
@@ -84,6 +82,7 @@ pub(crate) fn build_swarm(
     tunnels: mpsc::Sender<TcpStream>,
     with_mdns: bool,
     with_gossip: bool,
+    limits: TcpLimits,
 ) -> Result<Swarm<DiscoveryBehaviour>, NetError> {
     let peer = key.public().to_peer_id();
     let mut yamux = yamux::Config::default();
@@ -107,7 +106,7 @@ pub(crate) fn build_swarm(
     let behaviour = DiscoveryBehaviour {
         routing: build_routing(peer, &names.kad_protocol)?,
         allowed: allow_block_list::Behaviour::default(),
-        limits: connection_limits::Behaviour::new(connection_limits()),
+        limits: connection_limits::Behaviour::new(connection_limits(limits)),
         memory: memory_connection_limits::Behaviour::with_max_percentage(LIBP2P_MEMORY_SHARE_MAX),
         identify: identify::Behaviour::new(
             identify::Config::new(names.identify_protocol.clone(), key.public())
@@ -142,11 +141,11 @@ async fn divert_tls_connection_to_tunnels(
     Ok(stream)
 }
 
-fn connection_limits() -> connection_limits::ConnectionLimits {
+fn connection_limits(limits: TcpLimits) -> connection_limits::ConnectionLimits {
     connection_limits::ConnectionLimits::default()
-        .with_max_pending_incoming(Some(LIBP2P_PENDING_MAX))
-        .with_max_pending_outgoing(Some(LIBP2P_PENDING_MAX))
-        .with_max_established(Some(LIBP2P_CONNECTIONS_MAX))
+        .with_max_pending_incoming(Some(limits.pending))
+        .with_max_pending_outgoing(Some(limits.pending))
+        .with_max_established(Some(limits.established))
         .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER_MAX))
 }
 

@@ -3,7 +3,7 @@
 
 use super::SharedNetState;
 use crate::counters::increment;
-use crate::limit::{HELLO_DEADLINE, PENDING_TUNNELS_MAX, PENDING_TUNNELS_PER_IP_MAX};
+use crate::limit::{HELLO_DEADLINE, TcpLimits};
 use crate::tls;
 use crate::tunnel::{PendingTunnelPermit, spawn_tunnel, websocket_limits};
 use std::io;
@@ -20,14 +20,14 @@ use tracing::debug;
 struct TunnelLimiter(Vec<Weak<IpAddr>>);
 
 impl TunnelLimiter {
-    fn try_acquire(&mut self, ip: IpAddr) -> Option<PendingTunnelPermit> {
+    fn try_acquire(&mut self, limits: TcpLimits, ip: IpAddr) -> Option<PendingTunnelPermit> {
         let source = match ip.to_canonical() {
             IpAddr::V6(ip) => Ipv6Addr::from(u128::from(ip) >> 64 << 64).into(),
             ip => ip,
         };
         self.0.retain(|permit| permit.strong_count() > 0);
         let from_source = self.0.iter().filter_map(Weak::upgrade).filter(|other| **other == source).count();
-        if self.0.len() >= PENDING_TUNNELS_MAX || from_source >= PENDING_TUNNELS_PER_IP_MAX {
+        if self.0.len() >= limits.pending_tunnels || from_source >= limits.pending_tunnels_per_ip {
             return None;
         }
         let permit = Arc::new(source);
@@ -42,7 +42,8 @@ pub(crate) async fn accept_tunnels(
     mut from_mesh_port: mpsc::Receiver<TcpStream>,
     fallback: Option<TcpListener>,
 ) {
-    let mut limiter = TunnelLimiter::default();
+    let (mut limiter, limits) =
+        (TunnelLimiter::default(), TcpLimits::within(shared.options.tcp_connections_max));
     loop {
         let on_fallback_port = async { Some(fallback.as_ref()?.accept().await) };
         let accepted = tokio::select! {
@@ -55,7 +56,7 @@ pub(crate) async fn accept_tunnels(
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        match stream.peer_addr().ok().and_then(|source| limiter.try_acquire(source.ip())) {
+        match stream.peer_addr().ok().and_then(|source| limiter.try_acquire(limits, source.ip())) {
             Some(permit) => shared.spawn(accept_tunnel(Arc::clone(&shared), stream, permit)),
             None => increment(&shared.counters.handshakes_refused),
         }
@@ -81,11 +82,21 @@ async fn accept_tunnel(shared: Arc<SharedNetState>, stream: TcpStream, permit: P
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limit::{PENDING_TUNNELS_MAX, PENDING_TUNNELS_PER_IP_MAX};
+
+    #[test]
+    fn few_open_files_allow_few_connections() {
+        let (mut limiter, limits) = (TunnelLimiter::default(), TcpLimits::within(128));
+        let held: Vec<_> =
+            (0..250).filter_map(|n| limiter.try_acquire(limits, [192, 0, 2, n].into())).collect();
+        assert!((100..=128).contains(&(held.len() as u32 + limits.established + 2 * limits.pending)));
+    }
 
     #[test]
     fn one_source_cannot_take_all_permits() {
         let mut limiter = TunnelLimiter::default();
-        let mut admit = |ip: String| limiter.try_acquire(ip.parse().expect("an address"));
+        let mut admit =
+            |ip: String| limiter.try_acquire(TcpLimits::within(usize::MAX), ip.parse().expect("an address"));
         let mut held: Vec<_> = (0..500).filter_map(|n| admit(format!("2001:db8::{n}"))).collect();
         assert_eq!(held.len(), PENDING_TUNNELS_PER_IP_MAX);
         held.extend((0..250).filter_map(|n| admit(format!("::ffff:192.0.2.{n}"))));

@@ -5,13 +5,13 @@ use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
 use comfy_table::Cell;
 use orbweave_api::Client;
-use orbweave_api::types::{QuotaView, Status};
+use orbweave_api::types::{QuotaDetails, QuotaView, Status};
 use orbweave_core::quota::Quota;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::{Memory, Thousandths};
 use orbweave_model::{Hlc, Namespace, Wall};
-use orbweave_scheduler::quota::Bounds;
+use orbweave_scheduler::quota::{Bounds, DataBounds};
 use orbweave_state::record::{Record, RecordKind};
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub async fn run(client: &Client, dir: &StateDir, command: QuotaCommand) -> Resu
 }
 
 async fn list_quotas(client: &Client, args: QuotaListArgs) -> Result<(), Failure> {
-    let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
+    let quotas: Vec<QuotaDetails> = client.get("/v1/quotas").await?;
     match args.output.format {
         Format::Json => output::print_json(&quotas),
         Format::Text if quotas.is_empty() => {
@@ -36,9 +36,32 @@ async fn list_quotas(client: &Client, args: QuotaListArgs) -> Result<(), Failure
     }
 }
 
-fn format_quotas(quotas: &[QuotaView]) -> String {
-    let header = ["NAMESPACE", "REPLICAS", "CPU", "MEMORY", "ACCELERATORS", "NOT COVERED"];
-    format_table(&header, quotas.iter().map(format_quota_row).collect())
+fn format_quotas(quotas: &[QuotaDetails]) -> String {
+    let header = [
+        "NAMESPACE",
+        "REPLICAS",
+        "CPU",
+        "MEMORY",
+        "ACCELERATORS",
+        "NOT COVERED",
+        "STORAGE",
+        "MESSAGES",
+        "JOBS",
+    ];
+    let limits_data = quotas.iter().any(|details| details.data_bounds != DataBounds::default());
+    let row = |details: &QuotaDetails| {
+        let mut row = format_quota_row(&details.quota);
+        row.extend(limits_data.then(|| format_data_cells(details)).into_iter().flatten());
+        row
+    };
+    format_table(&header[..if limits_data { 9 } else { 6 }], quotas.iter().map(row).collect())
+}
+
+fn format_data_cells(QuotaDetails { data_bounds: bounds, storage_bytes, .. }: &QuotaDetails) -> [Cell; 3] {
+    let bytes = |limit: Option<u64>| limit.map_or("-".to_owned(), |bytes| Memory(bytes).to_string());
+    let storage = format!("{}/{}", Memory(*storage_bytes), bytes(bounds.storage_bytes));
+    let jobs = bounds.jobs.map_or("-".to_owned(), |count| count.to_string());
+    [storage, bytes(bounds.message_bytes), jobs].map(|text| cell(text, None))
 }
 
 fn format_quota_row(quota: &QuotaView) -> Vec<Cell> {
@@ -66,8 +89,13 @@ async fn set_quota(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Resul
         instances: args.bounds.replicas,
         accelerator_milli: args.bounds.accelerators.map(|accelerators| accelerators.0),
     };
+    let data_bounds = DataBounds {
+        storage_bytes: args.bounds.storage.map(|bytes| bytes.0),
+        message_bytes: args.bounds.messages.map(|bytes| bytes.0),
+        jobs: args.bounds.jobs,
+    };
     let namespace = &args.namespace;
-    submit_quota(client, dir, namespace, args.admission_key.as_deref(), bounds).await?;
+    submit_quota(client, dir, namespace, args.admission_key.as_deref(), (bounds, data_bounds)).await?;
     output::print(&format!("Set the quota of namespace {namespace}\n"))?;
     let isolated =
         crate::client::fetch_access(client).await?.map(|access| access.namespaces).unwrap_or_default();
@@ -77,9 +105,21 @@ async fn set_quota(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Resul
     {
         output::warn(&format!("{namespace} is not an isolated namespace: see `orbweave namespace ls`"));
     }
-    let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
-    let uncovered =
-        quotas.iter().find(|quota| quota.namespace == *namespace).map_or(0, |quota| quota.uncovered);
+    let quotas: Vec<QuotaDetails> = client.get("/v1/quotas").await?;
+    let Some(details) = quotas.iter().find(|details| details.quota.namespace == *namespace) else {
+        return Ok(());
+    };
+    if details.data_bounds != data_bounds {
+        return Err(Failure::new("this node does not enforce --storage, --messages and --jobs")
+            .fix("upgrade the nodes"));
+    }
+    if data_bounds.storage_bytes.is_some_and(|bytes_max| details.storage_bytes > bytes_max) {
+        let used = Memory(details.storage_bytes);
+        output::note(&format!(
+            "the stores and containers may already grow to {used}: they stay, but none can be added or enlarged"
+        ));
+    }
+    let uncovered = details.quota.uncovered;
     if uncovered > 0 {
         output::note(&format!(
             "{uncovered} desired replicas exceed the quota and will not run; see `orbweave quota ls`"
@@ -90,11 +130,14 @@ async fn set_quota(client: &Client, dir: &StateDir, args: QuotaSetArgs) -> Resul
 
 async fn remove_quota(client: &Client, dir: &StateDir, args: QuotaRemoveArgs) -> Result<(), Failure> {
     let namespace = &args.namespace;
-    let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
-    if !quotas.iter().any(|quota| quota.namespace == *namespace && quota.bounds != Bounds::default()) {
+    let quotas: Vec<QuotaDetails> = client.get("/v1/quotas").await?;
+    if !quotas
+        .iter()
+        .any(|of| of.quota.namespace == *namespace && (of.quota.bounds, of.data_bounds) != Default::default())
+    {
         return Err(Failure::new(format!("{namespace} has no quota")).fix("see `orbweave quota ls`"));
     }
-    submit_quota(client, dir, namespace, args.admission_key.as_deref(), Bounds::default()).await?;
+    submit_quota(client, dir, namespace, args.admission_key.as_deref(), Default::default()).await?;
     output::print(&format!("Removed the quota of namespace {namespace}\n"))
 }
 
@@ -104,7 +147,7 @@ async fn submit_quota(
     dir: &StateDir,
     namespace: &Namespace,
     key: Option<&Path>,
-    bounds: Bounds,
+    (bounds, data_bounds): (Bounds, DataBounds),
 ) -> Result<(), Failure> {
     let admission = signing::load_admission_key(dir, key)?;
     let status: Status = client.get("/v1/status").await?;
@@ -114,7 +157,7 @@ async fn submit_quota(
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let wall = Wall(output::now_ms().max(before.map_or(0, |quota| quota.since_ms + 1)));
     let hlc = Hlc { wall, count: 0 };
-    let body = Quota { generation, bounds }.encode();
+    let body = Quota { generation, bounds }.encode_with(&data_bounds);
     let record = Record::sign(&admission, status.mesh, RecordKind::QUOTA, namespace.as_str(), hlc, body);
     client.post_bytes("/v1/records", record.into()).await?;
     Ok(())
@@ -149,6 +192,8 @@ mod tests {
             "tenant     3/3       1500m/2  64Mi/-  0/-           2",
         ];
         let quotas = [quota("default", Bounds::default(), 0), quota("tenant", bounds, 2)];
+        let quotas =
+            quotas.map(|quota| QuotaDetails { quota, data_bounds: DataBounds::default(), storage_bytes: 0 });
         assert_eq!(format_quotas(&quotas), lines.join("\n") + "\n");
     }
 }

@@ -112,6 +112,10 @@ pub struct NodeArgs {
     /// How long to keep unused components and job data on disk [default: 1h]
     #[arg(long, value_name = "DURATION")]
     pub(crate) reclaim_after: Option<DelayArg>,
+    /// After a start, fail the readiness check until the node has reached the majority of its zone, for at most this
+    /// long [default: do not wait]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) rejoin_timeout: Option<DelayArg>,
     /// Offer an interface that a native process serves over wRPC on this Unix socket; may be repeated
     #[arg(long = "plugin", value_name = "INTERFACE=SOCKET")]
     pub(crate) plugins: Vec<PluginArg>,

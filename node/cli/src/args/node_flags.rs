@@ -151,7 +151,7 @@ mod tests {
     fn an_error_names_the_variable() {
         for (variables, expected) in [
             (&[("ORBWEAVE_HTTP_ADDRESS", "80")][..], "ORBWEAVE_HTTP_ADDRESS is invalid: invalid value '80'"),
-            (&[("ORBWEAVE_FORGET", "al")], "reclaim-after, plugin, all"),
+            (&[("ORBWEAVE_FORGET", "al")], "rejoin-timeout, plugin, all"),
             (&[("ORBWEAVE_NO_MDNS", "maybe")], "ORBWEAVE_NO_MDNS is invalid: expected true or false"),
             (&[("ORBWEAVE_NO_RELAY", "1"), ("ORBWEAVE_RELAY_LIMIT", "1Mi")], "the variable for --no-relay"),
         ] {

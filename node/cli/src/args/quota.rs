@@ -54,6 +54,15 @@ pub struct BoundsArgs {
     /// Maximum total accelerators, in devices (`1`, `0.5`) or thousandths of a device (`500m`)
     #[arg(long, value_name = "DEVICES", value_parser = |text: &str| Thousandths::any(text, QuantityError::Accelerator))]
     pub accelerators: Option<Thousandths>,
+    /// Maximum sum of the sizes of stores and containers, with a unit, such as `20Gi`
+    #[arg(long, value_name = "BYTES", value_parser = Memory::of_many)]
+    pub storage: Option<Memory>,
+    /// Maximum size of the published messages that wait on each node, with a unit, such as `16Mi`
+    #[arg(long, value_name = "BYTES", value_parser = Memory::of_many)]
+    pub messages: Option<Memory>,
+    /// Maximum number of unfinished jobs that each node coordinates
+    #[arg(long, value_name = "COUNT")]
+    pub jobs: Option<u64>,
 }
 
 /// Arguments of `orbweave quota rm`.

@@ -134,6 +134,8 @@ saved_flags! {
         replace_voters_after: DelayArg = args.replace_voters_after, "parsed_option";
     "reclaim-after", "Delay before unused data is removed",
         reclaim_after: DelayArg = args.reclaim_after, "parsed_option";
+    "rejoin-timeout", "Time to wait for the zone after a start",
+        rejoin_timeout: DelayArg = args.rejoin_timeout, "parsed_option";
     "plugin", "Plugins",
         plugins: Vec<PluginArg> = list(&args.plugins), "parsed_list";
 }

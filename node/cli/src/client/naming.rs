@@ -20,7 +20,8 @@ pub async fn fetch_application_workloads(
     client: &Client,
     application: &WorkloadName,
 ) -> Result<Vec<WorkloadName>, Failure> {
-    let all: Vec<WorkloadView> = client.get("/v1/workloads").await?;
+    // Earlier releases ignore the parameter.
+    let all: Vec<WorkloadView> = client.get(&format!("/v1/workloads?application={application}")).await?;
     Ok(all.into_iter().filter(|w| is_in_application(w, application)).map(|workload| workload.name).collect())
 }
 

@@ -148,6 +148,8 @@ pub(super) fn build_setup(
     setup.telemetry = build_telemetry_config(settings)?;
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
+    setup.releases_idle_services = true;
+    setup.rejoin_timeout = settings.rejoin_timeout.map(|delay| delay.0.0).unwrap_or_default();
     setup.unused_blob_retention = settings.reclaim_after.map(|delay| delay.0.0);
     setup.listeners = build_front_options(settings, options)?;
     let ports = setup.listeners.listen_addresses(options);

@@ -129,9 +129,9 @@ pub async fn prepare_manifest(client: &Client, dir: &StateDir, args: &SourceArgs
         )
         .fix("name each release in the manifest: `component: { file: …, release: … }`"));
     }
-    let mut workloads = Vec::new();
+    let (mut workloads, status) = (Vec::new(), client.get::<Status>("/v1/status").await?);
     for file in files {
-        workloads.push(prepare_workload(client, dir, args, file).await?);
+        workloads.push(prepare_workload(client, dir, args, (file, status.clone())).await?);
     }
     for prepared in &workloads {
         let current = prepared.current_spec.as_ref().filter(|current| !current.deleted);
@@ -164,28 +164,54 @@ pub async fn prepare_manifest(client: &Client, dir: &StateDir, args: &SourceArgs
                 dropped.push(name);
             }
         }
-        let part = PartOf { application: application.clone(), generation: generation + 1 };
+        let deployment = Some(deployment_id(&workloads));
+        let submitted = workloads.iter().filter_map(|prepared| {
+            let current = prepared
+                .current_spec
+                .as_ref()
+                .filter(|_| prepared.current_options.deployment == deployment)?;
+            (current.part_of.as_ref()?.generation == generation)
+                .then(|| current.run_key() == prepared.spec.run_key())
+        });
+        let is_resumed = submitted.reduce(|all_same, is_same| all_same && is_same) == Some(true)
+            && workloads.iter().all(|prepared| prepared.rollout_state != Some(RolloutState::RolledBack));
+        let part =
+            PartOf { application: application.clone(), generation: generation + u64::from(!is_resumed) };
         for prepared in &mut workloads {
             let current = prepared.current_spec.as_ref().filter(|current| !current.deleted);
             // Keep the current application generation at first, so that unchanged workloads compare equal.
             let before = current.map(|current| current.part_of.as_ref().map_or(0, |part| part.generation));
             let generation = before.unwrap_or(part.generation);
             prepared.spec.part_of = Some(PartOf { generation, ..part.clone() });
+            prepared.desired_options.deployment = prepared.current_options.deployment;
         }
         if workloads.iter().any(|prepared| !prepared.is_unchanged()) {
             for prepared in workloads.iter_mut().filter(|prepared| !prepared.keeps_current_revision()) {
-                prepared.spec.part_of = Some(part.clone());
+                (prepared.spec.part_of, prepared.desired_options.deployment) =
+                    (Some(part.clone()), deployment);
             }
         }
     }
     Ok(Source { application, workloads, dropped })
 }
 
+/// Returns a number that is the same whenever the same revisions of an application are deployed.
+fn deployment_id(workloads: &[PreparedWorkload]) -> u64 {
+    let revisions = workloads.iter().flat_map(|prepared| {
+        // Signing a component again changes its release.
+        let version = prepared.manifest.manifest.spec.version.0.clone();
+        let settings = WorkloadSpec { release: version.into_bytes(), ..prepared.spec.clone() }.run_key();
+        [Hash::of(prepared.name().as_str().as_bytes()).0, Hash::of(&prepared.component_bytes).0, settings.0]
+    });
+    let [a, b, c, d, e, f, g, h, ..] = Hash::of(&revisions.flatten().collect::<Vec<u8>>()).0;
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+}
+
 async fn prepare_workload(
     client: &Client,
     dir: &StateDir,
     args: &SourceArgs,
-    mut file: ManifestFile,
+    (mut file, status): (ManifestFile, Status),
 ) -> Result<PreparedWorkload, Failure> {
     let (path, plain_http) = (file.component(), args.registries.plain());
     let mut component = Component::read(&path, &plain_http).await?;
@@ -241,7 +267,6 @@ async fn prepare_workload(
     let component = component.with_files(&file.manifest.spec.uses.files, file.folder())?;
     component.tell();
     let bytes = component.bytes;
-    let status: Status = client.get("/v1/status").await?;
     unmet::other_version(&status.version).iter().for_each(|text| output::note(text));
     let before = match current {
         Some(_) => fetch_workload_details(client, name).await?.and_then(|details| details.rollout),
@@ -479,6 +504,8 @@ fn format_replicas(spec: &WorkloadSpec, options: &WorkloadOptions) -> String {
         sites::template_of(options).map_or((spec.replicas, ""), |of| (of.replicas, " in each site"));
     let replicas = if spec.is_on_each_node() {
         "one replica on each node".to_owned()
+    } else if let Some(autoscale) = options.uses.as_ref().and_then(|uses| uses.autoscale) {
+        format!("{count} to {}", format_replica_count(autoscale.replicas_max))
     } else {
         format_replica_count(count)
     };

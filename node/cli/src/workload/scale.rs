@@ -44,6 +44,12 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
         return Err(Failure::new(format!("{name} runs one replica on each node, so it cannot be scaled"))
             .fix("set `replicas` to a number in its manifest, and deploy that"));
     }
+    if let Some(autoscale) = options.uses.as_ref().and_then(|uses| uses.autoscale) {
+        output::note(&format!(
+            "{name} scales with its load, up to {}: this sets its minimum",
+            autoscale.replicas_max
+        ));
+    }
     let (before, unchanged) = (current.replicas, current.replicas == args.replicas);
     let mut spec =
         if unchanged { current } else { scaled_spec(client, name, current, args.replicas).await? };

@@ -102,6 +102,9 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
     let switch = |is_on: Option<bool>| is_on.map(|is_on| is_on.to_string());
     let others = [
         ("spec.reuse", reuse),
+        ("spec.autoscale.maxReplicas", uses.autoscale.map(|of| of.replicas_max.to_string())),
+        ("spec.autoscale.targetLoad", uses.autoscale.map(|of| of.target_load_percent.to_string())),
+        ("spec.autoscale.downAfter", uses.autoscale.map(|of| format!("{}s", of.down_after_ms / 1_000))),
         ("spec.uses.plugins", Some(uses.plugins.join(", ")).filter(|names| !names.is_empty())),
         ("spec.stubUnknownImports", switch(uses.stubs_unknown_imports)),
         ("spec.route.stripPrefix", uses.stripped_prefix.clone()),

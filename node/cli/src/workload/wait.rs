@@ -1,7 +1,9 @@
 //! `deploy --wait`: reports the progress of each slot and, on timeout, why replicas are not running.
 
 use crate::client::interrupt::run_until_interrupted;
-use crate::client::workloads::{fetch_workload_details, fetch_workload_details_from_all_holders};
+use crate::client::workloads::{
+    fetch_spec, fetch_workload_details, fetch_workload_details_from_all_holders, fetch_workload_options,
+};
 use crate::logs::follow::fetch_failure_events;
 use crate::output::{
     self, colour_on_stderr, colourise, format_runtime_log_message, phase_colour, sanitise_for_terminal,
@@ -48,8 +50,15 @@ async fn poll_until_running(
     let mut progress = DeployProgress::new();
     let deadline = Instant::now() + timeout;
     let mut next_failure_poll = Instant::now() + FAILURE_POLL_INTERVAL;
+    // Replicas that were added because of load are not awaited.
+    let scales =
+        fetch_workload_options(client, name).await?.uses.is_some_and(|uses| uses.autoscale.is_some());
+    let minimum = if scales { fetch_spec(client, name).await?.map(|spec| spec.replicas) } else { None };
     loop {
-        let description = fetch_workload_details(client, name).await?;
+        let mut description = fetch_workload_details(client, name).await?;
+        if let (Some(description), Some(minimum)) = (&mut description, minimum) {
+            description.workload.replicas = minimum;
+        }
         if let Some(description) = &description {
             if description.workload.generation > generation || description.workload.deleted {
                 return Err(Failure::new(format!(

@@ -122,7 +122,7 @@ fn refuse_if_placer_view_stale(input: &OfferContext<'_>) -> Option<Verdict> {
     ) || input.is_held_by_another(slot)
         || input.agent.held_slot_count(name) > input.offer.held.saturating_add(unseen)
         || input.desired_workload.spec.deleted
-        || slot >= input.desired_workload.spec.replicas;
+        || slot >= input.desired_workload.replica_count();
     is_stale.then_some(Verdict::StaleView)
 }
 

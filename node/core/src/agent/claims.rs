@@ -4,6 +4,7 @@
 use super::{Agent, AssignedSlot};
 use crate::catalogue::Catalogue;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
+use crate::claim_fields::ScalingDecision;
 use crate::context::{AfterCommitAction, Context};
 use crate::interface::{Event, EventKind};
 use crate::message::Offer;
@@ -40,14 +41,17 @@ impl Agent {
         for (name, holders) in catalogue.claims() {
             let Some(claim) = holders.get(&ctx.me).filter(|claim| !claim.is_empty()) else { continue };
             for range in claim.ranges.iter().filter(|range| range.phase != Phase::Draining) {
+                let desired = catalogue.workloads().get(name);
+                let smaller = desired.and_then(|desired| desired.smaller_revision_in(range));
                 for number in range.slots.start..range.slots.end {
-                    let need = catalogue.replica_resources(name);
+                    let need = smaller.unwrap_or_else(|| catalogue.replica_resources(name));
                     let slot = AssignedSlot::new(range.epoch, range.score, need, false, ctx.now.mono);
                     let (settled, failed) = (range.settled, range.failed);
                     let slot = AssignedSlot {
                         settled_revision_mark: settled,
                         failed_revision_mark: failed,
                         has_run_on_this_node: true,
+                        resumes_previous_revision: smaller.is_some(),
                         ..slot
                     };
                     self.slots.insert((name.clone(), number), slot);
@@ -135,6 +139,33 @@ impl Agent {
         self.last_claim_correction_by_workload.retain(|_, last| *last + CLAIM_CORRECTION_INTERVAL > now);
         !self.last_claim_correction_by_workload.contains_key(name)
             && self.last_claim_correction_by_workload.insert(name.clone(), now).is_none()
+    }
+
+    /// Returns the newest decision about a workload's extra replicas.
+    pub fn scaling_decision(&self, catalogue: &Catalogue, name: &WorkloadName) -> Option<ScalingDecision> {
+        catalogue.workloads().get(name)?.autoscale()?;
+        self.own_scaling_decisions.get(name).copied().max(catalogue.scaling_decision(name))
+    }
+
+    pub fn publish_scaling_decision(
+        &mut self,
+        ctx: &Context,
+        name: &WorkloadName,
+        decision: ScalingDecision,
+    ) {
+        self.own_scaling_decisions.insert(name.clone(), decision);
+        self.schedule_claim_publication(ctx, name);
+    }
+
+    /// Repeats the newest decision in this node's claim, so that it outlasts the node that made it.
+    pub fn repeat_scaling_decision(&mut self, ctx: &Context, catalogue: &Catalogue, name: &WorkloadName) {
+        let has_slots = self.slots_of_workload(name).next().is_some();
+        if has_slots && catalogue.claim_fields(name, ctx.me).scaling != self.scaling_decision(catalogue, name)
+        {
+            self.schedule_claim_publication(ctx, name);
+        } else {
+            self.own_scaling_decisions.remove(name);
+        }
     }
 
     /// Removes and returns the claims that are due for publication.

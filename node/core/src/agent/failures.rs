@@ -5,6 +5,7 @@
 //! or if no other node can try the revision.
 
 use super::progress::RolloutState;
+use super::trial::Trial;
 use super::view::AgentView;
 use super::{Agent, AssignedSlot, SlotKey};
 use crate::catalogue::Catalogue;
@@ -156,6 +157,14 @@ impl Agent {
         (catalogue.workloads().get(name)?.revision_mark() == known.mark).then_some((known.mark, own))
     }
 
+    /// Returns the mark of the newest revision, if its instances or its requests keep failing on this node.
+    pub(super) fn failing_mark(&self, catalogue: &Catalogue, name: &WorkloadName) -> Option<u64> {
+        let desired = catalogue.workloads().get(name)?;
+        let is_failing = self.own_revision_failure(catalogue, name).is_some()
+            || self.trial(desired, name).is_some_and(Trial::is_failing);
+        is_failing.then(|| desired.revision_mark())
+    }
+
     /// Returns whether a slot must not start the newest revision, because that keeps failing on this node.
     pub(super) fn is_revision_held_back(
         &self,
@@ -194,9 +203,12 @@ impl Agent {
 
     /// Returns the reason to roll back, if this node's failure is repeated elsewhere or no other node can refute it.
     pub fn decide_rollback(&self, now: Mono, view: &AgentView<'_>, name: &WorkloadName) -> Option<String> {
+        let desired = view.catalogue.workloads().get(name)?;
+        if let Some(reason) = self.decide_rollback_after_trial(now, desired, name) {
+            return Some(reason);
+        }
         let (_, own) = self.own_revision_failure(view.catalogue, name)?;
         let known = self.revision_failures.get(name).filter(|known| !known.is_proven)?;
-        let desired = view.catalogue.workloads().get(name)?;
         let timeout = SECOND_ATTEMPT_TIMEOUT + Duration::from_millis(desired.rollout()?.settle_ms);
         // Exclusive work would have to stop here before another node could try.
         let can_move = |slot| {

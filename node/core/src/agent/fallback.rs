@@ -64,7 +64,6 @@ impl Agent {
         let has_other = self.last_components.get(&key.0).is_some_and(|last| last.hash != hash);
         if let Some(slot) = self.slots.get_mut(key).filter(|_| has_other) {
             slot.fetch_overdue_at = Some(now + FETCH_WAIT_MAX);
-            self.next_slot_deadline = self.next_slot_deadline.min(now + FETCH_WAIT_MAX);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::prefetch::PrefetchState;
 use super::slot::{Instance, StartupStage};
-use super::{Agent, AssignedSlot, ComponentFetch, SlotAction, SlotKey};
+use super::{Agent, ComponentFetch, SlotAction, SlotKey};
 use crate::catalogue::Catalogue;
 use crate::common::Backoff;
 use crate::context::Context;
@@ -51,6 +51,9 @@ impl Agent {
     ) {
         match action {
             SlotAction::Run => {
+                if let Some(slot) = self.slots.get_mut(key) {
+                    slot.resumes_previous_revision &= slot.current_instance.is_none();
+                }
                 let wanted =
                     self.desired_revision(catalogue, &key.0, key.1).filter(|wanted| wanted.release.is_ok());
                 self.stop_unwanted_replacement_instance(ctx, key, wanted.map(|wanted| wanted.revision_hash));
@@ -58,7 +61,9 @@ impl Agent {
             }
             SlotAction::KeepUntilReplaced => {
                 self.stop_unwanted_replacement_instance(ctx, key, None);
-                self.slots.entry(key.clone()).and_modify(|slot| slot.retry_at = None);
+                if let Some(slot) = self.slots.get_mut(key) {
+                    (slot.retry_at, slot.resumes_previous_revision) = (None, true);
+                }
             }
             SlotAction::Suspend(why) => self.suspend_slot(ctx, key, why),
             SlotAction::Release(why) => self.drain_slot(ctx, key, why),
@@ -156,13 +161,7 @@ impl Agent {
         if outcome.is_ok() {
             self.on_delayed_component_fetched(hash);
         }
-        let waits = |slot: &AssignedSlot| {
-            slot.next_instance
-                .as_ref()
-                .is_some_and(|next| next.component == hash && next.stage == StartupStage::Fetching)
-        };
-        let waiting = self.slots.iter().filter(|(_, slot)| waits(slot)).map(|(key, _)| key.clone());
-        for key in waiting.collect::<Vec<_>>() {
+        for key in self.slots.waiting_for(hash) {
             match outcome {
                 Ok(()) => self.start_instance(ctx, catalogue, &key),
                 Err(why) => {
@@ -216,9 +215,8 @@ impl Agent {
         event: ExecutorEvent,
         has_contact: bool,
     ) {
-        let has_instance = |slot: &AssignedSlot| slot.instance_ids().any(|id| id == instance);
-        let Some((key, slot)) = self.slots.iter_mut().find(|(_, slot)| has_instance(slot)) else { return };
-        let key = key.clone();
+        let Some(key) = self.slots.find_instance(instance) else { return };
+        let Some(slot) = self.slots.get_mut(&key) else { return };
         let instance_event =
             |kind, text: String| Event::new(kind, text).of(&key.0).slot(key.1).instance(instance);
         match event {
@@ -249,7 +247,7 @@ impl Agent {
                 self.backoff_by_workload.remove(&key.0);
                 self.on_component_running(ctx, &key.0, component);
                 self.publish_claim_batched(ctx, &key.0);
-                ctx.emit(Output::RoutesChanged);
+                ctx.emit(Output::WorkloadChanged(key.0.clone()));
             }
             ExecutorEvent::Failed { reason } => {
                 let text = format!("{}/{} failed", key.0, key.1);
@@ -293,7 +291,7 @@ impl Agent {
         }
         let failed = ended.or(next.map(|(_, run_key)| run_key));
         if failed.is_some_and(|run_key| self.record_rollout_failure(ctx, catalogue, key, run_key, reason)) {
-            self.slots.entry(key.clone()).and_modify(|slot| slot.next_instance = None);
+            self.slots.get_mut(key).into_iter().for_each(|slot| slot.next_instance = None);
             return;
         }
         if reason.starts_with(PROGRAM_ENDED_PREFIX) {
@@ -321,15 +319,14 @@ impl Agent {
         if !has_contact {
             // No peer was reachable to provide the component, so this does not count as a failure.
             slot.retry_at = Some(now + OUT_OF_CONTACT_RETRY_DELAY);
-            self.next_slot_deadline = self.next_slot_deadline.min(now + OUT_OF_CONTACT_RETRY_DELAY);
             return;
         }
         slot.consecutive_failures += 1;
+        slot.resumes_previous_revision &= slot.consecutive_failures < START_FAILURES_MAX;
         let stays = slot.current_instance.is_some() || (is_pinned && slot.has_run_on_this_node);
         if slot.consecutive_failures < START_FAILURES_MAX || stays {
             let retry_at = now + START_RETRY_BACKOFF.delay_after_failures(slot.consecutive_failures);
             slot.retry_at = Some(retry_at);
-            self.next_slot_deadline = self.next_slot_deadline.min(retry_at);
         } else {
             self.release_slot_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
             if let Some(backoff) = self.backoff_by_workload.get_mut(&key.0) {
@@ -393,7 +390,7 @@ impl Agent {
         let text = format!("{}/{} is suspended on this node", key.0, key.1);
         ctx.emit_event(Event::new(EventKind::Stopped, text).of(&key.0).slot(key.1).because(why));
         self.schedule_claim_publication(ctx, &key.0);
-        ctx.emit(Output::RoutesChanged);
+        ctx.emit(Output::WorkloadChanged(key.0.clone()));
     }
 
     /// Stops routing new calls to a slot's instance, and stops the instance once other nodes have had time to
@@ -410,7 +407,6 @@ impl Agent {
         }
         (slot.phase, slot.phase_entered_at, slot.drain_deadline) =
             (Phase::Draining, now, Some(now + INSTANCE_DRAIN_DURATION));
-        self.next_slot_deadline = self.next_slot_deadline.min(now + INSTANCE_DRAIN_DURATION);
         // Cancel the replacement instance too.
         slot.retry_at = None;
         if let Some(next) = slot.next_instance.take() {
@@ -419,7 +415,7 @@ impl Agent {
         let text = format!("{}/{} is draining", key.0, key.1);
         ctx.emit_event(Event::new(EventKind::Drained, text).of(&key.0).slot(key.1).because(why));
         self.schedule_claim_publication(ctx, &key.0);
-        ctx.emit(Output::RoutesChanged);
+        ctx.emit(Output::WorkloadChanged(key.0.clone()));
     }
 
     /// Releases a slot and stops its instances.
@@ -430,7 +426,7 @@ impl Agent {
         ctx.emit_event(Event::new(kind, text).of(&key.0).slot(key.1).epoch(slot.epoch).because(why));
         self.schedule_claim_publication(ctx, &key.0);
         self.pending_changes.workloads_to_evaluate.insert(key.0.clone());
-        ctx.emit(Output::RoutesChanged);
+        ctx.emit(Output::WorkloadChanged(key.0.clone()));
     }
 
     /// Drains all slots because this node is leaving.
@@ -449,12 +445,9 @@ impl Agent {
         }
     }
 
-    /// Returns the slots whose deadline has passed, or `None` if no check is due. Call
-    /// [`Self::update_next_deadline`] after handling all of them.
-    pub fn due_slots(&self, now: Mono) -> Option<Vec<SlotKey>> {
-        let is_due = |slot: &AssignedSlot| slot.next_deadline().is_some_and(|at| at <= now);
-        let due = || self.slots.iter().filter(|(_, slot)| is_due(slot)).map(|(key, _)| key.clone()).collect();
-        (now >= self.next_slot_deadline).then(due)
+    /// Returns the slots whose deadline has passed.
+    pub fn due_slots(&mut self, now: Mono) -> Vec<SlotKey> {
+        self.slots.due(now)
     }
 
     /// Handles a slot's expired deadlines: releases the slot if it has drained, or retries a failed start.
@@ -475,10 +468,7 @@ impl Agent {
         }
     }
 
-    /// Computes the next slot deadline, and removes expired backoff entries.
-    pub fn update_next_deadline(&mut self, now: Mono) {
+    pub(super) fn prune_backoffs(&mut self, now: Mono) {
         self.backoff_by_workload.retain(|_, backoff| backoff.until + START_RETRY_BACKOFF.max_delay > now);
-        let next = self.slots.values().filter_map(AssignedSlot::next_deadline);
-        self.next_slot_deadline = next.min().unwrap_or(Mono(u64::MAX));
     }
 }

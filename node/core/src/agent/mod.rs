@@ -23,6 +23,8 @@ mod review;
 pub mod rollout;
 pub(crate) mod serving;
 mod slot;
+mod slot_table;
+mod trial;
 pub(crate) mod view;
 mod yielding;
 
@@ -31,6 +33,9 @@ pub(crate) use claims::PendingClaim;
 pub(crate) use review::SlotAction;
 pub(crate) use slot::AssignedSlot;
 
+use crate::catalogue::Catalogue;
+use crate::claim_fields::ScalingDecision;
+use crate::context::Context;
 use orbweave_model::{Hash, Mono, Resources, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use prefetch::PrefetchState;
@@ -44,9 +49,7 @@ pub(crate) type SlotKey = (WorkloadName, u32);
 /// The slots that this node holds and the instances that it runs.
 pub(crate) struct Agent {
     /// Slots assigned to this node, including those whose claim is not yet durable.
-    slots: BTreeMap<SlotKey, AssignedSlot>,
-    /// Lower bound on the next deadline of any slot.
-    next_slot_deadline: Mono,
+    slots: slot_table::SlotTable,
     /// Number of instances that this node has started, across restarts. Used to assign unique instance IDs.
     started_instance_count: u64,
     /// The backoff of each workload that failed on this node.
@@ -60,6 +63,11 @@ pub(crate) struct Agent {
     rollouts: BTreeMap<WorkloadName, RolloutState>,
     revision_failures: BTreeMap<WorkloadName, failures::RevisionFailures>,
     outcomes: serving::OutcomesByRevision,
+    trials: BTreeMap<WorkloadName, trial::Trial>,
+    /// The decisions about scaling that this node has made, until the catalogue has them.
+    own_scaling_decisions: BTreeMap<WorkloadName, ScalingDecision>,
+    /// Whether the next pruning may find unused components.
+    may_have_unused_components: bool,
     moves: moves::Moves,
     pending_claims: BTreeMap<WorkloadName, PendingClaim>,
     /// For each workload, when this node last published a correction of its claim.
@@ -87,10 +95,9 @@ pub(crate) struct ComponentFetch {
 
 impl Agent {
     /// Creates an agent without slots. `instances` is the number of instances that the node started before.
-    pub fn new(now: Mono, instances: u64) -> Self {
+    pub fn new(instances: u64) -> Self {
         Self {
-            slots: BTreeMap::new(),
-            next_slot_deadline: now,
+            slots: slot_table::SlotTable::default(),
             started_instance_count: instances,
             backoff_by_workload: BTreeMap::new(),
             refused_slots: BTreeMap::new(),
@@ -100,6 +107,9 @@ impl Agent {
             rollouts: BTreeMap::new(),
             revision_failures: BTreeMap::new(),
             outcomes: BTreeMap::new(),
+            trials: BTreeMap::new(),
+            own_scaling_decisions: BTreeMap::new(),
+            may_have_unused_components: false,
             moves: moves::Moves::default(),
             pending_claims: BTreeMap::new(),
             last_claim_correction_by_workload: BTreeMap::new(),
@@ -109,13 +119,27 @@ impl Agent {
 
     /// Returns and clears the changes accumulated since the previous call.
     pub fn take_changes(&mut self) -> AgentChanges {
+        self.slots.reindex();
         std::mem::take(&mut self.pending_changes)
     }
 
+    pub fn note_unused_components(&mut self) {
+        self.may_have_unused_components = true;
+    }
+
+    /// Forgets expired backoffs and unused components. This reads all workloads, so it runs once per tick.
+    pub fn prune(&mut self, ctx: &mut Context, catalogue: &Catalogue) {
+        self.prune_backoffs(ctx.now.mono);
+        if std::mem::take(&mut self.may_have_unused_components) {
+            self.prune_prefetches(catalogue);
+            self.prune_last_components(ctx, catalogue);
+        }
+    }
+
     /// Returns the time at which the agent next has work to do.
-    pub fn next_deadline(&self) -> Mono {
+    pub fn next_deadline(&self) -> Option<Mono> {
         let claims = self.pending_claims.values().map(|claim| claim.publish_at);
-        claims.chain(self.next_prefetch_retry()).fold(self.next_slot_deadline, Mono::min)
+        claims.chain(self.next_prefetch_retry()).chain(self.slots.next_deadline()).min()
     }
 
     /// Returns the number of instances that this node has started, across restarts.
@@ -165,7 +189,7 @@ impl Agent {
     /// Returns the capacity not used by slots or jobs. Returns zero if the disk is not writable, so that
     /// placers and job coordinators skip this node.
     pub fn free_capacity(&self, capacity: &Resources, jobs: Resources, is_disk_writable: bool) -> Resources {
-        let used = self.slots.values().fold(jobs, |sum, slot| sum.plus(&slot.reserved_resources()));
+        let used = self.slots.reserved_resources(jobs);
         capacity.minus(if is_disk_writable { &used } else { capacity })
     }
 }

@@ -78,7 +78,7 @@ impl Agent {
 
     /// Returns the workloads whose moves depend on time or on free capacity, and so need a periodic review.
     pub fn workloads_with_pending_moves(&self) -> impl Iterator<Item = &WorkloadName> {
-        self.moves.reports.keys().chain(self.revision_failures.keys())
+        self.moves.reports.keys().chain(self.revision_failures.keys()).chain(self.workloads_on_trial())
     }
 
     /// Returns the request for the slots of a workload that other nodes should take over.
@@ -88,22 +88,24 @@ impl Agent {
             return ClaimFields::default();
         };
         let too_large = || active().find(|(number, slot)| self.lacks_capacity(view, name, *number, slot));
+        let fields =
+            ClaimFields { serving_revision: self.refuting_mark(desired, name), ..ClaimFields::default() };
         if !view.may_move(name, desired) {
-            return ClaimFields { lacks_capacity: too_large().map(|_| true), ..ClaimFields::default() };
+            return ClaimFields { lacks_capacity: too_large().map(|_| true), ..fields };
         }
         let request = if self.is_stopping() && view.is_handed_over_at_stop(name) {
             Some((None, MoveReason::STOPPING))
         } else if self.has_failing_plugin(name) {
             Some((None, MoveReason::FAILING_PLUGIN))
-        } else if let Some(slot) = self.slot_to_try_elsewhere(view.catalogue, name) {
+        } else if let Some(slot) = self
+            .slot_to_try_elsewhere(view.catalogue, name)
+            .or_else(|| self.slot_to_move_after_trial(desired, name))
+        {
             Some((Some(slot), MoveReason::FAILING_REVISION))
         } else {
             too_large().map(|(slot, _)| (Some(slot), MoveReason::NO_CAPACITY))
         };
-        ClaimFields {
-            move_request: request.map(|(slot, reason)| MoveRequest { slot, reason }),
-            ..ClaimFields::default()
-        }
+        ClaimFields { move_request: request.map(|(slot, reason)| MoveRequest { slot, reason }), ..fields }
     }
 
     /// Returns whether a slot is due for the newest revision, which needs more resources than this node has free.
@@ -137,7 +139,8 @@ impl Agent {
         if self.slots_of_workload(name).next().is_none() {
             return ClaimFields::default();
         }
-        let failing_revision = self.own_revision_failure(catalogue, name).map(|(mark, _)| mark);
-        ClaimFields { failing_revision, ..self.moves.reports.get(name).copied().unwrap_or_default() }
+        let (failing_revision, scaling) =
+            (self.failing_mark(catalogue, name), self.scaling_decision(catalogue, name));
+        ClaimFields { failing_revision, scaling, ..self.moves.reports.get(name).copied().unwrap_or_default() }
     }
 }

@@ -38,7 +38,6 @@ impl Agent {
         (slot.next_instance, slot.retry_at) = (None, Some(retry_at));
         slot.consecutive_failures = exits.count;
         slot.program_exits = Some(Box::new(exits));
-        self.next_slot_deadline = self.next_slot_deadline.min(retry_at);
     }
 
     /// Returns the workload, number of exits and last exit reason of each slot whose program keeps exiting.

@@ -55,7 +55,11 @@ pub(crate) struct RolloutState {
     pub(super) has_settled_elsewhere: bool,
     /// Whether another node reports that the new revision keeps failing there.
     pub(super) is_failing_elsewhere: bool,
-    /// Whether it is the turn of a slot that only another node of this zone holds.
+    /// Whether another node reports that the new revision serves well there.
+    pub(super) is_serving_elsewhere: bool,
+    /// Whether another live node holds a slot.
+    pub(super) has_other_holder: bool,
+    /// Whether it is the turn of a slot that only another node holds.
     pub(super) is_due_elsewhere: bool,
 }
 
@@ -155,17 +159,24 @@ impl Agent {
         };
         let nodes = view.catalogue.claims().get(name).into_iter().flatten();
         let is_failing = |holder| match holder == view.me {
-            true => self.own_revision_failure(view.catalogue, name).is_some(),
+            true => self.failing_mark(view.catalogue, name).is_some(),
             false => view.catalogue.claim_fields(name, holder).failing_revision == Some(mark),
         };
-        state.is_failing_elsewhere =
-            nodes.clone().any(|(holder, _)| *holder != view.me && is_failing(*holder));
+        let remote_fields = view.zones.remote_fields(name);
+        let remote_failures = remote_fields.iter().filter_map(|fields| fields.failing_slots.as_ref());
+        let remote_failures = remote_failures.filter(|failing| failing.revision_mark == mark);
+        state.is_failing_elsewhere = remote_failures.clone().next().is_some()
+            || nodes.clone().any(|(holder, _)| *holder != view.me && is_failing(*holder));
+        let serves_well = |holder| view.catalogue.claim_fields(name, holder).serving_revision == Some(mark);
+        state.is_serving_elsewhere = remote_fields.iter().any(|fields| fields.serving_revision == Some(mark))
+            || nodes.clone().any(|(holder, _)| *holder != view.me && serves_well(*holder));
         let nodes =
             nodes.map(|(holder, claim)| (*holder, &**claim, view.members.has_effective_claims(*holder)));
         // Zone leaders report the slots that other zones hold. For a workload with a replica on each node,
         // those are distinct from this zone's slots.
         let others = if desired.is_on_each_node() { 0 } else { state.slot_flags.len() };
-        let zones = view.zones.remote_claims(name).into_iter().map(|(leader, claim)| (leader, claim, true));
+        let remote_claims = view.zones.remote_claims(name);
+        let zones = remote_claims.iter().map(|(leader, claim)| (*leader, *claim, true));
         let slots = state.slot_flags.len();
         let all =
             nodes.clone().map(|node| (node, slots, true)).chain(zones.map(|zone| (zone, others, false)));
@@ -180,6 +191,7 @@ impl Agent {
                 let mut flags = if settled { flag::SLOT_EVER_SETTLED } else { 0 };
                 if counts {
                     let runs = range.phase == Phase::Running;
+                    state.has_other_holder |= holder != view.me;
                     let updated = runs && range.generation == Some(generation);
                     flags |= flag::SLOT_HELD | if is_eligible { flag::SLOT_ELIGIBLE } else { 0 };
                     state.has_settled_elsewhere |= runs && settled && holder != view.me;
@@ -216,6 +228,16 @@ impl Agent {
                 .filter(|flags| **flags & flag::SLOT_HELD == 0)
                 .for_each(|f| *f |= flag::SLOT_UNUSED);
         }
+        for (slot, flags) in (0..).zip(&mut state.slot_flags).take(others) {
+            if remote_failures.clone().any(|failing| failing.slots.contains(slot)) {
+                *flags &= !flag::SLOT_ELIGIBLE;
+            }
+            // A replica that is added because of load does not reopen a finished rollout.
+            let is_outdated = *flags & (flag::SLOT_UNSETTLED | flag::SLOT_UPDATED) == flag::SLOT_UNSETTLED;
+            if slot >= desired.spec.replicas && !is_outdated {
+                *flags |= flag::SLOT_UNUSED;
+            }
+        }
         state.vacant_slot_count = state.count_slots_with_flags(0, flag::SLOT_HELD | flag::SLOT_UNUSED);
         state.settled_slot_count = state.count_slots_with_flags(flag::SLOT_SETTLED, flag::SLOT_UNSETTLED);
         let is_open = |flags: &u8| {
@@ -228,6 +250,7 @@ impl Agent {
             !self.slots.contains_key(&(name.clone(), *slot))
                 && nodes
                     .clone()
+                    .chain(remote_claims.iter().map(|(leader, claim)| (*leader, *claim, others > 0)))
                     .any(|(holder, claim, counts)| counts && holder != view.me && claim.at(*slot).is_some())
         });
         state

@@ -108,7 +108,7 @@ impl Agent {
         if desired.spec.deleted {
             return Some("the workload is deleted".to_owned());
         }
-        if slot >= desired.spec.replicas {
+        if slot >= desired.replica_count() {
             if let Some(key) = desired.revoked_key {
                 return Some(format!("the key {} was revoked", key.short()));
             }

@@ -6,11 +6,13 @@
 //! the revision that failed.
 
 use super::progress::RolloutState;
-use super::{Agent, SlotKey, workload_key_range};
+use super::trial::Trial;
+use super::{Agent, SlotKey};
 use crate::catalogue::{Catalogue, DesiredWorkload};
+use crate::claim::ClaimRange;
 use crate::context::Context;
 use crate::interface::{Event, EventKind};
-use crate::workload::{Revision, Rollout, WorkloadSpec};
+use crate::workload::{Revision, Rollout, WorkloadSpec, resources_per_replica};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
@@ -80,8 +82,17 @@ impl DesiredWorkload {
         self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
     }
 
-    pub(super) fn revision_mark(&self) -> u64 {
+    pub(crate) fn revision_mark(&self) -> u64 {
         mark(&self.revision_hash, rollout_attempt(&self.spec))
+    }
+
+    /// Returns the resources of the previous revision, if these slots have yet to move to a larger one.
+    pub(super) fn smaller_revision_in(&self, range: &ClaimRange) -> Option<Resources> {
+        let previous = self.rollout()?.previous.as_ref()?;
+        let is_outdated = range.generation.is_none_or(|generation| generation <= previous.generation)
+            && range.settled != Some(self.revision_mark());
+        let need = resources_per_replica(&previous.need);
+        (is_outdated && !need.fits(&resources_per_replica(&self.spec.need))).then_some(need)
     }
 
     fn latest_revision(&self) -> DesiredRevision<'_> {
@@ -131,7 +142,8 @@ impl Agent {
         let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous_revision()) else {
             return Some(desired.latest_revision());
         };
-        if self.is_rolled_back(catalogue, name) {
+        let trial = self.trial(desired, name);
+        if self.is_rolled_back(catalogue, name) || trial.is_some_and(Trial::needs_previous_revision) {
             return Some(previous);
         }
         let assigned = self.slots.get(&(name.clone(), slot));
@@ -142,6 +154,7 @@ impl Agent {
         let state = self.rollouts.get(name);
         let starts = runs == Some(desired.revision_hash)
             || assigned.is_some_and(|slot| slot.settled_revision_mark == Some(desired.revision_mark()))
+            || trial.is_some_and(|trial| trial.has_slot(slot))
             || plant::on(Plant::GateIgnored)
             || state.is_some_and(|state| {
                 // An empty slot can safely start a revision that is proven elsewhere. A node that only has
@@ -159,7 +172,9 @@ impl Agent {
                 && state.is_some_and(|state| !state.has_revision_ever_settled(slot))
         };
         match runs {
-            None if falls_back() => Some(previous),
+            None if assigned.is_some_and(|slot| slot.resumes_previous_revision) || falls_back() => {
+                Some(previous)
+            }
             _ if starts => Some(desired.latest_revision()),
             // An instance of neither revision keeps running until the rollout reaches its slot.
             Some(runs) if runs != previous.revision_hash => None,
@@ -202,6 +217,7 @@ impl Agent {
         let rollout = desired.and_then(|desired| Some((desired, desired.rollout()?)));
         let (Some(state), Some((desired, rollout))) = (state, rollout) else {
             self.rollouts.remove(name);
+            self.trials.remove(name);
             return self.update_revision_failures(ctx, catalogue, name);
         };
         let (now, settle) = (ctx.now.mono, Duration::from_millis(rollout.settle_ms));
@@ -210,18 +226,17 @@ impl Agent {
         let is_new_failure =
             failed.is_some() && self.rollouts.get(name).is_none_or(|s| s.failure_reporter(mark).is_none());
         let (mut changed, mut rolls_back) = (false, false);
-        for ((_, number), slot) in self.slots.range_mut(workload_key_range(name)) {
+        let may_settle = !self.trial(desired, name).is_some_and(Trial::is_active);
+        for (number, slot) in self.slots.of_workload_mut(name) {
             let current = slot.current_instance.as_ref().filter(|current| current.revision_hash == run_key);
             let settles_at = current
                 .map(|current| current.started_at + settle)
-                .filter(|_| slot.settled_revision_mark != Some(mark));
+                .filter(|_| may_settle && slot.settled_revision_mark != Some(mark));
             slot.settles_at = settles_at.filter(|at| *at > now);
-            self.next_slot_deadline =
-                slot.settles_at.map_or(self.next_slot_deadline, |at| at.min(self.next_slot_deadline));
             // A slot that has settled stays settled across holders, until a holder runs it without having
             // settled.
             let has_settled = settles_at.is_some_and(|at| at <= now)
-                || (slot.current_instance.is_none() && state.has_revision_ever_settled(*number));
+                || (may_settle && slot.current_instance.is_none() && state.has_revision_ever_settled(number));
             let settled = if has_settled { Some(mark) } else { slot.settled_revision_mark };
             changed |= (slot.settled_revision_mark, slot.failed_revision_mark) != (settled, failed);
             rolls_back |= failed.is_some() && slot.failed_revision_mark != failed;
@@ -238,6 +253,7 @@ impl Agent {
         }
         self.rollouts.insert(name.clone(), state);
         self.update_revision_failures(ctx, catalogue, name);
+        self.advance_trial(ctx, desired, name);
         if is_new_failure {
             self.queue_sibling_workloads(catalogue, name);
         }

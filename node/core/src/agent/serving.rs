@@ -1,43 +1,48 @@
-//! Rolls back a new revision that fails real requests far more often than the previous one.
-//!
-//! A node compares the two revisions by its own replicas. Without enough requests to the previous revision,
-//! there is no evidence that it is better, and the new one stays.
+//! Counts the outcomes of requests by revision, and notices a new revision that fails far more often than the
+//! previous one did. A [trial](super::trial) then finds out whether the revision is the cause.
 
 use super::Agent;
-use super::progress::RolloutState;
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use crate::protocol::reports::ServingReport;
-use orbweave_model::{Hash, Mono, WorkloadName};
-use std::collections::BTreeMap;
+use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Time after a revision's first request on this node in which it can be rolled back, unless `settle` is longer.
 const PROBATION_MIN: Duration = Duration::from_secs(60);
 /// Number of requests for which the probation lasts at least.
 const PROBATION_REQUESTS_MIN: u64 = 20;
-/// Time after a revision's last request at which its outcomes are forgotten.
+/// Time after a revision's last request at which its outcomes are forgotten. For as long after a deployment, a node
+/// that has no outcomes of the previous revision assumes that it did not fail.
 const OUTCOMES_TTL: Duration = Duration::from_secs(3_600);
 /// Minimum number of failures of the new revision, and of requests to the previous one.
-const SAMPLE_SIZE_MIN: u64 = 10;
+pub(super) const SAMPLE_SIZE_MIN: u64 = 10;
 /// Number of earlier requests from which each report halves their weight.
 const SAMPLE_SIZE_MAX: u64 = 200;
 /// The new failure rate must be this multiple of the previous one, and exceed it by this many points.
 const FAILURE_RATE_FACTOR_MIN: u64 = 2;
 const FAILURE_PERCENT_INCREASE_MIN: u64 = 25;
+/// Number of requests from which a low failure rate shows that a revision works.
+const GOOD_SAMPLE_SIZE_MIN: u64 = SAMPLE_SIZE_MIN * 100 / FAILURE_PERCENT_INCREASE_MIN;
 
 /// The recent outcomes of each revision of each workload on this node.
 pub(super) type OutcomesByRevision = BTreeMap<(WorkloadName, Hash), Outcomes>;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Outcomes {
-    requests: u64,
+    pub requests: u64,
     failures: u64,
+    pub last_error: String,
     /// The mark of the latest revision, and the generation that it replaces, when counting began. Each rollout
     /// counts from zero.
     rollout: (u64, Option<u64>),
-    started_at: Mono,
+    pub started_at: Mono,
     reported_at: Mono,
+}
+
+pub(super) fn is_far_worse(percent: u64, before: u64) -> bool {
+    percent >= (before * FAILURE_RATE_FACTOR_MIN).max(before + FAILURE_PERCENT_INCREASE_MIN)
 }
 
 impl Outcomes {
@@ -48,21 +53,37 @@ impl Outcomes {
         self.requests += u64::from(report.successes) + u64::from(report.failures);
         self.failures += u64::from(report.failures);
         self.reported_at = now;
+        if report.failures > 0 {
+            self.last_error.clone_from(&report.error);
+        }
     }
 
-    fn failure_percent(&self) -> u64 {
+    pub fn failure_percent(&self) -> u64 {
         100 * self.failures / self.requests.max(1)
     }
 
-    fn is_far_worse_than(&self, previous: &Self) -> bool {
-        let before = previous.failure_percent();
-        let threshold = (before * FAILURE_RATE_FACTOR_MIN).max(before + FAILURE_PERCENT_INCREASE_MIN);
-        self.failures.min(previous.requests) >= SAMPLE_SIZE_MIN && self.failure_percent() >= threshold
+    pub fn is_far_worse_than(&self, percent: u64) -> bool {
+        self.failures >= SAMPLE_SIZE_MIN && is_far_worse(self.failure_percent(), percent)
+    }
+
+    pub fn is_good(&self) -> bool {
+        (self.requests >= SAMPLE_SIZE_MIN && self.failures == 0)
+            || (self.requests >= GOOD_SAMPLE_SIZE_MIN
+                && self.failure_percent() < FAILURE_PERCENT_INCREASE_MIN / 2)
     }
 }
 
+fn rollout_id(desired: &DesiredWorkload) -> (u64, Option<u64>) {
+    let previous = desired.rollout().and_then(|rollout| rollout.previous.as_ref());
+    (desired.revision_mark(), previous.map(|previous| previous.generation))
+}
+
 impl Agent {
-    /// Records the outcomes of requests, and returns whether a rollout has failed as a result.
+    pub fn workload_of_instance(&mut self, instance: InstanceId) -> Option<WorkloadName> {
+        self.slots.find_instance(instance).map(|(name, _)| name)
+    }
+
+    /// Records the outcomes of requests, and returns whether a workload must be evaluated as a result.
     pub fn on_serving_reports(
         &mut self,
         ctx: &mut Context,
@@ -71,49 +92,66 @@ impl Agent {
     ) -> bool {
         let now = ctx.now.mono;
         self.outcomes.retain(|_, outcomes| now.since(outcomes.reported_at) < OUTCOMES_TTL);
-        let reports: BTreeMap<_, _> = reports.iter().map(|report| (report.instance, report)).collect();
-        let mut failing = BTreeMap::new();
-        for ((name, number), slot) in &self.slots {
-            let Some(instance) = &slot.current_instance else { continue };
-            let Some((report, desired)) = reports.get(&instance.id).zip(catalogue.workloads().get(name))
-            else {
-                continue;
-            };
-            let previous = desired.rollout().and_then(|rollout| rollout.previous.as_ref());
-            let rollout = (desired.revision_mark(), previous.map(|previous| previous.generation));
-            let empty = Outcomes { requests: 0, failures: 0, rollout, started_at: now, reported_at: now };
-            let outcomes = self.outcomes.entry((name.clone(), instance.revision_hash)).or_insert(empty);
-            let is_latest = instance.revision_hash == desired.revision_hash;
-            if is_latest && outcomes.rollout != rollout {
+        let mut reported = BTreeSet::new();
+        for report in reports.iter().filter(|report| report.successes > 0 || report.failures > 0) {
+            let Some(key) = self.slots.find_instance(report.instance) else { continue };
+            let current = self.slots.get(&key).and_then(|slot| slot.current_instance.as_ref());
+            let current = current.filter(|current| current.id == report.instance);
+            let Some((instance, desired)) = current.zip(catalogue.workloads().get(&key.0)) else { continue };
+            let (rollout, last_error) = (rollout_id(desired), String::new());
+            let empty =
+                Outcomes { requests: 0, failures: 0, last_error, rollout, started_at: now, reported_at: now };
+            let outcomes =
+                self.outcomes.entry((key.0.clone(), instance.revision_hash)).or_insert(empty.clone());
+            if instance.revision_hash == desired.revision_hash && outcomes.rollout != rollout {
                 *outcomes = empty;
             }
+            // The requests that fail on another node come here when its replicas move, so the probation continues.
+            if self.rollouts.get(&key.0).is_some_and(|state| state.is_failing_elsewhere) {
+                outcomes.started_at = now;
+            }
             outcomes.add(report, now);
-            if is_latest && report.failures > 0 {
-                failing.insert(name.clone(), (*number, desired, &report.error));
+            reported.insert(key.0);
+        }
+        for (name, desired) in reported.iter().filter_map(|name| catalogue.workloads().get_key_value(name)) {
+            self.advance_trial(ctx, desired, name);
+            if self.rollouts.get(name).is_some_and(|state| state.is_failing_elsewhere) {
+                self.pending_changes.workloads_to_evaluate.insert(name.clone());
             }
         }
-        let mut has_failed = false;
-        for (name, (number, desired, error)) in failing {
-            if let Some((new, previous)) = self.find_regression(now, catalogue, &name) {
-                let why = format!("{new} % of its requests failed, against {previous} % before: {error}");
-                self.fail_rollout(ctx, desired, &(name, number), why);
-                has_failed = true;
-            }
-        }
-        has_failed
+        !self.pending_changes.workloads_to_evaluate.is_empty()
     }
 
-    /// Returns the failure percentages of the new and the previous revision, if the new one must be rolled back.
-    fn find_regression(&self, now: Mono, catalogue: &Catalogue, name: &WorkloadName) -> Option<(u64, u64)> {
-        let desired = catalogue.workloads().get(name)?;
-        let probation = Duration::from_millis(desired.rollout()?.settle_ms).max(PROBATION_MIN);
-        let new = self.outcomes.get(&(name.clone(), desired.revision_hash))?;
+    /// Returns the outcomes of the newest revision in this rollout.
+    pub(super) fn new_outcomes(&self, desired: &DesiredWorkload, name: &WorkloadName) -> Option<&Outcomes> {
+        let outcomes = self.outcomes.get(&(name.clone(), desired.revision_hash))?;
+        (outcomes.rollout == rollout_id(desired)).then_some(outcomes)
+    }
+
+    pub(super) fn previous_outcomes(
+        &self,
+        desired: &DesiredWorkload,
+        name: &WorkloadName,
+    ) -> Option<&Outcomes> {
+        self.outcomes.get(&(name.clone(), desired.previous_revision.as_ref()?.revision_hash))
+    }
+
+    /// Returns the outcomes of the newest revision, if it is on probation and fails far more often than expected.
+    pub(super) fn find_regression(
+        &self,
+        ctx: &Context,
+        desired: &DesiredWorkload,
+        name: &WorkloadName,
+    ) -> Option<&Outcomes> {
+        let (rollout, new) = (desired.rollout()?, self.new_outcomes(desired, name)?);
+        let probation = Duration::from_millis(rollout.settle_ms).max(PROBATION_MIN);
+        let is_on_probation =
+            ctx.now.mono.since(new.started_at) <= probation || new.requests <= PROBATION_REQUESTS_MIN;
         let previous =
-            self.outcomes.get(&(name.clone(), desired.previous_revision.as_ref()?.revision_hash))?;
-        let is_on_probation = (now.since(new.started_at) <= probation
-            || new.requests <= PROBATION_REQUESTS_MIN)
-            && !self.rollouts.get(name).is_none_or(RolloutState::has_failed);
-        (is_on_probation && new.is_far_worse_than(previous))
-            .then(|| (new.failure_percent(), previous.failure_percent()))
+            self.previous_outcomes(desired, name).filter(|previous| previous.requests >= SAMPLE_SIZE_MIN);
+        let is_recent =
+            rollout.proven != Some(true) && ctx.wall_time() < desired.record_hlc.wall + OUTCOMES_TTL;
+        let expected = previous.map(Outcomes::failure_percent).or(is_recent.then_some(0))?;
+        (is_on_probation && new.is_far_worse_than(expected)).then_some(new)
     }
 }

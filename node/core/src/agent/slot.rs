@@ -50,6 +50,8 @@ pub(crate) struct AssignedSlot {
     pub(super) fetch_overdue_at: Option<Mono>,
     /// Whether the slot has ever run on this node, including before a restart.
     pub(super) has_run_on_this_node: bool,
+    /// Whether the newest revision may not fit, so that the slot starts the previous one if it becomes empty.
+    pub(super) resumes_previous_revision: bool,
     pub(super) drain_deadline: Option<Mono>,
     /// Number of consecutive failures of the most recently attempted generation.
     pub(super) consecutive_failures: u32,
@@ -83,6 +85,7 @@ impl AssignedSlot {
             retry_at: None,
             fetch_overdue_at: None,
             has_run_on_this_node: false,
+            resumes_previous_revision: false,
             drain_deadline: None,
             consecutive_failures: 0,
             last_attempted_generation: 0,
@@ -106,6 +109,10 @@ impl AssignedSlot {
     /// Returns the slot's instances, starting with the running one.
     pub(super) fn instances(&self) -> impl Iterator<Item = &Instance> {
         self.current_instance.iter().chain(&self.next_instance).map(|instance| &**instance)
+    }
+
+    pub fn components(&self) -> impl Iterator<Item = Hash> {
+        self.instances().map(|instance| instance.component)
     }
 
     pub fn instance_ids(&self) -> impl Iterator<Item = InstanceId> {

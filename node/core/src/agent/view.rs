@@ -2,6 +2,7 @@
 
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
+use crate::claim_fields::AllotmentFields;
 use crate::node_info::NodeInfo;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{NodeId, Resources, WorkloadName};
@@ -58,6 +59,8 @@ pub(crate) trait ZoneQueries {
     fn describe_remote_holder(&self, name: &WorkloadName, slot: u32) -> Option<String>;
     /// Returns the claims of other zones on a workload, each with the zone's leader.
     fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)>;
+    /// Returns what those zones report beside their claims.
+    fn remote_fields(&self, name: &WorkloadName) -> Vec<&AllotmentFields>;
     /// Returns whether this zone has slots of the workload, and all of them are running.
     fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool;
     /// Returns whether another zone has capacity for a replica.

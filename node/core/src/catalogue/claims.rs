@@ -22,8 +22,8 @@ impl Catalogue {
             self.claims.entry(name.clone()).or_default().insert(holder, claim);
         }
         self.queue_anti_affine_workloads(&name);
-        self.changes.workloads_to_evaluate.insert(name);
-        ctx.emit(Output::RoutesChanged);
+        self.changes.workloads_to_evaluate.insert(name.clone());
+        ctx.emit(Output::WorkloadChanged(name));
     }
 
     /// Sets the further fields of a claim. Call this just before [`Self::on_claim`].

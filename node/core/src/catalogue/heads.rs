@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::io::Write;
 use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::lineage::{ChangeIntent, DataOrigin, Lineage, hash_prefix, new_data_id};
-use crate::protocol::scope::is_author_trusted;
+use crate::scope::is_author_trusted;
 use orbweave_model::{Hash, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;

@@ -4,21 +4,24 @@
 
 mod claims;
 mod cordons;
+mod desired;
 mod heads;
 mod permissions;
 mod quotas;
 mod revoked;
+mod scaling;
 mod sites;
 mod topics;
 mod versions;
 pub(crate) mod view;
 mod workloads;
 
+pub(crate) use desired::{DesiredWorkload, placement_requirements};
 pub(crate) use heads::Submitter;
 pub(crate) use quotas::format_quota_shortfall;
+pub(crate) use scaling::ExtraReplicaLimit;
 pub(crate) use sites::{requirements_in_zone, site_records, site_status, unsigned_record};
 pub(crate) use versions::SpecVersion;
-pub(crate) use workloads::{DesiredWorkload, placement_requirements};
 
 use crate::claim::Claim;
 use crate::claim_fields::ClaimFields;
@@ -27,6 +30,7 @@ use crate::quota::Quota;
 use orbweave_model::isolation::Isolation;
 use orbweave_model::{Mono, Namespace, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::contract::Contract;
+use orbweave_scheduler::quota::DataBounds;
 use orbweave_state::record::Record;
 use orbweave_trust::RollbackGuard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +72,8 @@ pub(crate) struct Catalogue {
     initial_sync: InitialSync,
     /// The quota of each namespace, with the time of its record.
     quotas: BTreeMap<Namespace, (Quota, Wall)>,
+    /// The limits on data and jobs of the namespaces that have any.
+    data_bounds: BTreeMap<String, DataBounds>,
     isolation: Arc<Isolation>,
     site_index: sites::SiteIndex,
     changes: CatalogueChanges,
@@ -125,6 +131,7 @@ impl Catalogue {
             records_of_revoked_authors: BTreeMap::new(),
             initial_sync: InitialSync::Done,
             quotas: BTreeMap::new(),
+            data_bounds: BTreeMap::new(),
             isolation: Arc::default(),
             site_index: sites::SiteIndex::default(),
             changes: CatalogueChanges::default(),

@@ -1,15 +1,18 @@
 //! Computes how many replicas of each workload the quota of its namespace covers.
 
-use super::Catalogue;
 use super::view::CatalogueView;
+use super::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use crate::interface::{Event, EventKind, Output};
 use crate::quota::Quota;
 use crate::workload::{Growth, WorkloadSpec, resources_per_replica};
 use orbweave_model::{Namespace, Wall, WorkloadName};
-use orbweave_scheduler::quota::{self, Bounded, Bounds, Covered, Demand};
+use orbweave_scheduler::quota::{self, Bounded, Bounds, Covered, DataBounds, Demand};
 use orbweave_state::record::RecordKind;
 use orbweave_trust::Roles;
+
+/// The position of extra replicas among the requests for a quota: after all specified replicas.
+pub(super) const EXTRA_REPLICAS_ORDER: u64 = u64::MAX - 2;
 
 impl Catalogue {
     /// Selects the winning quota record for a namespace: by highest generation, then HLC, then author.
@@ -18,20 +21,26 @@ impl Catalogue {
             .record_store
             .rivals(RecordKind::QUOTA, namespace.as_str())
             .filter(|r| view.authority.was_entrusted(&r.id().author, Roles::ADMIT))
-            .filter_map(|r| Some((Quota::decode(r.body()).ok()?, r.hlc(), r.id().author)))
-            .max_by_key(|(quota, hlc, author)| (quota.generation, *hlc, *author))
-            .map(|(quota, hlc, _)| (quota, hlc.wall));
+            .filter_map(|r| Some((Quota::decode(r.body()).ok()?, r.hlc(), r)))
+            .max_by_key(|(quota, hlc, record)| (quota.generation, *hlc, record.id().author));
+        let data_bounds =
+            best.map(|(.., record)| Quota::decode_data_bounds(record.body())).unwrap_or_default();
+        let had_same_data_bounds = self.data_bounds(namespace.as_str()) == data_bounds;
+        self.data_bounds.remove(namespace.as_str());
+        self.data_bounds
+            .extend((data_bounds != DataBounds::default()).then(|| (namespace.to_string(), data_bounds)));
+        let best = best.map(|(quota, hlc, _)| (quota, hlc.wall));
         let before = self.quotas.get(namespace).map(|(quota, _)| quota.bounds);
         let after = best.map(|(quota, _)| quota.bounds);
         match best {
             Some(entry) => drop(self.quotas.insert(namespace.clone(), entry)),
             None => drop(self.quotas.remove(namespace)),
         }
-        if before == after {
+        if before == after && had_same_data_bounds {
             return;
         }
         let text = match after {
-            Some(bounds) if bounds != Bounds::default() => {
+            Some(bounds) if bounds != Bounds::default() || data_bounds != DataBounds::default() => {
                 format!("the quota of namespace {namespace} changed")
             }
             _ => format!("the quota of namespace {namespace} was removed"),
@@ -47,8 +56,18 @@ impl Catalogue {
         }
     }
 
+    pub fn data_bounds(&self, namespace: &str) -> DataBounds {
+        self.data_bounds.get(namespace).copied().unwrap_or_default()
+    }
+
+    /// Returns the sum of the sizes of a namespace's stores and containers. Those of a service in each site count once.
+    pub fn storage_bytes(&self, namespace: &Namespace) -> u64 {
+        let own = self.desired_workloads.values().filter(|desired| desired.spec.namespace() == *namespace);
+        own.fold(0, |sum, desired| sum.saturating_add(desired.body.storage_bytes()))
+    }
+
     /// Returns the limits of a namespace, or `None` if it is unlimited.
-    fn quota_limits_of(&self, namespace: &Namespace) -> Option<Bounds> {
+    pub(super) fn quota_limits_of(&self, namespace: &Namespace) -> Option<Bounds> {
         let bounds = self.quotas.get(namespace).map(|(quota, _)| quota.bounds);
         bounds.filter(|bounds| *bounds != Bounds::default())
     }
@@ -72,13 +91,13 @@ impl Catalogue {
         let bounds = self.quota_limits_of(namespace);
         let in_namespace =
             self.desired_workloads.iter().filter(|(_, desired)| desired.spec.namespace() == *namespace);
-        let specs: Vec<_> =
-            in_namespace.map(|(name, desired)| (name, &*desired.spec, desired.record_hlc.wall)).collect();
+        let demands: Vec<Demand<'_>> =
+            in_namespace.clone().map(|(name, desired)| desired.quota_demand(name, 0)).collect();
         let covered: Vec<Option<Covered>> = match &bounds {
-            Some(bounds) => compute_quota_coverage(bounds, &specs).into_iter().map(Some).collect(),
-            None => vec![None; specs.len()],
+            Some(bounds) => quota::cover(bounds, &demands).into_iter().map(Some).collect(),
+            None => vec![None; demands.len()],
         };
-        let names: Vec<WorkloadName> = specs.into_iter().map(|(name, ..)| name.clone()).collect();
+        let names: Vec<WorkloadName> = in_namespace.map(|(name, _)| name.clone()).collect();
         for (name, covered) in names.into_iter().zip(covered) {
             let Some(desired) = self.desired_workloads.get_mut(&name) else { continue };
             let before = desired.slot_count();
@@ -97,8 +116,8 @@ impl Catalogue {
                 });
             }
             self.queue_zone_reassignment(ctx, view, &name);
-            self.changes.workloads_to_evaluate.insert(name);
-            ctx.emit(Output::RoutesChanged);
+            self.changes.workloads_to_evaluate.insert(name.clone());
+            ctx.emit(Output::WorkloadChanged(name));
         }
     }
 
@@ -119,9 +138,9 @@ impl Catalogue {
             .desired_workloads
             .iter()
             .filter(|(other, d)| *other != name && d.spec.namespace() == namespace);
-        let mut specs = vec![(name, &spec, now)];
-        specs.extend(others.map(|(name, desired)| (name, &*desired.spec, desired.record_hlc.wall)));
-        compute_quota_coverage(&bounds, &specs).into_iter().next()
+        let mut demands = vec![quota_demand(name, &spec, now)];
+        demands.extend(others.map(|(name, desired)| desired.quota_demand(name, 0)));
+        quota::cover(&bounds, &demands).into_iter().next()
     }
 
     /// If a requested slot is not covered by the quota, returns a message that explains why.
@@ -133,12 +152,16 @@ impl Catalogue {
     }
 }
 
-/// Computes how many replicas of each specification in one namespace the quota allows. The result depends
-/// only on the limits, the specifications and the timestamps of their records.
-fn compute_quota_coverage(bounds: &Bounds, specs: &[(&WorkloadName, &WorkloadSpec, Wall)]) -> Vec<Covered> {
-    let demands: Vec<Demand<'_>> =
-        specs.iter().map(|(name, spec, signed_at)| quota_demand(name, spec, *signed_at)).collect();
-    quota::cover(bounds, &demands)
+impl DesiredWorkload {
+    /// Returns the request of the specified replicas, then of this zone's extra replicas and `remote` more.
+    pub(super) fn quota_demand<'a>(&self, name: &'a WorkloadName, remote: u32) -> Demand<'a> {
+        let mut demand = quota_demand(name, &self.spec, self.record_hlc.wall);
+        let extra = self.requested_extra_replicas().saturating_add(remote);
+        demand
+            .steps
+            .extend((extra > 0).then(|| (EXTRA_REPLICAS_ORDER, self.spec.replicas.saturating_add(extra))));
+        demand
+    }
 }
 
 fn quota_demand<'a>(name: &'a WorkloadName, spec: &WorkloadSpec, signed_at: Wall) -> Demand<'a> {

@@ -8,7 +8,7 @@
 
 use super::Catalogue;
 use crate::context::Context;
-use crate::protocol::scope::is_author_trusted;
+use crate::scope::is_author_trusted;
 use crate::workload::{Rollout, WorkloadSpec};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};

@@ -1,173 +1,19 @@
 //! Selects the specification in effect for each workload from conflicting records, and derives state from it.
 
 use super::Catalogue;
+use super::desired::{DesiredWorkload, PreviousRevision};
 use super::revoked::{RevocationMarker, stop_reason, stopped_spec_for_revoked_author};
 use super::view::CatalogueView;
 use crate::context::Context;
 use crate::interface::{Event, EventKind, Output};
-use crate::messaging::Topics;
 use crate::protocol::body::WorkloadRecordBody;
-use crate::protocol::lineage::Restore;
-use crate::protocol::register::StoreVoters;
-use crate::workload::{PartOf, WorkloadSpec, resources_per_replica};
-use orbweave_model::uses::{SharedStoreName, Uses};
-use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, Wall, WorkloadName};
-use orbweave_scheduler::candidate::Need;
+use crate::workload::{PartOf, WorkloadSpec};
+use orbweave_model::uses::SharedStoreName;
+use orbweave_model::{Hash, Resources, WorkloadName};
 use orbweave_scheduler::contract::Contract;
-use orbweave_scheduler::lots;
-use orbweave_scheduler::quota::Covered;
-use orbweave_scheduler::rivals::Reconcile;
-use orbweave_state::record::Record;
 use orbweave_trust::{Release, ReleaseError, RollbackGuard, Strict};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The specification in effect for a workload, with the result of verifying its release on this node.
-#[derive(Debug, Clone)]
-pub(crate) struct DesiredWorkload {
-    pub spec: Arc<WorkloadSpec>,
-    pub record_hlc: Hlc,
-    pub revision_hash: Hash,
-    pub release: Result<Release, String>,
-    /// The previous revision, if a rollout can roll back to it.
-    pub previous_revision: Option<PreviousRevision>,
-    /// Whether all slots have returned to the previous revision.
-    is_rolled_back: bool,
-    /// The number of replicas that the namespace's quota allows, and the limit that caps it. `None` if there
-    /// is no quota.
-    pub quota_coverage: Option<Covered>,
-    /// The topics that the workload may publish and subscribe to.
-    pub topics: Arc<Topics>,
-    /// The resources outside the mesh that the workload may access.
-    pub uses: Arc<Uses>,
-    /// The voters of the stores that the workload's replicas share.
-    pub store_voters: Option<Arc<StoreVoters>>,
-    /// The ID of the stores or the exclusive data, if the record states it.
-    pub data_id: Option<Wall>,
-    /// The time at which concurrent versions were last replaced by one.
-    last_merged_at: Option<Wall>,
-    /// Whether the data is deleted together with the workload.
-    pub deletes_stores_with_workload: bool,
-    /// Whether the voters of the stores should be in different zones.
-    pub spreads_voters_across_zones: bool,
-    /// The record of the version in effect. That of a site's workload decides only about its data, and may be unsigned.
-    pub record: Record,
-    pub body: Arc<WorkloadRecordBody>,
-    /// When this node first accepted `record`.
-    pub received_at: Wall,
-    /// The key whose revocation stopped the workload, if any. In that case `release` holds an error that
-    /// explains the stop.
-    pub revoked_key: Option<PublicKey>,
-    /// The component hash of a workload that a revocation stopped. Nodes retain the component so that the
-    /// workload can be signed again.
-    retained_component: Option<Hash>,
-}
-
-/// A workload's previous revision, with the result of verifying its release on this node.
-#[derive(Debug, Clone)]
-pub(crate) struct PreviousRevision {
-    pub revision_hash: Hash,
-    pub release: Result<Release, String>,
-}
-
-impl DesiredWorkload {
-    /// Returns the number of slots that should have a holder.
-    pub fn slot_count(&self) -> u32 {
-        let wanted = if self.spec.deleted { 0 } else { self.spec.replicas };
-        self.quota_coverage.map_or(wanted, |covered| covered.replicas.min(wanted))
-    }
-
-    /// Returns the number of slots that are placed together. This is 1 if the policy has spread limits, which
-    /// depend on the other replicas.
-    pub fn placement_batch_size(&self) -> u32 {
-        if self.spec.policy().looks_around() { 1 } else { lots::size(self.spec.replicas) }
-    }
-
-    /// Returns the accepted releases that instances may run: the current one, then the previous one.
-    pub fn releases(&self) -> impl Iterator<Item = &Release> {
-        let previous = self.previous_revision.as_ref().and_then(|previous| previous.release.as_ref().ok());
-        self.release.as_ref().ok().into_iter().chain(previous)
-    }
-
-    /// Returns whether the current or previous release uses this component.
-    pub fn uses_component(&self, component: Hash) -> bool {
-        self.releases().any(|release| release.statement().blake3 == component)
-    }
-
-    /// Returns the namespace that owns the workload's name. A live workload owns its name, and so does a
-    /// deleted workload whose data is kept. Deletions by older CLI releases specify no namespace, and leave
-    /// the name free.
-    pub fn owning_namespace(&self) -> Option<Namespace> {
-        if !self.spec.deleted {
-            return Some(self.spec.namespace());
-        }
-        self.spec.namespace.clone().filter(|_| self.has_data())
-    }
-
-    /// Returns whether the mesh keeps data for the workload: stores, or the data of exclusive work.
-    pub fn has_data(&self) -> bool {
-        (self.spec.exclusive.is_some() || self.store_voters.is_some()) && !self.deletes_stores_with_workload
-    }
-
-    /// Returns whether this is exclusive work that was deleted with its data, so that any work may take its name.
-    pub fn is_exclusive_name_free(&self) -> bool {
-        self.spec.exclusive.is_some() && self.deletes_stores_with_workload
-    }
-
-    pub fn data_created_at(&self) -> Option<Wall> {
-        self.body.data_created_at()
-    }
-
-    pub fn restore(&self) -> Option<Restore> {
-        self.body.lineage.as_ref()?.restore
-    }
-
-    pub fn is_being_restored(&self) -> bool {
-        self.restore().is_some_and(|restore| !restore.is_complete)
-    }
-
-    pub fn is_on_each_node(&self) -> bool {
-        self.spec.is_on_each_node()
-    }
-
-    /// Returns the resources that one replica requires: those of the previous revision after a rollback, and
-    /// otherwise those of the newest, even for a slot that the rollout has not reached.
-    pub fn replica_resources(&self) -> Resources {
-        let previous = self.spec.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
-        let restored = previous.filter(|_| self.is_rolled_back);
-        resources_per_replica(restored.map_or(&self.spec.need, |revision| &revision.need))
-    }
-
-    /// Returns the placement requirements of one slot.
-    pub fn placement_requirements<'a>(&'a self, name: &'a WorkloadName, slot: u32) -> Need<'a> {
-        let imports = self.release.as_ref().map_or(&[][..], |release| &release.statement().imports);
-        Need {
-            resources: self.replica_resources(),
-            ..placement_requirements(name, slot, &self.spec, imports)
-        }
-    }
-
-    pub fn conflict_policy(&self) -> Reconcile {
-        self.spec.reconcile.unwrap_or_default()
-    }
-}
-
-/// Returns the placement requirements of a slot under `spec`, which need not be in effect yet.
-pub(crate) fn placement_requirements<'a>(
-    name: &'a WorkloadName,
-    slot: u32,
-    spec: &'a WorkloadSpec,
-    imports: &'a [String],
-) -> Need<'a> {
-    Need {
-        workload: name.as_str(),
-        slot,
-        requires: &spec.requires,
-        resources: resources_per_replica(&spec.need),
-        policy: spec.policy(),
-        imports,
-    }
-}
 
 impl Catalogue {
     /// Returns the workloads that must not share a node with the workload `name`. The `apartFrom` rule of
@@ -187,13 +33,21 @@ impl Catalogue {
 
     /// Returns the component hashes of all workloads.
     pub fn components(&self) -> BTreeSet<Hash> {
-        let releases = self.desired_workloads.values().flat_map(DesiredWorkload::releases);
-        let retained = self.desired_workloads.values().filter_map(|desired| desired.retained_component);
+        self.desired_workloads.keys().flat_map(|name| self.components_of(name)).collect()
+    }
+
+    pub fn components_of(&self, name: &WorkloadName) -> impl Iterator<Item = Hash> {
+        let desired = self.desired_workloads.get(name);
+        let releases = desired.into_iter().flat_map(DesiredWorkload::releases);
+        let retained = desired.and_then(|desired| desired.retained_component);
         // An operator may yet choose a concurrent version.
-        let rivals = self.conflicts().flat_map(|(_, heads)| heads);
+        let rivals = Some(self.heads(name))
+            .filter(|heads| heads.len() > 1 && !self.has_record_of_revoked_author(name))
+            .into_iter()
+            .flatten();
         let rivals =
             rivals.filter_map(|head| Some(Release::read(&head.body.spec.release, &Strict).ok()?.blake3));
-        releases.map(|release| release.statement().blake3).chain(retained).chain(rivals).collect()
+        releases.map(|release| release.statement().blake3).chain(retained).chain(rivals)
     }
 
     /// Returns the resources that one replica of a workload requires, or zero if the workload is unknown.
@@ -228,7 +82,7 @@ impl Catalogue {
         view: &CatalogueView<'_>,
         name: &WorkloadName,
     ) {
-        let wall = ctx.wall_time();
+        let (wall, concerned_others) = (ctx.wall_time(), self.concerns_other_workloads(name));
         self.update_heads(ctx, view, name);
         let valid = self.heads(name).first().map(|head| (head.body.clone(), head.record.clone()));
         let newest = valid.as_ref().map(|(body, record)| (body.spec.generation, record));
@@ -257,7 +111,7 @@ impl Catalogue {
             self.index_subscriptions(name);
             self.index_permissions(name);
             self.changes.may_have_unused_components = true;
-            return;
+            return ctx.emit(Output::WorkloadChanged(name.clone()));
         };
         let (hlc, is_orphan) = (record.hlc(), self.has_record_of_revoked_author(name));
         let spec = if is_orphan && body.external_resources.site.is_none() {
@@ -346,6 +200,7 @@ impl Catalogue {
             previous_revision: previous,
             is_rolled_back,
             quota_coverage: covered,
+            extra_replicas: self.desired_workloads.get(name).map_or(0, |before| before.extra_replicas),
             topics,
             uses,
             store_voters: stores,
@@ -388,8 +243,19 @@ impl Catalogue {
                     Event::new(EventKind::ReleaseRefused, format!("the release of {name} is refused"));
                 ctx.emit_event(event.of(name).because(why));
             }
-            ctx.emit(Output::RoutesChanged);
+            ctx.emit(match concerned_others || self.concerns_other_workloads(name) {
+                true => Output::RoutesChanged,
+                false => Output::WorkloadChanged(name.clone()),
+            });
         }
+    }
+
+    /// Returns whether the routes or the grants of other workloads depend on this one.
+    fn concerns_other_workloads(&self, name: &WorkloadName) -> bool {
+        let has_sites =
+            |desired: &DesiredWorkload| desired.uses.site.is_some() || desired.uses.per_site.is_some();
+        SharedStoreName::from_owner_workload(name).is_some()
+            || self.desired_workloads.get(name).is_some_and(has_sites)
     }
 
     /// Verifies refused releases again. A release is accepted if it has become valid, or its publisher has
@@ -409,7 +275,7 @@ impl Catalogue {
     ) {
         if view.is_multi_zone {
             self.changes.workloads_to_evaluate.insert(name.clone());
-            ctx.emit(Output::RoutesChanged);
+            ctx.emit(Output::WorkloadChanged(name.clone()));
             self.changes.workloads_needing_zone_assignment.insert(name.clone());
         }
     }

@@ -220,7 +220,7 @@ impl TryFrom<current::Output> for Output {
             Current::Notify(value) => {
                 Self::Notify(Box::new(Event::from_current(&value).ok_or(Current::Notify(value))?))
             }
-            Current::RoutesChanged => Self::RoutesChanged,
+            Current::RoutesChanged | Current::WorkloadChanged(_) => Self::RoutesChanged,
             other => return Err(other),
         })
     }

@@ -38,7 +38,8 @@ impl IncomingStoreCopy {
             ballot.1.saturating_add(ctx.rng.random_range(1..=BALLOT_UNIQUENESS_OFFSET_MAX))
         };
         let ballot = Ballot(ballot.0, tie_breaker);
-        *self.unpersisted_bytes_by_batch.entry(ctx.next_batch_id()).or_default() += register_size(key, &content);
+        *self.unpersisted_bytes_by_batch.entry(ctx.next_batch_id()).or_default() +=
+            register_size(key, &content);
         ctx.queue_write(register_disk_write(workload, key, ballot, content.clone()));
         replica.store_copied_register(key.clone(), ballot, content, ctx.next_batch_id());
         replica.mark_own_ballot(key);
@@ -85,7 +86,9 @@ impl Copier<'_> {
         let Some((copying, replica)) = copying.zip(self.replicas.get_mut(workload)) else { return false };
         while !copying.plan.keeps_local_replica {
             if copying.keys_to_rewrite.is_empty() {
-                for key in replica.remove_registers_unlisted_by_sources(copying.completed_source_mask.unwrap_or(0)) {
+                for key in
+                    replica.remove_registers_unlisted_by_sources(copying.completed_source_mask.unwrap_or(0))
+                {
                     ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, &key) });
                 }
                 copying.keys_to_rewrite = copying.find_keys_to_rewrite(replica);
@@ -133,18 +136,24 @@ impl Copier<'_> {
             workload,
             replica.raise_ballot_floor_above(highest, plan.has_lost_state.then(|| ctx.wall_time())),
         ));
-        let change = if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { plan.source_voter_set.0 };
+        let change =
+            if let CopyGoal::JoinVoterSet(next) = plan.goal { next } else { plan.source_voter_set.0 };
         self.copies.unreported_copy_results.push((workload.clone(), StoreCopyOutcome::ReadyToVote(change)));
     }
 
     fn finish_catch_up(&mut self, workload: &WorkloadName, copying: IncomingStoreCopy) {
         let Some(replica) = self.replicas.get(workload) else { return };
         for (node, source) in &copying.sources {
-            self.outbox.send_copy_message((*node, workload.clone(), source.session_id), CopyMessage::CloseSession, None);
+            self.outbox.send_copy_message(
+                (*node, workload.clone(), source.session_id),
+                CopyMessage::CloseSession,
+                None,
+            );
         }
         // No majority listed these. A tombstone matters only if this node still has the value.
         let unmerged = copying.unmerged_registers.into_iter().filter_map(|(key, (ballot, content, _))| {
-            let matters = content.value.is_some() || replica.get_register_if_written(&key).is_some_and(Register::has_value);
+            let matters = content.value.is_some()
+                || replica.get_register_if_written(&key).is_some_and(Register::has_value);
             matters.then_some((key, ballot))
         });
         for (key, ballot) in unmerged.chain(copying.ballots_left_to_repair) {

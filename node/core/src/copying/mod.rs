@@ -19,8 +19,8 @@ use crate::context::Context;
 use crate::durability::roster::CopyProgress;
 use crate::exclusive::Change;
 use crate::io::BatchId;
-use crate::protocol::store_copy::CopySourceVoterState;
 use crate::object;
+use crate::protocol::store_copy::CopySourceVoterState;
 use crate::register::{Ballot, Content, RegisterEntry, STORE_BYTES_MAX};
 use crate::replica::disk::register_disk_write;
 use crate::replica::objects::{self, ObjectCopy};
@@ -154,7 +154,10 @@ impl IncomingStoreCopy {
     /// registers that are kept separately.
     fn newest_ballot(&self, replica: &Replica, key: &RegisterKey) -> Ballot {
         let unmerged = self.unmerged_registers.get(key).map(|(ballot, ..)| ballot);
-        unmerged.into_iter().chain(self.ballots_left_to_repair.get(key)).fold(replica.accepted_ballot(key), |a, b| a.max(*b))
+        unmerged
+            .into_iter()
+            .chain(self.ballots_left_to_repair.get(key))
+            .fold(replica.accepted_ballot(key), |a, b| a.max(*b))
     }
 
     /// Returns whether the sources disagree on a value that this node would take from them. It may have taken the
@@ -178,7 +181,9 @@ impl IncomingStoreCopy {
         let key = (store, key);
         let bytes = register_size(&key, &content);
         if !self.has_up_to_date_register(replica, &key, ballot) {
-            if replica.key_and_byte_counts().1.saturating_add(replica.memory_bytes()) >= COPIED_REPLICA_BYTES_MAX {
+            if replica.key_and_byte_counts().1.saturating_add(replica.memory_bytes())
+                >= COPIED_REPLICA_BYTES_MAX
+            {
                 return None;
             }
             if self.plan.keeps_local_replica {

@@ -5,8 +5,8 @@ use super::{Copier, SourceStatus};
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::BatchId;
-use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::peer_message::PeerMessage;
+use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingPage};
 use crate::protocol::stored_value::CopyRole;
 use crate::replica::disk::build_register_entry;
 use crate::replica::{RegisterKey, Replica};
@@ -126,7 +126,9 @@ impl CopySession {
             let Some(held) = replica.get_register_if_written(&key) else { continue };
             durable_in = durable_in.max(held.disk_write_batch);
             inlined += held.encoded_bytes_max(&key);
-            if let Some(content) = held.content().ok().filter(|_| is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX) {
+            if let Some(content) =
+                held.content().ok().filter(|_| is_urgent && inlined <= COPY_ENTRIES_BYTES_MAX)
+            {
                 page.entries.push(build_register_entry(workload, &key, held.accepted_ballot, content));
             }
             let size_bytes = held.size_bytes(&key);
@@ -221,7 +223,8 @@ impl Copier<'_> {
         });
         let Ok(entries) = entries.collect() else {
             let keys: Vec<RegisterKey> = selected.into_iter().map(|(key, _)| key.clone()).collect();
-            let request = PeerMessage::Copy(workload.clone(), id.2, CopyMessage::FetchRegisters(keys.clone()));
+            let request =
+                PeerMessage::Copy(workload.clone(), id.2, CopyMessage::FetchRegisters(keys.clone()));
             return replica.read_from_disk(ctx, (workload, CopyRole::Voter), &keys, Some((*from, request)));
         };
         self.outbox.send_copy_message(id, CopyMessage::Registers(entries), Some(durable_in));

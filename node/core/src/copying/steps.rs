@@ -11,7 +11,7 @@ use crate::replica::disk::register_disk_write;
 use crate::replica::objects::ObjectCopy;
 use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
-use crate::replica::{RegisterKey, Replica, checksum_of};
+use crate::replica::{Register, RegisterKey, Replica, checksum_of};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,7 +138,8 @@ impl Copier<'_> {
         let bit = source.mask_bit;
         copying.next_step_at = ctx.now.mono;
         if ctx.disk.is_writable() {
-            let changed = entries.into_iter().filter_map(|entry| copying.store_copied_entry(ctx, replica, bit, entry));
+            let changed =
+                entries.into_iter().filter_map(|entry| copying.store_copied_entry(ctx, replica, bit, entry));
             changed.collect::<Vec<_>>().iter().for_each(|key| self.copies.mark_key_written(id.1, key));
         }
     }
@@ -237,7 +238,14 @@ impl Copier<'_> {
         for source in sources.values_mut().filter(|_| !catches_up || may_write) {
             let bit = source.mask_bit;
             source.remove_copied_keys(|key, listed, checksum| {
-                let is_copied = copying.has_up_to_date_register(replica, key, listed);
+                // Two voters that each store a value under a ballot of their own would otherwise do so in turns forever.
+                let is_same_write = |own: &Register| {
+                    own.accepted_ballot.0 == listed.0 && checksum == Some(own.content_checksum)
+                };
+                let is_copied = copying.has_up_to_date_register(replica, key, listed)
+                    || (!catches_up
+                        && copying.plan.keeps_local_replica
+                        && replica.get_register_if_written(key).is_some_and(is_same_write));
                 let own = replica.get_register_if_written(key).filter(|own| own.accepted_ballot == listed);
                 let unmerged = copying.unmerged_registers.get(key).filter(|(ballot, ..)| *ballot == listed);
                 let own = own
@@ -254,8 +262,10 @@ impl Copier<'_> {
                         && copying.confirm_unmerged_register_ballot(ctx, replica, (key, listed), bit)
                     {
                         self.copies.served_copy_sessions.mark_key_written(workload, key);
-                        let content = replica.get_register_if_written(key).and_then(|held| held.content().ok());
-                        let write = content.map(|content| register_disk_write(workload, key, listed, content.clone()));
+                        let content =
+                            replica.get_register_if_written(key).and_then(|held| held.content().ok());
+                        let write = content
+                            .map(|content| register_disk_write(workload, key, listed, content.clone()));
                         write.into_iter().for_each(|write| ctx.queue_write(write));
                     }
                 }

@@ -180,4 +180,7 @@ pub enum Output {
     Notify(Box<Event>),
     /// The routes or the running replicas changed.
     RoutesChanged,
+    /// Like [`Self::RoutesChanged`], for a change that concerns one workload alone.
+    #[doc(hidden)]
+    WorkloadChanged(WorkloadName),
 }

@@ -16,7 +16,7 @@ use crate::node_info::NodeInfo;
 use crate::peer_message::PeerMessage;
 use crate::standing::Standing;
 use orbweave_model::isolation::Isolation;
-use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall};
+use orbweave_model::{Hash, Labels, NodeId, Resources, Selector, Wall, WorkloadName};
 use orbweave_state::membership::MemberState;
 use orbweave_trust::{Authority, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +47,22 @@ pub(crate) struct JobsView<'a> {
 }
 
 impl JobsView<'_> {
+    /// Checks whether a job's namespace may have another job beside the `unfinished` ones of all namespaces.
+    pub fn check_job_quota<'n>(
+        &self,
+        name: &WorkloadName,
+        unfinished: impl Iterator<Item = &'n WorkloadName>,
+    ) -> Result<(), JobAdmissionError> {
+        let namespace = self.isolation.namespaces.owner(name.as_str());
+        let Some(jobs_max) = self.mesh_queries.jobs_max(namespace) else { return Ok(()) };
+        let count =
+            unfinished.filter(|other| self.isolation.namespaces.owner(other.as_str()) == namespace).count();
+        match (count as u64) < jobs_max {
+            true => Ok(()),
+            false => Err(JobAdmissionError::Quota { namespace: namespace.to_owned(), jobs_max }),
+        }
+    }
+
     pub fn is_alive(&self, node: NodeId) -> bool {
         matches!(self.mesh_queries.member_state(node), MemberState::Alive | MemberState::Suspect)
     }
@@ -67,6 +83,8 @@ pub(crate) trait MeshQueries {
     fn is_linked(&self, node: NodeId) -> bool;
     /// Returns the health of a node on scheduled links, or `None` for any other node.
     fn scheduled_node_health(&self, node: NodeId) -> Option<Standing>;
+    /// Returns a namespace's quota on unfinished jobs.
+    fn jobs_max(&self, namespace: &str) -> Option<u64>;
     /// Returns whether a node is open, cordoned or drained.
     fn cordon_state(&self, node: NodeId) -> Service;
     /// Returns the free resources that a node reported, if the report is recent.

@@ -17,6 +17,11 @@ pub(crate) enum JobAdmissionError {
     FinishedAndEvicted { name: WorkloadName },
     #[error("node {} already coordinates {JOBS_MAX} unfinished jobs", .node.short())]
     TooManyUnfinishedJobs { node: NodeId },
+    #[error(
+        "the quota of namespace {namespace} allows {jobs_max} unfinished jobs on each node: wait until one has \
+         finished, or cancel one"
+    )]
+    Quota { namespace: String, jobs_max: u64 },
     #[error("node {} cannot accept another job, because it already keeps the maximum number of finished jobs on \
          record: try again when some have expired", .node.short())]
     TooManyTombstones { node: NodeId },

@@ -2,7 +2,7 @@
 //! the queue has capacity, and is acknowledged once it is durable.
 
 use super::view::{MessagingView, WorkloadStatus};
-use super::waiting::{MessageSource, QueuedMessage};
+use super::waiting::{MessageSource, QueueUsage, QueuedMessage};
 use super::{DeliveryTarget, Messages};
 use crate::context::Context;
 use crate::interface::{Event, EventKind, Output};
@@ -10,7 +10,7 @@ use crate::io::CommandId;
 use crate::messaging::{
     BODY_BYTES_MAX, LIFETIME_MAX, Message, MessageAddress, Publication, PublishError, Quota,
 };
-use orbweave_model::{Branch, WorkloadName};
+use orbweave_model::{Branch, Namespace, WorkloadName};
 use rand::RngExt;
 
 impl Messages {
@@ -66,6 +66,26 @@ impl Messages {
         Ok(())
     }
 
+    fn check_queue_space(
+        &self,
+        view: &MessagingView<'_>,
+        source: &MessageSource,
+        added: u64,
+    ) -> Result<(), PublishError> {
+        if let Some((namespace, bytes_max)) = view.quota_of(source) {
+            let bytes = self.queue.bytes_of_sources(|other| view.is_limited_by(&namespace, other));
+            if bytes.saturating_add(added) > bytes_max {
+                return Err(PublishError::NamespaceFull { namespace, bytes, bytes_max });
+            }
+        }
+        let full = |(whose, used): (Quota, QueueUsage)| PublishError::Full {
+            messages: used.message_count,
+            bytes: used.total_bytes,
+            whose,
+        };
+        self.queue.check_capacity(source, added, self.options.waiting_bytes_max).map_err(full)
+    }
+
     /// Frees queue space for a message of `bytes` bytes by dropping messages that have no subscribers, oldest
     /// first.
     fn make_queue_space(
@@ -75,10 +95,15 @@ impl Messages {
         source: &MessageSource,
         bytes: u64,
     ) -> Result<(), PublishError> {
-        while let Err((whose, used)) =
-            self.queue.check_capacity(source, bytes, self.options.waiting_bytes_max)
-        {
-            let counts = |queued: &QueuedMessage| whose == Quota::Node || queued.source == *source;
+        while let Err(error) = self.check_queue_space(view, source, bytes) {
+            let counts = |queued: &QueuedMessage| match &error {
+                PublishError::NamespaceFull { bytes_max, .. } if bytes > *bytes_max => false,
+                PublishError::NamespaceFull { namespace, .. } => {
+                    view.is_limited_by(namespace, &queued.source)
+                }
+                PublishError::Full { whose: Quota::Node, .. } => true,
+                _ => queued.source == *source,
+            };
             // Until this node has caught up with its zone, it does not know the subscribers.
             let is_unwanted = |queued: &QueuedMessage| {
                 view.has_discovered_all_members
@@ -91,13 +116,7 @@ impl Messages {
                     ) == [DeliveryTarget::UnresolvedSubscribers]
             };
             let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
-            let Some(number) = unwanted.map(|(number, _)| number) else {
-                return Err(PublishError::Full {
-                    messages: used.message_count,
-                    bytes: used.total_bytes,
-                    whose,
-                });
-            };
+            let Some(number) = unwanted.map(|(number, _)| number) else { return Err(error) };
             if let Some(queued) = self.queue.remove(ctx, number) {
                 Branch::MessageEvicted.mark();
                 self.dropped_message_count += 1;
@@ -113,6 +132,17 @@ impl Messages {
 }
 
 impl MessagingView<'_> {
+    fn quota_of(&self, source: &MessageSource) -> Option<(Namespace, u64)> {
+        match source {
+            MessageSource::Workload(workload) => self.node_queries.message_quota(workload),
+            MessageSource::Peer(_) => None,
+        }
+    }
+
+    fn is_limited_by(&self, namespace: &Namespace, source: &MessageSource) -> bool {
+        self.quota_of(source).is_some_and(|(own, _)| own == *namespace)
+    }
+
     /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If no
     /// subscriber is known, returns `DeliveryTarget::UnresolvedSubscribers`, so that the message waits for the first
     /// subscriber.

@@ -37,6 +37,8 @@ pub(crate) trait MessagingQueries {
     fn subscribers(&self, publisher: &WorkloadName, topic: &Topic) -> Vec<WorkloadName>;
     /// Returns the namespaces and their permissions.
     fn isolation(&self) -> &Isolation;
+    /// Returns a workload's namespace and its limit on the bytes of waiting messages, if it has one.
+    fn message_quota(&self, workload: &WorkloadName) -> Option<(orbweave_model::Namespace, u64)>;
     /// Returns the running local instances of a workload, with their slots.
     fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)>;
     /// Returns the maximum duration of one call to a workload.

@@ -140,6 +140,14 @@ impl MessageQueue {
         }
     }
 
+    pub fn bytes_of_sources(&self, counts: impl Fn(&MessageSource) -> bool) -> u64 {
+        self.usage_by_source
+            .iter()
+            .filter(|(source, _)| counts(source))
+            .map(|(_, usage)| usage.total_bytes)
+            .sum()
+    }
+
     /// Inserts a message that has no targets yet, and returns the number that identifies it in the queue.
     pub fn insert(&mut self, queued: QueuedMessage) -> u64 {
         self.last_message_number += 1;

@@ -159,6 +159,13 @@ pub enum PublishError {
         /// The message queue quota that was exceeded: either the workload's or the node's.
         whose: Quota,
     },
+    /// The namespace's quota on waiting messages is used up.
+    #[doc(hidden)]
+    #[error(
+        "cannot accept the message, because {bytes} bytes of messages from namespace {namespace} are waiting on this \
+         node, and its quota allows {bytes_max}: try again when some have been delivered"
+    )]
+    NamespaceFull { namespace: orbweave_model::Namespace, bytes: u64, bytes_max: u64 },
     /// The node cannot store the message, for example because its disk is not writable. Contains the reason.
     #[error("{0}")]
     Unwritable(String),

@@ -8,9 +8,9 @@ use crate::interface::Output;
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX, ObjectEntry, Version};
 use crate::protocol::mirror::{Completion, Key, MirrorState, Page, Value};
+use crate::protocol::stored_value::{CopyRole, StoredValue};
 use crate::register::{Ballot, Content, KEY_BYTES_MAX, STORE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::replica::Replica;
-use crate::protocol::stored_value::{CopyRole, StoredValue};
 use crate::replica::disk::{build_register_entry, split_store_id};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{NodeId, Wall, WorkloadName, wire};
@@ -171,7 +171,8 @@ impl Mirror {
         let Some(page) = self.pending_page.as_mut().filter(|page| page.key_by_object_fetch.is_empty()) else {
             return;
         };
-        let held_ballot = |key: &Key| self.replica.get_register_if_written(key).map(|held| held.accepted_ballot);
+        let held_ballot =
+            |key: &Key| self.replica.get_register_if_written(key).map(|held| held.accepted_ballot);
         page.values.retain(|key, value| value.as_ref().map(|value| value.ballot) != held_ballot(key));
         let added = page.values.values().flatten().map(|value| value.ballot.0 ^ value.ballot.1);
         page.state.digest = added.fold(self.replica.digest_without(page.values.keys()), u64::wrapping_add);
@@ -217,11 +218,13 @@ impl Mirror {
 
     /// Removes a value that the disk has lost. The mirror serves nothing until it has fetched the value again.
     pub(super) fn on_value_lost(&mut self, ctx: &mut Context, id: &DataId, value: &StoredValue) {
-        let is_overwritten = |page: &PendingPage| page.write_batch.is_some() && page.values.contains_key(&value.key);
+        let is_overwritten =
+            |page: &PendingPage| page.write_batch.is_some() && page.values.contains_key(&value.key);
         if self.pending_page.as_ref().is_some_and(is_overwritten) || !self.replica.remove_lost_value(value) {
             return;
         }
-        let mark_incomplete = |state: &mut MirrorState| (state.completion, state.has_lost_values) = (None, Some(true));
+        let mark_incomplete =
+            |state: &mut MirrorState| (state.completion, state.has_lost_values) = (None, Some(true));
         mark_incomplete(&mut self.state);
         if let Some(page) = &mut self.pending_page {
             mark_incomplete(&mut page.state);

@@ -218,7 +218,9 @@ impl Mirrors {
 
     /// Handles the contents that were read for a value, or its loss.
     pub fn on_value_read(&mut self, ctx: &mut Context, value: &StoredValue, content: Option<Content>) {
-        let Some(id) = split_store_id(&value.key.0).map(|(_, id)| (value.workload.clone(), id)) else { return };
+        let Some(id) = split_store_id(&value.key.0).map(|(_, id)| (value.workload.clone(), id)) else {
+            return;
+        };
         match (self.copies.get_mut(&id), content) {
             (Some(mirror), Some(content)) => mirror.replica.cache_value(value, content),
             (Some(mirror), None) => mirror.on_value_lost(ctx, &id, value),

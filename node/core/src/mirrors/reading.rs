@@ -9,10 +9,10 @@ use crate::io::CommandId;
 use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{Key, MirrorMessage};
 use crate::protocol::stored_value::CopyRole;
-use crate::replica::Register;
 use crate::register::{
     ANSWER_BYTES_MAX, KEYS_AT_ONCE_MAX, RegisterBody, StoreOperation, StoreOutcome, StoreRequest,
 };
+use crate::replica::Register;
 use minicbor::bytes::ByteVec;
 use orbweave_model::uses::MIRROR_AGE_KEY;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
@@ -70,7 +70,8 @@ impl Mirror {
         let as_of = self.state.completion.ok_or(ReadError::NoCompleteMirror)?.as_of;
         let key_in = |store: &str, key: &str| (format!("{store}@{}", data_id.0), key.to_owned());
         let get = |key: &Key| {
-            let is_present = |held: &&Register| held.has_value() && held.expires.is_none_or(|expires| now < expires);
+            let is_present =
+                |held: &&Register| held.has_value() && held.expires.is_none_or(|expires| now < expires);
             self.replica.get_register_if_written(key).filter(is_present)
         };
         match request {
@@ -81,8 +82,12 @@ impl Mirror {
                     bytes += get(key).map_or(0, Register::value_bytes);
                     fits
                 };
-                let keys: Vec<Key> =
-                    keys.iter().take(KEYS_AT_ONCE_MAX).map(|key| key_in(store, key)).take_while(fits).collect();
+                let keys: Vec<Key> = keys
+                    .iter()
+                    .take(KEYS_AT_ONCE_MAX)
+                    .map(|key| key_in(store, key))
+                    .take_while(fits)
+                    .collect();
                 let age = || ByteVec::from((now.0.saturating_sub(as_of.0) / 1_000).to_string().into_bytes());
                 let value = |key: &Key| match get(key) {
                     _ if key.1 == MIRROR_AGE_KEY => Ok(Some(age())),
@@ -93,12 +98,14 @@ impl Mirror {
                 values.map(MirrorMessage::Values).map_err(|_| ReadError::OnlyOnDisk(data_id, keys))
             }
             MirrorMessage::List(store, after) => {
-                let RegisterBody::Listed(keys, has_more) = self.replica.list_keys(&key_in(store, after)) else {
+                let RegisterBody::Listed(keys, has_more) = self.replica.list_keys(&key_in(store, after))
+                else {
                     return Err(ReadError::NoCompleteMirror);
                 };
                 let next = keys.last().filter(|_| has_more).map(|(key, ..)| key.clone());
-                let present =
-                    keys.into_iter().filter(|(key, _, is_present)| *is_present && get(&key_in(store, key)).is_some());
+                let present = keys
+                    .into_iter()
+                    .filter(|(key, _, is_present)| *is_present && get(&key_in(store, key)).is_some());
                 Ok(MirrorMessage::Keys(present.map(|(key, ..)| key).collect(), next))
             }
             _ => Err(ReadError::NoCompleteMirror),
@@ -175,7 +182,12 @@ impl Mirrors {
             Err(ReadError::OnlyOnDisk(data_id, keys)) => {
                 if let Some(mirror) = self.copies.get(&(name.clone(), data_id)) {
                     let request = PeerMessage::Mirror(name.clone(), id, request);
-                    mirror.replica.read_from_disk(ctx, (name, CopyRole::Mirror), &keys, Some((from, request)));
+                    mirror.replica.read_from_disk(
+                        ctx,
+                        (name, CopyRole::Mirror),
+                        &keys,
+                        Some((from, request)),
+                    );
                 }
             }
             Err(ReadError::NoCompleteMirror) => {}

@@ -10,13 +10,13 @@ use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::BatchId;
+use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{
     Entries, FetchRequest, Key, LogPosition, LogState, MirrorMessage, Page, SourceState, Value, Verdict,
 };
+use crate::protocol::stored_value::CopyRole;
 use crate::register::Ballot;
 use crate::replica::changes::ChangeIndex;
-use crate::peer_message::PeerMessage;
-use crate::protocol::stored_value::CopyRole;
 use crate::replica::{OnlyOnDisk, Register, Replica, ballot_time_at};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName, limit};
@@ -68,11 +68,18 @@ fn value_of(replica: &Replica, key: &Key) -> Result<Option<Value>, OnlyOnDisk> {
 }
 
 fn version_of(replica: &Replica, key: &Key) -> (Ballot, u32) {
-    replica.get_register_if_written(key).map(|held| (held.accepted_ballot, held.content_checksum)).unwrap_or_default()
+    replica
+        .get_register_if_written(key)
+        .map(|held| (held.accepted_ballot, held.content_checksum))
+        .unwrap_or_default()
 }
 
 /// Returns the page for a request, and the keys of its values, which are not on it yet.
-fn select_keys(replica: &Replica, request: &FetchRequest, source: SourceState) -> Option<(Page, BTreeSet<Key>)> {
+fn select_keys(
+    replica: &Replica,
+    request: &FetchRequest,
+    source: SourceState,
+) -> Option<(Page, BTreeSet<Key>)> {
     let (index, bytes_max) = (replica.change_index()?, VALUES_BYTES_MAX.min(request.bytes_max as usize));
     let (mut selected, mut bytes) = (BTreeSet::new(), 0);
     let mut add = |key: &Key| {
@@ -172,7 +179,8 @@ impl Mirrors {
                 let (ballot, checksum) = version_of(replica, &key);
                 (key, ballot, checksum)
             };
-            selected = Some((is_home.then(|| keys.into_iter().map(describe).collect::<Vec<_>>()), page, values));
+            selected =
+                Some((is_home.then(|| keys.into_iter().map(describe).collect::<Vec<_>>()), page, values));
         }
         let sources = &mut self.sources;
         sources.unconfirmed_pages.retain(|_, page| (page.requester.0, &page.requester.1) != (from, name));
@@ -242,13 +250,21 @@ impl Mirrors {
                 break;
             }
         }
-        let verdict = |difference: &Option<&Key>| match difference {
-            Some(key) => Ok(value_of(replica, key)?.map_or(Verdict::Absent(replica.accepted_ballot(key)), Verdict::Other)),
-            None => Ok(Verdict::Same),
-        };
+        let verdict =
+            |difference: &Option<&Key>| match difference {
+                Some(key) => Ok(value_of(replica, key)?
+                    .map_or(Verdict::Absent(replica.accepted_ballot(key)), Verdict::Other)),
+                None => Ok(Verdict::Same),
+            };
         let Ok(verdicts) = differences.iter().map(verdict).collect::<Result<_, OnlyOnDisk>>() else {
-            let request = PeerMessage::Mirror(name.clone(), id, MirrorMessage::Confirm(data_id, set, keys.to_vec()));
-            return replica.read_from_disk(ctx, (name, CopyRole::Voter), differences.into_iter().flatten(), Some((from, request)));
+            let request =
+                PeerMessage::Mirror(name.clone(), id, MirrorMessage::Confirm(data_id, set, keys.to_vec()));
+            return replica.read_from_disk(
+                ctx,
+                (name, CopyRole::Voter),
+                differences.into_iter().flatten(),
+                Some((from, request)),
+            );
         };
         let response = MirrorMessage::Confirmed(verdicts, replica.digest().checksum);
         if batch <= self.durable_batch {

@@ -4,6 +4,7 @@ use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQu
 use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
+use crate::claim_fields::AllotmentFields;
 use crate::context::Context;
 use crate::interface::Output;
 use crate::io::ExecutorEvent;
@@ -90,6 +91,7 @@ impl Node {
     /// Reconciles this node's slots of a workload with the desired state. Slots are handled in order, because
     /// the decision for one may depend on the earlier ones.
     pub(crate) fn reconcile_slots(&mut self, name: &WorkloadName) {
+        self.apply_scaling_decision(name);
         let rollout = self.replica_agent.compute_rollout_state(&self.agent_view(), name);
         self.with_agent(|agent, ctx, catalogue| agent.update_rollout(ctx, catalogue, name, rollout));
         if let Some(why) = self.replica_agent.decide_rollback(self.ctx.now.mono, &self.agent_view(), name) {
@@ -168,13 +170,10 @@ impl Node {
         });
     }
 
-    /// Records the outcomes of the requests that local instances have handled. Returns whether a revision failed.
+    /// Records the requests that local instances have handled. Returns whether a workload must be evaluated.
     pub(super) fn on_serving_reports(&mut self, reports: &[ServingReport]) -> bool {
-        let mut has_failed = false;
-        self.with_agent(|agent, ctx, catalogue| {
-            has_failed = agent.on_serving_reports(ctx, catalogue, reports)
-        });
-        has_failed
+        self.record_load(reports);
+        self.with_agent(|agent, ctx, catalogue| agent.on_serving_reports(ctx, catalogue, reports))
     }
 
     /// Returns whether this node can reach other nodes. This is false only for a node on scheduled links that
@@ -192,12 +191,9 @@ impl Node {
 
     /// Releases slots that have finished draining, and restarts failed instances whose backoff has elapsed.
     pub(super) fn advance_slots(&mut self) {
-        let now = self.ctx.now.mono;
-        let Some(due) = self.replica_agent.due_slots(now) else { return };
-        for key in due {
+        for key in self.replica_agent.due_slots(self.ctx.now.mono) {
             self.with_agent(|agent, ctx, catalogue| agent.handle_slot_deadlines(ctx, catalogue, &key));
         }
-        self.replica_agent.update_next_deadline(now);
     }
 
     /// Signs and stages the claims that are due.
@@ -349,6 +345,10 @@ impl ZoneQueries for Node {
     fn remote_claims(&self, name: &WorkloadName) -> Vec<(NodeId, &Claim)> {
         let allotted = self.zones.remote_assignment_records(name);
         allotted.map(|(leader, allotment)| (leader, &allotment.claim)).collect()
+    }
+
+    fn remote_fields(&self, name: &WorkloadName) -> Vec<&AllotmentFields> {
+        self.zones.remote_assignment_fields(name).collect()
     }
 
     fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool {

@@ -17,6 +17,8 @@ impl Node {
         for desired in self.catalogue.workloads().values().filter(|desired| !desired.spec.deleted) {
             live.extend(self.components_of_invalid_releases(desired).into_iter().map(|(hash, _)| hash));
         }
+        // An idle replica loads its component again, even if no specification names it any more.
+        live.extend(self.replica_agent.slots().values().flat_map(|slot| slot.components()));
         live.extend(self.jobs.blob_hashes());
         live.extend(self.spares.job_outputs());
         live.extend(self.schedules.blob_hashes());

@@ -9,6 +9,7 @@ use crate::node::links::node_display_name;
 use crate::quota::NamespaceReport;
 use crate::workload::resources_per_replica;
 use orbweave_model::{Namespace, NodeId, Wall, WorkloadName};
+use orbweave_scheduler::quota::DataBounds;
 use orbweave_trust::Certificate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,10 +59,7 @@ impl Node {
             self.reconcile_queue.remove_workload(&name);
         }
         if components {
-            self.with_agent(|agent, ctx, catalogue| {
-                agent.prune_prefetches(catalogue);
-                agent.prune_last_components(ctx, catalogue);
-            });
+            self.replica_agent.note_unused_components();
         }
         for name in specified {
             self.record_data_creation_time(&name);
@@ -123,12 +121,21 @@ impl Node {
             let (charged, uncovered) = if desired.is_on_each_node() {
                 (self.held_slot_count_in_zone(name), 0)
             } else {
-                (desired.slot_count(), desired.spec.replicas - desired.slot_count())
+                (
+                    desired.slot_count().saturating_add(self.remote_extra_replicas(name).wanted),
+                    desired.spec.replicas - desired.shared_slot_count(),
+                )
             };
             report.used = report.used.plus(&each.times(charged));
             report.uncovered = report.uncovered.saturating_add(uncovered);
         }
         all.into_iter().map(|(namespace, report)| NamespaceReport { namespace, ..report }).collect()
+    }
+
+    /// Returns a namespace's limits on data and jobs, and the sum of the sizes of its stores and containers.
+    #[doc(hidden)]
+    pub fn data_quota(&self, namespace: &Namespace) -> (DataBounds, u64) {
+        (self.catalogue.data_bounds(namespace.as_str()), self.catalogue.storage_bytes(namespace))
     }
 
     /// Returns the number of a workload's slots held by nodes in this zone.

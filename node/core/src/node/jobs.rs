@@ -250,6 +250,10 @@ impl NodeStateForJobs<'_> {
 }
 
 impl MeshQueries for NodeStateForJobs<'_> {
+    fn jobs_max(&self, namespace: &str) -> Option<u64> {
+        self.catalogue.data_bounds(namespace).jobs
+    }
+
     fn member_state(&self, node: NodeId) -> MemberState {
         // A job needs a link to its workers. Treat an unreachable worker as down, so that its batches run
         // elsewhere.

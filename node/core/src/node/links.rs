@@ -86,6 +86,7 @@ impl Node {
         }
         if self.links.is_on_scheduled_links(peer) {
             self.with_relay(|relay, ctx, view| relay.on_radio_link_changed(ctx, view, peer, true));
+            self.report_changed_routes_to(peer);
             self.retry_placement_on(peer);
             self.reconcile_queue.enqueue_per_node_workloads(&self.catalogue);
             return self.send_node_record(peer);
@@ -103,6 +104,12 @@ impl Node {
             // The records to reconcile depend on the peer's zone, which arrives with its node record.
             self.send_node_record(peer);
             self.links.add_peer_awaiting_zone(peer, self.ctx.now.mono, is_reconnect);
+        }
+    }
+
+    fn report_changed_routes_to(&mut self, holder: NodeId) {
+        for name in self.catalogue.workloads_claimed_by(holder) {
+            self.ctx.emit(Output::WorkloadChanged(name.clone()));
         }
     }
 
@@ -146,6 +153,9 @@ impl Node {
     pub(crate) fn on_link_down(&mut self, peer: NodeId) {
         self.spares.on_link_changed(peer);
         if self.links.on_link_down(self.ctx.now.mono, peer) {
+            if self.links.is_on_scheduled_links(peer) {
+                self.report_changed_routes_to(peer);
+            }
             if self.links.is_in_other_zone(peer) {
                 self.zones.request_leader_selection();
             }

@@ -92,6 +92,12 @@ impl NodeStateForMessaging<'_> {
 }
 
 impl MessagingQueries for NodeStateForMessaging<'_> {
+    fn message_quota(&self, workload: &WorkloadName) -> Option<(orbweave_model::Namespace, u64)> {
+        let namespace = self.catalogue.workloads().get(workload)?.spec.namespace();
+        let bytes_max = self.catalogue.data_bounds(namespace.as_str()).message_bytes?;
+        Some((namespace, bytes_max))
+    }
+
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
         match (self.catalogue.workloads().get(workload), self.catalogue.topics_of(workload)) {
             (None, _) => WorkloadStatus::Unknown,

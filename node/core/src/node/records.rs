@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::allotment::Allotment;
-use crate::claim_fields::ClaimFields;
+use crate::claim_fields::{AllotmentFields, ClaimFields};
 use crate::context::{AfterCommitAction, RecordDraft};
 use crate::copies::Ledger;
 use crate::interface::{Event, EventKind, Output};
@@ -177,7 +177,10 @@ impl Node {
             }
             RecordKind::CLAIM => {
                 if let (Ok(name), Ok(claim)) = (key.parse::<WorkloadName>(), body::decode_claim(record)) {
-                    self.catalogue.set_claim_fields(&name, node, ClaimFields::of_record_body(record.body()));
+                    let mut fields = ClaimFields::of_record_body(record.body());
+                    // No later decision could replace one with the highest possible number.
+                    fields.scaling.take_if(|decision| decision.sequence > record.hlc().wall.0);
+                    self.catalogue.set_claim_fields(&name, node, fields);
                     self.with_catalogue(|catalogue, ctx, _| catalogue.on_claim(ctx, name, node, claim));
                 }
             }
@@ -202,6 +205,11 @@ impl Node {
             }
             RecordKind::ALLOTMENT => {
                 if let (Ok(name), Ok(allotment)) = (key.parse(), record.read(Allotment::decode)) {
+                    self.zones.set_assignment_fields(
+                        &name,
+                        node,
+                        AllotmentFields::of_record_body(record.body()),
+                    );
                     self.with_zones(|zones, ctx, _| zones.on_assignment_record(ctx, &name, node, allotment));
                 }
             }

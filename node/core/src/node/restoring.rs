@@ -4,7 +4,7 @@ use crate::catalogue::InitialSync;
 use crate::interface::Output;
 use crate::node::Node;
 use crate::protocol::body::NodeRecordBody;
-use crate::protocol::scope::{has_revoked_grant, is_author_trusted};
+use crate::scope::{has_revoked_grant, is_author_trusted};
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, PublicKey, WorkloadName};

@@ -84,6 +84,11 @@ pub(crate) enum SubmitError {
          name, or free this one with `orbweave delete {name} --data`"
     )]
     SiteExclusivityChanged { name: WorkloadName },
+    #[error(
+        "with {name}, the stores and containers of namespace {namespace} could grow to {total_bytes} bytes, but its quota \
+         allows {bytes_max}: lower their `size`, or delete data with `orbweave delete NAME --data`; see `orbweave quota ls`"
+    )]
+    StorageQuota { name: WorkloadName, namespace: Namespace, total_bytes: u64, bytes_max: u64 },
     #[error(transparent)]
     Namespace(#[from] Box<super::access::NamespaceError>),
     #[error(transparent)]
@@ -147,6 +152,25 @@ impl Node {
             return Err(SubmitError::OutdatedSpecGeneration);
         }
         self.validate_exclusivity(&name, spec)
+    }
+
+    /// Rejects a specification that adds storage beyond its namespace's quota. Existing data is never affected.
+    fn validate_storage_quota(
+        &self,
+        name: &WorkloadName,
+        body: &WorkloadRecordBody,
+    ) -> Result<(), SubmitError> {
+        let namespace = body.spec.namespace();
+        let Some(bytes_max) = self.catalogue.data_bounds(namespace.as_str()).storage_bytes else {
+            return Ok(());
+        };
+        let known = self.catalogue.workloads().get(name).filter(|known| known.spec.namespace() == namespace);
+        let added = body.storage_bytes().saturating_sub(known.map_or(0, |known| known.body.storage_bytes()));
+        let total_bytes = self.catalogue.storage_bytes(&namespace).saturating_add(added);
+        match added > 0 && total_bytes > bytes_max {
+            true => Err(SubmitError::StorageQuota { name: name.clone(), namespace, total_bytes, bytes_max }),
+            false => Ok(()),
+        }
     }
 
     /// Rejects a specification that would take over a workload name, and the data stored under it, from
@@ -290,6 +314,7 @@ impl Node {
             self.validate_site_rules(&name, &*WorkloadRecordBody::from_record(&record)?)?;
             self.validate_spec_update(&record, &spec)?;
             self.validate_store_voters(&record, &spec)?;
+            self.validate_storage_quota(&name, &*WorkloadRecordBody::from_record(&record)?)?;
             self.validate_submitted_release(&name, &spec)?;
             let has_lineage = WorkloadRecordBody::from_record(&record)?.lineage.is_some();
             if !has_lineage && self.catalogue.would_switch_data(self.records.store(), &name, &record) {

@@ -1,9 +1,9 @@
 //! Limits on the submissions of invited users, so that one namespace cannot use up a limit of the whole mesh.
 
 use super::Node;
-use crate::protocol::scope;
 use crate::schedule::record::Schedule;
 use crate::schedules::SCHEDULES_MAX;
+use crate::scope;
 use crate::secrets::Secret;
 use crate::workload::WorkloadSpec;
 use orbweave_state::record::{Record, RecordKind};

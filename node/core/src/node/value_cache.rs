@@ -8,6 +8,8 @@ use crate::replica::{Replica, cache};
 
 /// The fraction of its limit by which the cache may grow before it is trimmed.
 const TRIM_STEP_DIVISOR: u64 = 16;
+/// The memory of which keys may use a share, even on a node that offers none to workloads.
+const KEY_MEMORY_BASE_BYTES_MIN: u64 = 64 << 20;
 
 impl Node {
     pub(crate) fn trim_value_cache_if_due(&mut self) {
@@ -22,19 +24,23 @@ impl Node {
         if let Some(limit) = self.value_cache_bytes_max {
             let replicas = self.registers.all_replicas_mut().chain(self.mirrors.replicas_mut());
             cache::trim(replicas, limit, self.ctx.value_reads.durable_batch);
+            let offered = self.own_node_info.capacity.memory_bytes.max(KEY_MEMORY_BASE_BYTES_MIN);
+            self.ctx.value_reads.key_memory_percent = self.store_memory_bytes().0 / (offered / 100);
         }
     }
 
-    /// Handles the end of a read, and then the request that waited for it. Returns whether all parts must run.
+    /// Handles the end of a read, and then the requests that waited for it. Returns whether all parts must run.
     pub(super) fn on_values_read(&mut self, id: u64, contents: Option<Vec<Option<Content>>>) -> bool {
         let Some((read, contents)) = self.ctx.finish_value_read(id).zip(contents) else { return false };
         let mut needs_full_pass = self.accept_values(read.values.iter().zip(contents));
-        self.ctx.value_reads.earlier_read_count = read.read_count;
-        match read.request {
-            Some((from, request)) => needs_full_pass |= self.on_peer_message(from, &request),
-            None => self.with_registers(|registers, ctx, _| registers.copier().resume_copies_after_read(ctx)),
+        for request in read.requests {
+            self.ctx.value_reads.earlier_read_count = request.read_count;
+            needs_full_pass |= self.on_peer_message(request.from, &request.encoded);
         }
         self.ctx.value_reads.earlier_read_count = 0;
+        if read.resumes_copies {
+            self.with_registers(|registers, ctx, _| registers.copier().resume_copies_after_read(ctx));
+        }
         self.trim_value_cache_if_due();
         needs_full_pass
     }
@@ -42,17 +48,29 @@ impl Node {
     /// Handles the values that are missing from a rebuilt database. The driver has marked it as damaged, in case
     /// this node stops before it has recorded the loss.
     pub(super) fn on_values_lost(&mut self, values: &[StoredValue]) {
+        // A read that was in progress during the rebuild may have cached such a value.
+        for value in values {
+            match value.role {
+                CopyRole::Voter => self.registers.rewrite_if_cached(&mut self.ctx, value),
+                CopyRole::Mirror => self.mirrors.replicas_mut().for_each(|replica| replica.uncache(value)),
+            }
+        }
         self.accept_values(values.iter().map(|value| (value, None)));
         self.ctx.queue_write(Write::DropEntry { key: super::integrity::DAMAGE_MARKER_KEY.to_vec() });
     }
 
     /// Caches the values that the disk has, and removes the others. Returns whether this node lost data as a voter.
-    fn accept_values<'a>(&mut self, values: impl Iterator<Item = (&'a StoredValue, Option<Content>)>) -> bool {
+    fn accept_values<'a>(
+        &mut self,
+        values: impl Iterator<Item = (&'a StoredValue, Option<Content>)>,
+    ) -> bool {
         let mut has_lost_state = false;
         for (value, content) in values {
             match (value.role, content) {
                 (CopyRole::Mirror, content) => self.mirrors.on_value_read(&mut self.ctx, value, content),
-                (CopyRole::Voter, None) => has_lost_state |= self.registers.on_value_lost(&mut self.ctx, value),
+                (CopyRole::Voter, None) => {
+                    has_lost_state |= self.registers.on_value_lost(&mut self.ctx, value)
+                }
                 (CopyRole::Voter, Some(content)) => {
                     if let Some(replica) = self.registers.replica_that_depends_on(value) {
                         replica.cache_value(value, content);

@@ -1,6 +1,7 @@
 //! Connects the zone subsystem to the rest of the node, and propagates the changes that the subsystem makes.
 
 use crate::allotment::Allotment;
+use crate::claim_fields::{AllotmentFields, FailingSlots};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::links::Links;
@@ -10,7 +11,7 @@ use crate::voters::view::VoterGroup;
 use crate::zone::ZoneReport;
 use crate::zones::view::{LocalNodeView, ZonePeers};
 use crate::zones::{ClaimedSlots, SlotProgress, SlotZoneAssignment, ZoneChanges, Zones};
-use orbweave_model::{NodeId, SlotRange, WorkloadName};
+use orbweave_model::{NodeId, SlotRange, Slots, WorkloadName};
 use orbweave_scheduler::rivals::{Holding, Phase};
 use orbweave_state::membership::Membership;
 use orbweave_state::sync::WireVersion;
@@ -18,6 +19,9 @@ use orbweave_trust::Certificate;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Maximum number of ranges of failing slots in a zone assignment.
+const FAILING_SLOT_RANGES_MAX: usize = 16;
 
 impl Node {
     /// Calls `act` on the zones, with a view of the rest of the node, then propagates the resulting changes.
@@ -175,7 +179,33 @@ impl Node {
         if is_of_this_zone || has_voter || !review.are_all_held_slots_running(desired) {
             self.prefetch_components_for_peers(name);
         }
+        review.fields = self.allotment_fields(name);
         self.with_zones(|zones, ctx, view| zones.publish_assignment(ctx, view, name, review));
+    }
+
+    /// Sums up what this zone's holders report beside their slots.
+    fn allotment_fields(&self, name: &WorkloadName) -> AllotmentFields {
+        let Some(desired) = self.catalogue.workloads().get(name) else { return AllotmentFields::default() };
+        let mark = desired.revision_mark();
+        let claims = self
+            .catalogue
+            .claims()
+            .get(name)
+            .into_iter()
+            .flatten()
+            .filter(|(holder, _)| self.counts(**holder));
+        let mut claims = claims.map(|(holder, claim)| (claim, self.catalogue.claim_fields(name, *holder)));
+        let failing = claims.clone().filter(|(_, fields)| fields.failing_revision == Some(mark));
+        let slots: Slots = failing
+            .flat_map(|(claim, _)| &claim.ranges)
+            .map(|range| range.slots)
+            .take(FAILING_SLOT_RANGES_MAX)
+            .collect();
+        AllotmentFields {
+            extra_replicas: Some(self.local_extra_replicas(name)).filter(|extra| extra.wanted > 0),
+            failing_slots: (!slots.is_empty()).then_some(FailingSlots { revision_mark: mark, slots }),
+            serving_revision: claims.any(|(_, fields)| fields.serving_revision == Some(mark)).then_some(mark),
+        }
     }
 
     /// Returns whether a workload has voters and none of them is in this zone.

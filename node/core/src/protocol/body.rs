@@ -84,6 +84,7 @@ pub(crate) struct WorkloadRecordBody {
     pub store_voters: Option<Arc<StoreVoters>>,
     pub deletes_stores: bool,
     pub stores_span_zones: bool,
+    pub deployment: Option<u64>,
     pub lineage: Option<Lineage>,
     release: OnceLock<Release>,
 }
@@ -102,8 +103,14 @@ impl WorkloadRecordBody {
     }
 
     pub fn from_parts(spec: WorkloadSpec, options: WorkloadOptions, lineage: Option<Lineage>) -> Self {
-        let WorkloadOptions { topics, uses, stores, drops_stores, spread_voters_across_zones: across_zones } =
-            options;
+        let WorkloadOptions {
+            topics,
+            uses,
+            stores,
+            drops_stores,
+            spread_voters_across_zones: across_zones,
+            deployment,
+        } = options;
         Self {
             instance_settings_hash: spec.run_key(),
             spec: Arc::new(spec),
@@ -112,9 +119,23 @@ impl WorkloadRecordBody {
             store_voters: stores.map(Arc::new),
             deletes_stores: drops_stores.unwrap_or(false),
             stores_span_zones: across_zones.unwrap_or(false),
+            deployment,
             lineage,
             release: OnceLock::new(),
         }
+    }
+
+    /// Returns the sum of the sizes to which the workload's stores and containers in the mesh may grow.
+    pub fn storage_bytes(&self) -> u64 {
+        let uses = &self.external_resources;
+        if self.deletes_data() || uses.site.is_some() {
+            return 0;
+        }
+        let stores = uses.stores.keys().filter_map(|name| uses.mesh_store(name));
+        let stores = stores.map(|store| store.bytes_max.unwrap_or(crate::register::STORE_BYTES));
+        stores
+            .chain(uses.containers.values().filter_map(|container| container.mesh))
+            .fold(0, u64::saturating_add)
     }
 
     /// Returns the voters of the workload's exclusive data or stores.

@@ -24,7 +24,6 @@ pub mod quota;
 pub mod register;
 pub(crate) mod reports;
 mod schedule_cordon;
-pub mod scope;
 pub(crate) mod site;
 pub(crate) mod spares;
 pub(crate) mod store_copy;

@@ -72,6 +72,9 @@ pub enum PeerMessage {
     /// A message about the mirrors of a workload's stores, with the ID of its request.
     #[n(25)]
     Mirror(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] MirrorMessage),
+    /// The load of the sender's replicas, for the node that decides about scaling.
+    #[n(26)]
+    Load(#[n(0)] WorkloadName, #[n(1)] ReplicaLoad),
     /// From a leader to the ground nodes of its zone: new or changed assignments.
     #[n(32)]
     BatchesAssigned(#[n(0)] Vec<Assignment>),
@@ -91,6 +94,21 @@ pub enum PeerMessage {
     /// failing.
     #[n(37)]
     PassFailing(#[n(0)] NodeId, #[n(1)] bool),
+}
+
+/// The recent load of some replicas of a workload.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct ReplicaLoad {
+    /// The sum of their loads. A replica that uses its whole `concurrency` counts 100.
+    #[n(0)]
+    pub percent: u32,
+    /// The rate of requests that they handled.
+    #[n(1)]
+    pub served_per_minute: u32,
+    /// The rate of requests that they refused because of overload.
+    #[n(2)]
+    pub shed_per_minute: u32,
 }
 
 impl PeerMessage {

@@ -1,9 +1,10 @@
 //! Namespace quotas and usage reports.
 
+use crate::common::concat_cbor_maps;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
 use orbweave_model::{Namespace, Resources, Wall, limit};
-use orbweave_scheduler::quota::Bounds;
+use orbweave_scheduler::quota::{Bounds, DataBounds};
 
 /// The body of a quota record, which limits the resources of a namespace. It is signed with an admission key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -21,6 +22,17 @@ impl Quota {
     /// Encodes the quota as a record body.
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
+    }
+
+    /// Encodes the quota as a record body, with limits that earlier releases ignore.
+    #[doc(hidden)]
+    pub fn encode_with(&self, data_bounds: &DataBounds) -> Vec<u8> {
+        concat_cbor_maps(&self.encode(), &wire::encode(data_bounds))
+    }
+
+    /// Decodes the further limits of a record body. Malformed ones count as absent.
+    pub(crate) fn decode_data_bounds(body: &[u8]) -> DataBounds {
+        wire::decode_open("a quota", body, limit::RECORD_BYTES_MAX).unwrap_or_default()
     }
 
     /// Decodes a record body.
@@ -44,4 +56,18 @@ pub struct NamespaceReport {
     pub used: Resources,
     /// Number of requested replicas that do not fit in the quota.
     pub uncovered: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_on_data_keep_their_encoding_and_leave_the_quota_readable() {
+        let quota = Quota { generation: 3, bounds: Bounds { instances: Some(2), ..Bounds::default() } };
+        assert_eq!(quota.encode_with(&DataBounds::default()), quota.encode());
+        let limits = DataBounds { storage_bytes: Some(1 << 30), message_bytes: Some(1 << 20), jobs: Some(5) };
+        let body = orbweave_golden::pinned!("quota-data-bounds", &quota.encode_with(&limits));
+        assert_eq!((Quota::decode(&body).unwrap(), Quota::decode_data_bounds(&body)), (quota, limits));
+    }
 }

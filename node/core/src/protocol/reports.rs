@@ -1,6 +1,7 @@
 //! Blob transfers across contacts, and the reports that drivers pass to a node.
 
 use orbweave_model::{Hash, InstanceId, NodeId};
+use std::time::Duration;
 
 /// A request to the driver: fetch the first missing bytes of a blob from one peer. The driver must report the
 /// end of every transfer with [`Input::TransferEnded`](crate::interface::Input::TransferEnded).
@@ -38,4 +39,8 @@ pub struct ServingReport {
     pub failures: u32,
     /// The error of one of the failures.
     pub error: String,
+    /// Number of requests that were refused, or timed out, because of overload.
+    pub shed: u32,
+    /// The sum of the times for which requests were waiting or running.
+    pub busy_time: Duration,
 }

@@ -9,6 +9,9 @@ use crate::replica::ENTRY_OVERHEAD_BYTES;
 use minicbor::bytes::ByteVec;
 use orbweave_model::Wall;
 
+/// The share of a voter's memory that keys may use. Unlike values, they are always in memory.
+pub(super) const KEY_MEMORY_PERCENT_MAX: u64 = 50;
+
 pub(super) use crate::register::{RegisterAct as Act, RegisterPiece as Piece};
 
 /// The register operations that a task executes.
@@ -27,6 +30,8 @@ pub(super) struct RegisterDraft<'a> {
     pub content: Content,
     /// Whether any task has written the register.
     pub is_modified: bool,
+    /// Whether this node is a voter, and its memory for keys is used up.
+    pub refuses_new_keys: bool,
     key: &'a str,
     limits: StoreLimits,
     /// Size of the store in bytes, before any change to this register.
@@ -42,6 +47,7 @@ impl<'a> RegisterDraft<'a> {
         let mut draft = Self {
             content: base.clone(),
             is_modified: false,
+            refuses_new_keys: false,
             key,
             limits,
             store_size_bytes: bytes,
@@ -72,6 +78,11 @@ impl<'a> RegisterDraft<'a> {
                 "a value in a mesh store can be at most {} KiB: keep larger values in a blob store",
                 VALUE_BYTES_MAX / 1024
             )));
+        }
+        if self.refuses_new_keys && self.content.value.is_none() {
+            return Err(Refused(
+                "the store is full: keys use half the memory of one of its voters; delete keys, or raise its --memory".to_owned(),
+            ));
         }
         // The key counts towards the size too.
         let before = self

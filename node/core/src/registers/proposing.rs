@@ -208,6 +208,9 @@ impl Registers {
                     }
                 }
                 let mut draft = RegisterDraft::new(&base, &register.1.1, (terms, bytes), ctx.wall_time());
+                draft.refuses_new_keys = ctx.value_reads.key_memory_percent
+                    >= super::draft::KEY_MEMORY_PERCENT_MAX
+                    && round.voters.nodes.contains(&ctx.me);
                 let lacks_bytes = |task: &RegisterTask| {
                     let is_quorum = |holders: &[NodeId]| {
                         Quorum(&round.voters.nodes).has_majority(|n| holders.contains(n))

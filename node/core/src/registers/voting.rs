@@ -7,12 +7,10 @@ use crate::context::Context;
 use crate::entry::StoreEntry;
 use crate::io::{BatchId, Write};
 use crate::object::{self, CONTAINER_BYTES_MAX};
-use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody, RegisterMessage};
 use crate::peer_message::PeerMessage;
 use crate::protocol::stored_value::{CopyRole, StoredValue};
-use crate::replica::disk::{
-    promise_limit_disk_write, register_disk_key, register_disk_write,
-};
+use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody, RegisterMessage};
+use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
 use crate::replica::{OnlyOnDisk, RegisterKey, Replica, is_valid_content};
 use orbweave_model::{NodeId, WorkloadName};
 
@@ -20,6 +18,8 @@ use orbweave_model::{NodeId, WorkloadName};
 const STORE_OVERSHOOT_BYTES_MAX: u64 = 64 << 20;
 /// Number of bytes by which a container may exceed its size limit, to allow for concurrent uploads.
 const CONTAINER_OVERSHOOT_BYTES_MAX: u64 = CONTAINER_BYTES_MAX;
+/// The share of its memory from which a voter ignores new keys. Only a proposer that is no voter sends them then.
+const KEY_MEMORY_OVERSHOOT_PERCENT: u64 = super::draft::KEY_MEMORY_PERCENT_MAX + 10;
 
 impl Registers {
     /// Handles a request to the local replica from a proposer, which may be this node.
@@ -36,7 +36,11 @@ impl Registers {
             self.set_aside.find_requested(&body).filter(|_| view.store_lookup.may_access_stores(from))
         {
             let is_read = matches!(body, RegisterBody::Read(_));
-            return match if is_read { replica.read(&key).map(|(held, _)| held) } else { Ok(replica.list_keys(&key)) } {
+            return match if is_read {
+                replica.read(&key).map(|(held, _)| held)
+            } else {
+                Ok(replica.list_keys(&key))
+            } {
                 Ok(response) => self.outbox.send(to, round, response),
                 Err(OnlyOnDisk) => defer(ctx, (&workload, replica), [&key], (from, round, body)),
             };
@@ -76,6 +80,8 @@ impl Registers {
         let bytes_max = terms.map_or(0, |terms| terms.total_bytes_max).saturating_add(overshoot);
         let is_within_limits = key.1.len() <= KEY_BYTES_MAX
             && replica.store_size_bytes(&key.0) <= bytes_max
+            && (ctx.value_reads.key_memory_percent < KEY_MEMORY_OVERSHOOT_PERCENT
+                || replica.get_register_if_written(&key).is_some())
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));
         let response = match body {
             RegisterBody::Read(_) => replica.read(&key),
@@ -151,6 +157,16 @@ impl Registers {
         current.into_iter().chain(set_aside).find(|replica| replica.depends_on(value))
     }
 
+    /// Writes a value to the disk again, if it is in memory.
+    pub fn rewrite_if_cached(&mut self, ctx: &mut Context, value: &StoredValue) {
+        let (current, batch) = (self.replicas.get_mut(&value.workload), ctx.next_batch_id());
+        let mut replicas =
+            current.into_iter().chain(self.set_aside.replica_of_store(&value.workload, &value.key.0));
+        if let Some(content) = replicas.find_map(|replica| replica.take_for_rewrite(value, batch)) {
+            ctx.queue_write(register_disk_write(&value.workload, &value.key, value.ballot, content));
+        }
+    }
+
     /// Removes a value that the disk has lost. Returns whether it was in use.
     pub fn on_value_lost(&mut self, ctx: &mut Context, value: &StoredValue) -> bool {
         let is_lost = self.replica_that_depends_on(value).is_some_and(|of| of.remove_lost_value(value));
@@ -168,7 +184,12 @@ impl Registers {
         for (workload, replica) in self.all_replicas() {
             for (key, held) in replica.written_registers() {
                 if let Ok(content) = held.content() {
-                    ctx.queue_write(register_disk_write(workload, key, held.accepted_ballot, content.clone()));
+                    ctx.queue_write(register_disk_write(
+                        workload,
+                        key,
+                        held.accepted_ballot,
+                        content.clone(),
+                    ));
                 }
             }
         }
@@ -213,7 +234,12 @@ impl Registers {
         match replica.copy_page(&workload, &keys) {
             Ok(page) => self.outbox.send_when_durable(Some(to), round, page),
             Err(OnlyOnDisk) => {
-                defer(ctx, (&workload, replica), keys, (to, round, RegisterBody::Copy(workload.clone(), after)));
+                defer(
+                    ctx,
+                    (&workload, replica),
+                    keys,
+                    (to, round, RegisterBody::Copy(workload.clone(), after)),
+                );
             }
         }
     }

@@ -94,6 +94,28 @@ impl Replica {
         }
     }
 
+    fn cached_register(&mut self, value: &StoredValue) -> Option<&mut Register> {
+        let register = self.registers.get_mut(&value.key).filter(|register| register.cache_position != 0)?;
+        ((register.accepted_ballot, register.content_checksum) == (value.ballot, value.checksum))
+            .then_some(register)
+    }
+
+    /// Returns the contents of a cached value, and keeps them in memory until `batch` is durable.
+    pub fn take_for_rewrite(&mut self, value: &StoredValue, batch: BatchId) -> Option<Content> {
+        let register = self.cached_register(value)?;
+        register.disk_write_batch = batch;
+        register.content.as_deref().cloned()
+    }
+
+    pub fn uncache(&mut self, value: &StoredValue) {
+        if self.cached_register(value).is_some()
+            && let Some(register) = self.registers.get_mut(&value.key)
+        {
+            self.cache.remove(register);
+            (register.content, register.cache_position) = (None, 0);
+        }
+    }
+
     /// Removes a register whose value the disk has lost. Returns whether the replica depended on that value.
     pub fn remove_lost_value(&mut self, value: &StoredValue) -> bool {
         let Some(old) = self.depends_on(value).then(|| self.registers.remove(&value.key)).flatten() else {

@@ -118,12 +118,9 @@ impl Replica {
 
     /// Returns the checksum of [`Replica::digest`] without some keys, which must be distinct.
     pub fn digest_without<'a>(&self, keys: impl IntoIterator<Item = &'a RegisterKey>) -> u64 {
-        keys.into_iter().filter_map(|key| self.registers.get(key)).fold(
-            self.digest().checksum,
-            |sum, register| {
-                sum.wrapping_sub(digest_contribution(register))
-            },
-        )
+        keys.into_iter()
+            .filter_map(|key| self.registers.get(key))
+            .fold(self.digest().checksum, |sum, register| sum.wrapping_sub(digest_contribution(register)))
     }
 
     /// Removes a register of a mirror, which needs no tombstones.

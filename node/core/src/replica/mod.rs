@@ -27,9 +27,9 @@ use crate::object;
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry, VALUE_BYTES_MAX, WRITERS_MAX};
 use checksums::digest_contribution;
 use orbweave_model::Branch;
-use orbweave_model::{Wall, WorkloadName};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
+use orbweave_model::{Wall, WorkloadName};
 use sizes::resident_bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
@@ -170,7 +170,8 @@ impl Replica {
         size.content_checksum += u64::from(new.content_checksum);
         self.highest_promised_ballot = self.highest_promised_ballot.max(new.promised_ballot);
         self.cache.insert(&key, &mut new);
-        let indexed = (self.change_index.is_some() && new.has_value()).then(|| (key.clone(), new.accepted_ballot));
+        let indexed =
+            (self.change_index.is_some() && new.has_value()).then(|| (key.clone(), new.accepted_ballot));
         match self.registers.get_mut(&key) {
             Some(register) => {
                 let old = std::mem::replace(register, new);
@@ -225,7 +226,12 @@ impl Replica {
     }
 
     /// Promises a ballot. Nothing changes if the contents are not in memory.
-    pub fn prepare(&mut self, key: &RegisterKey, ballot: Ballot, wall: Wall) -> Result<DeferredResponse, OnlyOnDisk> {
+    pub fn prepare(
+        &mut self,
+        key: &RegisterKey,
+        ballot: Ballot,
+        wall: Wall,
+    ) -> Result<DeferredResponse, OnlyOnDisk> {
         let promised = self.promised_ballot(key, wall);
         if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
             return Ok((RegisterBody::Refused(promised), BatchId(0)));
@@ -297,9 +303,7 @@ impl Replica {
     /// register was removed.
     pub fn remove_tombstone(&mut self, key: &RegisterKey, ballot: Ballot) -> bool {
         let is_tombstone = |register: &Register| {
-            register.accepted_ballot == ballot
-                && register.promised_ballot == ballot
-                && !register.has_value()
+            register.accepted_ballot == ballot && register.promised_ballot == ballot && !register.has_value()
         };
         if !self.registers.get(key).is_some_and(is_tombstone) {
             return false;
@@ -346,11 +350,20 @@ impl Replica {
     }
 
     /// Returns the page with the registers of [`Replica::keys_of_copy_page`].
-    pub fn copy_page(&self, workload: &WorkloadName, keys: &[&RegisterKey]) -> Result<DeferredResponse, OnlyOnDisk> {
+    pub fn copy_page(
+        &self,
+        workload: &WorkloadName,
+        keys: &[&RegisterKey],
+    ) -> Result<DeferredResponse, OnlyOnDisk> {
         let (mut page, mut batch) = (Vec::new(), BatchId(0));
         for (key, register) in keys.iter().filter_map(|key| self.registers.get_key_value(*key)) {
             batch = batch.max(register.disk_write_batch);
-            page.push(disk::build_register_entry(workload, key, register.accepted_ballot, register.content()?));
+            page.push(disk::build_register_entry(
+                workload,
+                key,
+                register.accepted_ballot,
+                register.content()?,
+            ));
         }
         let has_more = keys.last().is_some_and(|last| self.keys_after(Some(last)).next().is_some());
         Ok((RegisterBody::Copied(page, self.highest_possible_promise(), has_more), batch))
@@ -416,7 +429,8 @@ impl Replica {
 
     pub fn memory_bytes(&self) -> u64 {
         let index = self.change_index.iter().map(|index| index.memory_bytes());
-        self.store_stats.values().map(|size| size.memory_bytes).chain(index).sum::<u64>() + self.cached_bytes()
+        self.store_stats.values().map(|size| size.memory_bytes).chain(index).sum::<u64>()
+            + self.cached_bytes()
     }
 
     /// Returns the total number of keys and bytes in all key-value stores.

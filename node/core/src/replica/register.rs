@@ -82,6 +82,7 @@ impl Register {
 
     /// Returns the memory that the contents use while they are in memory.
     pub(super) fn content_memory_bytes(&self) -> u64 {
-        (size_of::<Content>() + self.value_bytes() + size_of::<(u64, u64)>() * usize::from(self.mark_count)) as u64
+        (size_of::<Content>() + self.value_bytes() + size_of::<(u64, u64)>() * usize::from(self.mark_count))
+            as u64
     }
 }

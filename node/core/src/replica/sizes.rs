@@ -34,7 +34,9 @@ pub(super) fn cache_entry_bytes(key: &RegisterKey, register: &Register) -> u64 {
 }
 
 pub(super) fn estimate_wire_bytes(key: &RegisterKey, value_bytes: usize, mark_count: usize) -> u64 {
-    entry_size(key, value_bytes) + (ENCODED_WRITE_ID_BYTES * mark_count) as u64 + WORKLOAD_AND_STORE_NAME_BYTES
+    entry_size(key, value_bytes)
+        + (ENCODED_WRITE_ID_BYTES * mark_count) as u64
+        + WORKLOAD_AND_STORE_NAME_BYTES
 }
 
 pub(super) fn entry_size((_, key): &RegisterKey, value_bytes: usize) -> u64 {

@@ -7,8 +7,8 @@
 
 use super::{Current, Problem, Schedule, ScheduleReport, Schedules, SchedulesView};
 use crate::context::Context;
-use crate::protocol::scope::is_author_trusted;
 use crate::schedule::handover::{Handover, SiteStart, StartRecord, Version};
+use crate::scope::is_author_trusted;
 use orbweave_model::uses::SITE_LABEL;
 use orbweave_model::{Hash, Mono, NodeId, WorkloadName, limit, wire};
 use orbweave_state::record::{Record, RecordKind};

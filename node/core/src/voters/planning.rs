@@ -197,11 +197,10 @@ fn plan_repair(
     }
 }
 
-/// Returns the memory in bytes that a voter needs for stores of the given sizes. Only key-value stores count,
-/// because objects are not held in memory.
+/// Returns the memory in bytes that a voter needs for these stores: twice that of their keys.
 fn required_memory_bytes(usage: &[crate::durability::roster::RosterStoreUsage]) -> u64 {
-    let stores = usage.iter().filter(|usage| crate::object::container_of(&usage.store).is_none());
-    stores.fold(0, |bytes, usage| bytes.saturating_add(usage.size_bytes))
+    const BYTES_PER_KEY: u64 = 2 * 360;
+    usage.iter().fold(0, |bytes, usage| bytes.saturating_add(usage.key_count.saturating_mul(BYTES_PER_KEY)))
 }
 
 /// The criteria for ranking voter candidates.

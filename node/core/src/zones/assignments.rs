@@ -4,6 +4,7 @@
 use super::Zones;
 use crate::allotment::Allotment;
 use crate::catalogue::{Catalogue, DesiredWorkload};
+use crate::claim_fields::AllotmentFields;
 use crate::context::Context;
 use crate::interface::Output;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName, pieces};
@@ -40,8 +41,27 @@ impl Zones {
         self.invalidate_assignments(ctx, name);
     }
 
+    /// Sets the further fields of a zone assignment.
+    pub fn set_assignment_fields(&mut self, name: &WorkloadName, leader: NodeId, fields: AllotmentFields) {
+        match fields == AllotmentFields::default() {
+            true => self.assignment_fields.remove(&(name.clone(), leader)),
+            false => self.assignment_fields.insert((name.clone(), leader), fields),
+        };
+    }
+
+    /// Returns the further fields of the [remote assignments](Self::remote_assignment_records).
+    pub fn remote_assignment_fields(
+        &self,
+        name: &WorkloadName,
+    ) -> impl Iterator<Item = &AllotmentFields> + use<'_> {
+        let leaders = self.remote_assignment_records(name).filter(|_| !self.assignment_fields.is_empty());
+        let keys: Vec<_> = leaders.map(|(leader, _)| (name.clone(), leader)).collect();
+        keys.into_iter().filter_map(|key| self.assignment_fields.get(&key))
+    }
+
     /// Removes a zone assignment that expired or whose author's key was revoked.
     pub fn drop_assignment_record(&mut self, ctx: &mut Context, name: &WorkloadName, leader: NodeId) {
+        self.assignment_fields.remove(&(name.clone(), leader));
         if let Some(leaders) = self.assignment_records.get_mut(name) {
             let previous = leaders.remove(&leader);
             if leaders.is_empty() {
@@ -114,7 +134,7 @@ impl Zones {
     /// Marks a workload's assignments for recomputation, and its slots and routes as changed.
     pub fn invalidate_assignments(&mut self, ctx: &mut Context, name: &WorkloadName) {
         self.pending_changes.workloads_to_evaluate.insert(name.clone());
-        ctx.emit(Output::RoutesChanged);
+        ctx.emit(Output::WorkloadChanged(name.clone()));
         self.workloads_needing_reassignment.insert(name.clone());
     }
 
@@ -159,7 +179,7 @@ impl Zones {
                 Some(_) => SlotZoneAssignment::PreparingInOtherZone,
             }
         };
-        let assignments = pieces(desired.slot_count(), holdings.chain(awaited), assign);
+        let assignments = pieces(desired.shared_slot_count(), holdings.chain(awaited), assign);
         self.assignments.insert(name.clone(), assignments);
     }
 
@@ -178,10 +198,17 @@ impl Zones {
     ) -> impl Iterator<Item = (SlotRange, SlotZoneAssignment)> {
         let is_divided = self.is_divided_among_zones(catalogue, name);
         let known = self.assignments.get(name).filter(|_| is_divided);
-        let slots = catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
+        let desired = catalogue.workloads().get(name);
+        let slots = desired.map_or(0, DesiredWorkload::shared_slot_count);
+        let extra = desired.map(DesiredWorkload::extra_slots).filter(|extra| !extra.is_empty());
         let whole = if is_divided { SlotZoneAssignment::Vacant } else { SlotZoneAssignment::ThisZone };
         let whole = (known.is_none() && slots > 0).then_some((SlotRange { start: 0, end: slots }, whole));
-        known.into_iter().flatten().copied().chain(whole)
+        known
+            .into_iter()
+            .flatten()
+            .copied()
+            .chain(whole)
+            .chain(extra.map(|extra| (extra, SlotZoneAssignment::ThisZone)))
     }
 
     /// Returns the slots of a workload that are assigned to this zone, except those in `excluded`.
@@ -208,7 +235,11 @@ impl Zones {
         name: &WorkloadName,
         slot: u32,
     ) -> SlotZoneAssignment {
-        if !self.is_divided_among_zones(catalogue, name) {
+        let is_extra =
+            |desired: &DesiredWorkload| (desired.spec.replicas..desired.slot_count()).contains(&slot);
+        if !self.is_divided_among_zones(catalogue, name)
+            || catalogue.workloads().get(name).is_some_and(is_extra)
+        {
             return SlotZoneAssignment::ThisZone;
         }
         let assignments = self.assignments.get(name).map_or(&[][..], Vec::as_slice);

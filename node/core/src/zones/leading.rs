@@ -18,6 +18,7 @@ use super::view::LocalNodeView;
 use crate::allotment::Allotment;
 use crate::catalogue::DesiredWorkload;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
+use crate::claim_fields::AllotmentFields;
 use crate::context::Context;
 use crate::interface::{Event, EventKind};
 use orbweave_model::{Hash, NodeId, SlotRange, Slots, WorkloadName, limit, pieces};
@@ -62,6 +63,8 @@ pub(crate) struct SlotReview {
     vacant_count: u32,
     /// The first vacant slot that this zone can take now, or for which this zone is ranked first.
     next_slot_to_take: Option<u32>,
+    /// What the zone reports beside its slots.
+    pub fields: AllotmentFields,
 }
 
 impl SlotReview {
@@ -127,7 +130,7 @@ impl Zones {
         // Do not wait for absent nodes in a part of the zone that has its own leader.
         let claimed = claimed.into_iter().filter(|claimed| !is_split_off || !claimed.is_holder_absent);
         let taken = pieces(
-            desired.map_or(0, DesiredWorkload::slot_count),
+            desired.map_or(0, DesiredWorkload::shared_slot_count),
             held.chain(claimed.map(claim_to_decision_input)),
             |facts| {
                 // Slots that run in another part of a split zone stay with that part.
@@ -152,7 +155,7 @@ impl Zones {
         };
         let holds = |(name, taken): (&WorkloadName, &Vec<(SlotRange, HeldSlots)>)| {
             let record = self.assignment_record(name, next);
-            let end = view.catalogue.workloads().get(name).map_or(0, DesiredWorkload::slot_count);
+            let end = view.catalogue.workloads().get(name).map_or(0, DesiredWorkload::shared_slot_count);
             let mut kept = taken.iter().filter(|(_, taken)| !taken.is_releasing);
             kept.all(|(slots, _)| {
                 let wanted = SlotRange { end: slots.end.min(end), ..*slots };
@@ -289,7 +292,7 @@ impl Zones {
         let retry_after = placement_timeout
             .saturating_add(SLOT_RELEASE_BACKOFF.max(CLAIM_DELAY_PER_ZONE_RANK.saturating_mul(zones)));
         let mut placement_failed = false;
-        let verdicts = pieces(desired.slot_count(), facts, |facts| {
+        let verdicts = pieces(desired.shared_slot_count(), facts, |facts| {
             let verdict = decide_slots(now, rule, (placement_timeout, retry_after), facts);
             let previous =
                 facts.iter().any(|fact| matches!(fact, SlotDecisionInput::Held(taken) if taken.is_releasing));
@@ -400,7 +403,7 @@ impl Zones {
         review: SlotReview,
     ) {
         let Some(mut gate) = self.own_gateway_state.take() else { return };
-        self.publish_assignment_if_changed(ctx, view, &mut gate, name, &review.held_slots);
+        self.publish_assignment_if_changed(ctx, view, &mut gate, name, &review);
         if review.held_slots.is_empty() {
             // Keep no empty entry: any node can publish claims for workloads that do not exist.
             gate.held_slots.remove(name);
@@ -417,7 +420,7 @@ impl Zones {
         view: &LocalNodeView<'_>,
         gate: &mut GatewayState,
         name: &WorkloadName,
-        held: &[(SlotRange, HeldSlots, SlotProgress)],
+        SlotReview { held_slots: held, fields, .. }: &SlotReview,
     ) {
         let range = |(slots, taken, stage): &(SlotRange, HeldSlots, SlotProgress)| {
             let SlotProgress {
@@ -436,7 +439,10 @@ impl Zones {
         let yields: Slots = given_back.map(|(slots, ..)| *slots).take(limit::SLOT_RANGES_MAX).collect();
         let record = Allotment { zone: view.own_node_info.zone.clone(), claim, yields };
         let is_contradicted = gate.workloads_with_conflicting_assignment.contains(name);
-        if !is_contradicted && previous.map_or(record.claim.is_empty(), |previous| **previous == record) {
+        let published_fields = self.assignment_fields.get(&(name.clone(), ctx.me));
+        let is_published = previous.map_or(record.claim.is_empty(), |previous| **previous == record)
+            && published_fields.cloned().unwrap_or_default() == *fields;
+        if !is_contradicted && is_published {
             return;
         }
         // Publish changes to the set of slots immediately, but rate-limit changes to their progress.
@@ -455,9 +461,9 @@ impl Zones {
         }
         gate.assignment_published_at.insert(name.clone(), now);
         if gate.workloads_with_conflicting_assignment.remove(name) {
-            ctx.publish_correcting_record(RecordKind::ALLOTMENT, name.as_str(), record.encode());
+            ctx.publish_correcting_record(RecordKind::ALLOTMENT, name.as_str(), fields.encode_with(&record));
         } else {
-            ctx.publish_record(RecordKind::ALLOTMENT, name.as_str(), record.encode(), Vec::new());
+            ctx.publish_record(RecordKind::ALLOTMENT, name.as_str(), fields.encode_with(&record), Vec::new());
         }
     }
 }

@@ -21,6 +21,7 @@ pub(crate) use capacity::free_capacity_by_node;
 pub(crate) use slots::{ClaimedSlots, SlotProgress};
 
 use crate::allotment::Allotment;
+use crate::claim_fields::AllotmentFields;
 use crate::summary::{Office, Summary};
 use gateway::GatewayState;
 use orbweave_model::{Mono, NodeId, SlotRange, WorkloadName};
@@ -36,6 +37,8 @@ pub(crate) struct Zones {
     gateways: BTreeMap<NodeId, Gateway>,
     /// The zone assignment that each leader has published, by workload.
     assignment_records: BTreeMap<WorkloadName, BTreeMap<NodeId, Arc<Allotment>>>,
+    /// The further fields of the few assignments that have any.
+    assignment_fields: BTreeMap<(WorkloadName, NodeId), AllotmentFields>,
     /// Total number of slots in each leader's zone assignments, over all workloads.
     slot_count_by_leader: BTreeMap<NodeId, u32>,
     /// The zone to which each slot range is assigned, by workload.

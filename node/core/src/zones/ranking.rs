@@ -53,7 +53,7 @@ impl Zones {
             .iter()
             .map(|(leader, summary)| self.to_scheduler_zone(name, desired, *leader, summary))
             .collect();
-        zones::turns(&need, &zones, 0, desired.slot_count(), vacant)
+        zones::turns(&need, &zones, 0, desired.shared_slot_count(), vacant)
     }
 
     fn to_scheduler_zone<'a>(

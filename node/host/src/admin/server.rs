@@ -262,15 +262,27 @@ async fn list_paths<B: Backend>(State(api): AdminStateExtractor<B>) -> Response 
 }
 
 async fn list_quotas<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
-    Json(api.backend.quotas().await).into_response()
+    Json(api.backend.quota_details().await).into_response()
 }
 
 async fn list_zones<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
     Json(api.backend.zones().await).into_response()
 }
 
-async fn list_workloads<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
-    Json(api.backend.workloads().await).into_response()
+#[derive(Deserialize)]
+struct WorkloadFilter {
+    application: Option<WorkloadName>,
+}
+
+async fn list_workloads<B: Backend>(
+    State(api): AdminStateExtractor<B>,
+    filter: Result<Query<WorkloadFilter>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let workloads = match filter.map_err(|e| ApiError::bad_request(e.body_text()))?.0.application {
+        Some(application) => api.backend.workloads_of_application(application).await,
+        None => api.backend.workloads().await,
+    };
+    Ok(Json(workloads).into_response())
 }
 
 /// The query parameter that selects whether other nodes are queried too.

@@ -2,6 +2,7 @@
 //! it is stored.
 
 use crate::inbox::ActorHandle;
+use crate::ingress::SharedRouteTable;
 use crate::policy::Policies;
 use crate::view;
 use orbweave_api::error::ApiError;
@@ -16,12 +17,18 @@ use orbweave_trust::{Release, Strict};
 /// Validates a workload record before it is submitted. The workload's component must be on this node, match
 /// its release and support its route, and no other workload may use the route. Otherwise the workload could
 /// never run or be reached.
-pub async fn check_submission(actor: &ActorHandle, net: &Net, record: &[u8]) -> Result<(), ApiError> {
-    let bytes = record.to_vec();
+pub async fn check_submission(
+    actor: &ActorHandle,
+    routes: &SharedRouteTable,
+    net: &Net,
+    record: &[u8],
+) -> Result<(), ApiError> {
+    let (bytes, routes) = (record.to_vec(), routes.clone());
     let lookup = actor.query_node(move |node| {
         let submission = node.submission(&bytes)?;
-        let conflict =
-            submission.as_ref().and_then(|s| view::find_route_conflict(node, &s.name, s.route.clone()?));
+        let conflict = submission
+            .as_ref()
+            .and_then(|s| view::find_route_conflict(&routes.current(), &s.name, s.route.clone()?));
         let is_deployed = submission.as_ref().is_some_and(|s| is_deployed_with_same_component(node, s));
         Ok::<_, String>((submission, conflict, is_deployed))
     });

@@ -6,6 +6,7 @@ pub mod contacts;
 pub(crate) mod copies;
 pub mod diagnosis;
 mod expiry;
+pub mod memory;
 pub mod monitor;
 mod sites;
 mod trust;
@@ -48,6 +49,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -73,7 +75,7 @@ pub struct Diagnostics {
     pub providers: ProviderQueries,
     pub activity: ActivityQueries,
     pub policies: crate::policy::Policies,
-    pub audit: std::sync::Arc<crate::audit::AuditLog>,
+    pub audit: Arc<crate::audit::AuditLog>,
     pub events: EventLog,
     pub routes: SharedRouteTable,
     pub ingress: IngressHandle,
@@ -89,6 +91,8 @@ pub struct Diagnostics {
     pub contacts_file_fault: SharedFailureReason,
     /// The shared cell that holds the error message while logs and events cannot be saved.
     pub journal_fault: SharedFailureReason,
+    /// The latest findings of [`memory::monitor`].
+    pub memory_findings: Arc<Mutex<Vec<Finding>>>,
 }
 
 /// A peer's response to a reachability probe: whether it can open a new connection to this node, and its
@@ -311,6 +315,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(handle.ingress.findings());
     let offered = handle.settings.capacity.memory_bytes;
     found.extend(orbweave_platform::effective_memory().map(|memory| disk::judge_memory(memory, offered)));
+    found.extend(handle.memory_findings.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned());
     let wanted = compiling::concurrent_instances_wanted(&handle.settings.capacity);
     found.extend(disk::address_space_finding(wanted, orbweave_wasm::instances_that_fit(wanted)));
     found

@@ -20,8 +20,8 @@ use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_api::sites::Sites;
 use orbweave_api::sky::{LinkView, Sky};
 use orbweave_api::types::{
-    CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaView, RouteConflict, Status, Why,
-    WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
+    CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaDetails, QuotaView, RouteConflict, Status,
+    Why, WorkloadDetails, WorkloadRollout, WorkloadView, ZoneContent, ZoneView,
 };
 use orbweave_api::uses::MigrationView;
 use orbweave_api::voters::GroupView;
@@ -113,8 +113,27 @@ impl Backend for NodeHandle {
         self.ask(view::quota_views).await.unwrap_or_default()
     }
 
+    async fn quota_details(&self) -> Vec<QuotaDetails> {
+        let details = |node: &orbweave_core::Node, quota: QuotaView| {
+            let (data_bounds, storage_bytes) = node.data_quota(&quota.namespace);
+            QuotaDetails { quota, data_bounds, storage_bytes }
+        };
+        let all = self
+            .ask(move |node| view::quota_views(node).into_iter().map(|quota| details(node, quota)).collect());
+        all.await.unwrap_or_default()
+    }
+
     async fn workloads(&self) -> Vec<WorkloadView> {
-        self.ask(view::workload_views).await.unwrap_or_default()
+        let routes = self.0.routes.clone();
+        self.ask(move |node| view::workload_views(node, &routes.current())).await.unwrap_or_default()
+    }
+
+    async fn workloads_of_application(&self, application: WorkloadName) -> Vec<WorkloadView> {
+        let routes = self.routes();
+        let views = self.ask(move |node| {
+            view::views_of_workloads(node, &routes, node.workloads_of_application(&application))
+        });
+        views.await.unwrap_or_default()
     }
 
     async fn instances(&self) -> Vec<InstanceView> {
@@ -158,12 +177,12 @@ impl Backend for NodeHandle {
     }
 
     async fn details(&self, workload: &WorkloadName, everywhere: bool) -> Option<WorkloadDetails> {
-        let name = workload.clone();
+        let (name, routes) = (workload.clone(), self.0.routes.clone());
         let mut described = self
             .ask(move |node| {
                 let report = node.workload(&name)?;
                 Some(WorkloadDetails {
-                    workload: view::workload_view(node, &report, &view::route_table(node).conflicts()),
+                    workload: view::workload_view(node, &report, &routes.current().conflicts()),
                     requires: report.spec.requires.clone(),
                     need: report.spec.need,
                     call_time_ms: report.spec.call_time_ms,
@@ -255,8 +274,8 @@ impl Backend for NodeHandle {
     }
 
     async fn plan(&self, workload: &WorkloadName, spec: WorkloadSpec) -> Option<Plan> {
-        let name = workload.clone();
-        self.ask(move |node| explain::plan_deployment(node, &name, &spec)).await
+        let (name, routes) = (workload.clone(), self.0.routes.clone());
+        self.ask(move |node| explain::plan_deployment(node, &routes.current(), &name, &spec)).await
     }
 
     async fn spec(&self, workload: &WorkloadName) -> Option<Vec<u8>> {
@@ -279,7 +298,7 @@ impl Backend for NodeHandle {
             return Ok(());
         }
         let _guard = self.0.submission_lock.lock().await;
-        submission::check_submission(&self.0.actor, self.net(), &record).await?;
+        submission::check_submission(&self.0.actor, &self.0.routes, self.net(), &record).await?;
         with_write_timeout(self.0.actor.submit_record(record).err_into()).await
     }
 

@@ -167,7 +167,12 @@ impl NodeHandle {
     /// Returns a replica of the workload that runs on this node. If there are several, selects them in
     /// round-robin order.
     pub fn local_service(&self, workload: &WorkloadName) -> Option<Service> {
-        self.0.local_replicas.select_local_replica(workload).map(|replica| replica.service.clone())
+        self.0
+            .local_replicas
+            .select_local_replica(workload)
+            .and_then(|replica| replica.loaded_service())
+            .as_deref()
+            .cloned()
     }
 
     /// Returns the names of the functions that can be called on a workload that runs on this node.
@@ -177,7 +182,7 @@ impl NodeHandle {
 
     /// Registers a replica that has started on this node, so that it receives calls.
     pub fn add_service(&self, workload: WorkloadName, slot: u32, instance: InstanceId, service: Service) {
-        self.0.local_replicas.register_replica(workload, slot, instance, service);
+        self.0.local_replicas.register_replica(workload, slot, instance, service, None);
     }
 
     /// Unregisters a replica, so that it receives no more calls.
@@ -193,7 +198,12 @@ impl NodeHandle {
     /// Returns the handle for calling a specific replica, or `None` if that replica is not running on this
     /// node.
     pub fn service(&self, workload: &WorkloadName, slot: u32, instance: InstanceId) -> Option<Service> {
-        self.0.local_replicas.find_replica(workload, slot, instance).map(|replica| replica.service.clone())
+        self.0
+            .local_replicas
+            .find_replica(workload, slot, instance)
+            .and_then(|replica| replica.loaded_service())
+            .as_deref()
+            .cloned()
     }
 
     /// Completes when the node knows where the routed services run, has stopped waiting for its peers, or is

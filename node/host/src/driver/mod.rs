@@ -196,6 +196,8 @@ async fn run_node(
         network,
         voter_replacement_delay: replace_after,
         unused_blob_retention: reclaim_after,
+        releases_idle_services,
+        rejoin_timeout,
         listeners: front_options,
         contacts,
         plugins,
@@ -292,7 +294,8 @@ async fn run_node(
         gate: gate.clone(),
     };
     let emulated = links.as_ref().map(|links| links.create_emulated_links(&node));
-    let traversal = network.traversal_options(node.is_scheduled(node.id()), emulated);
+    let mut traversal = network.traversal_options(node.is_scheduled(node.id()), emulated);
+    traversal.tcp_connections_max = fd_limit_per_subsystem() / 2;
     let network = Network::new(network, &options.peers, traversal.relay_bytes_per_s);
     blob_index::move_aside_if_damaged(&dir.blobs())
         .map_err(orbweave_dir::io_error("repair", &dir.blobs()))?;
@@ -346,11 +349,16 @@ async fn run_node(
     }
     let writer = Writer::spawn(storage, store_file);
     reclaim::spawn_blob_maintenance(parts.blob_maintenance_context(), Arc::clone(&runtime), reclaim_after);
+    tokio::spawn(diagnostics::memory::monitor(parts.diagnostics.clone(), Arc::clone(&runtime)));
+    if releases_idle_services {
+        let idle_time = reclaim_after.min(reclaim::IDLE_SERVICE_RETENTION_MAX);
+        tokio::spawn(reclaim::release_idle_services(parts.replica_context(), idle_time));
+    }
     let contexts = (parts.replica_context(), parts.job_context());
     let actor = Actor::new(node, parts.actor_context(), writer, runtime, contexts, clock)
         .map_err(DriverError::Thread)?;
     let ingress = tokio::spawn(ingress::serve_front(parts.ingress.clone(), front, redirect));
-    tokio::spawn(ingress::track_health(parts.ingress.clone()));
+    tokio::spawn(ingress::track_health(parts.ingress.clone(), rejoin_timeout));
     let port_mapping = peers::network::spawn_address_tasks(&parts.network, ports.mesh);
     tokio::spawn(diagnostics::monitor_problems(parts.diagnostics.clone()));
     tokio::spawn(monitor::monitor_stores(parts.actor.clone(), parts.events.clone(), started));

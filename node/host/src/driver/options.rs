@@ -75,6 +75,13 @@ pub struct Setup {
     /// Time for which unreferenced blobs and compiled components stay on disk. `None` selects the default.
     #[doc(hidden)]
     pub unused_blob_retention: Option<Duration>,
+    /// Whether idle services release their machine code. [`NodeHandle::service`](super::NodeHandle::service) does not
+    /// find those.
+    #[doc(hidden)]
+    pub releases_idle_services: bool,
+    /// Time for which a starting node is not ready, unless it has reached the majority of its zone.
+    #[doc(hidden)]
+    pub rejoin_timeout: Duration,
     /// Separate listen addresses, additional certificates and the redirect to HTTPS.
     #[doc(hidden)]
     pub listeners: ListenerOptions,

@@ -166,6 +166,7 @@ impl NodeParts {
             link_emulation_fault: links_fault.clone(),
             contacts_file_fault: SharedFailureReason::default(),
             journal_fault: SharedFailureReason::default(),
+            memory_findings: Arc::default(),
         };
         Self {
             ingress,

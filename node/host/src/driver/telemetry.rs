@@ -70,13 +70,13 @@ async fn sample(parts: &NodeParts) {
     let (telemetry, mut routes) = (parts.local_replicas.telemetry(), parts.routes.subscribe());
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (started, mut now_s, mut revisions) = (ticks.tick().await, 0u64, BTreeMap::new());
+    let (started, mut now_s) = (ticks.tick().await, 0u64);
     loop {
         if routes.has_changed().unwrap_or(false) || now_s.is_multiple_of(DEPLOYMENTS_REFRESH_SECONDS) {
             routes.mark_unchanged();
-            revisions = parts.actor.query_node(running_revisions).await.unwrap_or_default();
+            let revisions = parts.actor.query_node(running_revisions).await.unwrap_or_default();
+            telemetry.set_revisions(|name| revisions.get(name).copied());
         }
-        telemetry.set_revisions(|name| revisions.get(name).copied());
         telemetry.end_interval(now_s, parts.clock.corrected_wall_time().0 / 60_000);
         let reports = parts.local_replicas.take_serving_reports();
         if !reports.is_empty() {
@@ -88,13 +88,14 @@ async fn sample(parts: &NodeParts) {
 
 /// Returns a number for each workload that changes with the revision that it runs, but not when it is scaled.
 fn running_revisions(node: &Node) -> BTreeMap<String, u64> {
-    let deployed = node.workloads().into_iter().filter(|workload| !workload.spec.deleted);
-    let revisions = deployed.map(|workload| {
-        let rollout = view::explain::rollout_view(node, &workload.name, &workload.spec);
+    let deployed = node.specifications().filter(|(_, spec, _)| !spec.deleted);
+    let revisions = deployed.map(|(name, spec, revision)| {
+        let has_previous = spec.rollout.as_ref().is_some_and(|rollout| rollout.previous.is_some());
+        let rollout = has_previous.then(|| view::explain::rollout_view(node, name, spec)).flatten();
         let mut hasher = DefaultHasher::new();
-        (workload.spec.run_key(), rollout.is_some_and(|rollout| rollout.state == RolloutState::RolledBack))
+        (revision, rollout.is_some_and(|rollout| rollout.state == RolloutState::RolledBack))
             .hash(&mut hasher);
-        (workload.name.to_string(), hasher.finish())
+        (name.to_string(), hasher.finish())
     });
     revisions.collect()
 }

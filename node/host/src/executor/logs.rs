@@ -15,7 +15,7 @@ const RECORD_LINE_BYTES_MAX: usize = 4_096;
 /// Creates the sink for a replica's log output, which redacts secrets. The sink holds the guards in `pins`,
 /// which keep those secrets in memory for as long as the replica runs.
 pub fn create_log_sink(
-    handle: &ReplicaContext,
+    handle: &Arc<ReplicaContext>,
     start: &Start,
     pins: impl Send + Sync + 'static,
 ) -> LogChunkSink {

@@ -98,10 +98,12 @@ impl Messages {
             .local_replicas
             .find_replica(&workload, slot, instance)
             .ok_or("the instance that should receive the message has stopped")?;
-        let (started, timeout) = (Instant::now(), replica.service.call_time());
+        let started = Instant::now();
+        let (service, timeout) =
+            replica.service_within(replica.call_time).await.map_err(|error| error.to_string())?;
         let parent = traceparent.as_deref().and_then(TraceContext::parse);
         let mut invocation = replica.telemetry.start(Trigger::Message, parent, &message.topic, timeout);
-        let delivery = pin!(replica.service.deliver(id.to_string(), message, timeout));
+        let delivery = pin!(service.deliver(id.to_string(), message, timeout));
         let delivered = Traced::new(invocation.span.context(), delivery)
             .with_caller(Some(publisher.as_str().into()))
             .await;
@@ -250,7 +252,7 @@ fn to_messaging_error(error: PublishError) -> MessagingError {
             MessagingError::Denied(format!("{why}: see `messages` in the workload's manifest"))
         }
         PublishError::TooLong { .. } => MessagingError::TooLong(why),
-        PublishError::Full { .. } => MessagingError::Full(why),
+        PublishError::Full { .. } | PublishError::NamespaceFull { .. } => MessagingError::Full(why),
         _ => MessagingError::Unavailable(why),
     }
 }

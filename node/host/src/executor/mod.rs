@@ -4,6 +4,7 @@
 pub mod compiling;
 mod data;
 mod health;
+mod instance;
 pub mod jobs;
 pub mod leases;
 mod links;
@@ -19,8 +20,8 @@ use crate::inbox::ActorHandle;
 use crate::ingress::{IngressHandle, LocalReplicaRegistry};
 use crate::journal::GuestLogBuffer;
 use crate::policy::{Policies, StartCheck};
-use crate::secrets::{self, SecretsHandle};
-use data::SlotStoreHandle;
+use crate::secrets::SecretsHandle;
+use instance::InstancePlan;
 use leases::ExclusiveInstances;
 use messaging::Messages;
 use orbweave_core::ExecutorEvent;
@@ -28,12 +29,11 @@ use orbweave_core::interface::Input;
 use orbweave_core::io::Start;
 use orbweave_input::manifest::program::take_arguments;
 use orbweave_model::uses::Uses;
-use orbweave_model::{Hash, InstanceId, NodeId};
+use orbweave_model::{Hash, InstanceId, NodeId, WorkloadName};
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
-use orbweave_telemetry::GuestExporter;
 use orbweave_trust::Release;
-use orbweave_wasm::{Data, HostBindings, InstanceLimits, Loaded, Providers, Runtime, Service};
+use orbweave_wasm::{Loaded, Runtime};
 use program::ProgramSlots;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,9 +41,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
-
-/// Memory limit of an instance whose manifest specifies none.
-const INSTANCE_MEMORY_DEFAULT_BYTES: u64 = 128 << 20;
 
 /// Base timeout for fetching a component. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes of the
 /// component's size.
@@ -71,15 +68,12 @@ pub struct ReplicaContext {
 /// The executor of replicas, which starts and stops their instances as the node's core directs.
 pub struct Executor {
     runtime: Arc<Runtime>,
-    context: ReplicaContext,
+    context: Arc<ReplicaContext>,
     instance_tasks: BTreeMap<InstanceId, (AbortHandle, Arc<AtomicBool>)>,
     exclusive_instances: ExclusiveInstances,
     guest_messaging: Messages,
     program_slots: ProgramSlots,
 }
-
-/// The shared resources and grants that an instance is started with.
-type InstanceResources = (ExclusiveInstances, Messages, Providers, Arc<Uses>);
 
 impl Executor {
     /// Creates an executor with no running instances.
@@ -90,7 +84,7 @@ impl Executor {
     ) -> Self {
         Self {
             runtime,
-            context: handle,
+            context: Arc::new(handle),
             instance_tasks: BTreeMap::new(),
             exclusive_instances: exclusive,
             guest_messaging: messages,
@@ -126,22 +120,24 @@ impl Executor {
         let program = take_arguments(&mut start.env).map(|arguments| {
             arguments.map(|arguments| self.program_slots.create_instance(slot, instance, arguments))
         });
-        let (runtime, handle) = (Arc::clone(&self.runtime), self.context.clone());
-        let running = self.exclusive_instances.clone();
-        // Grant before compiling, because a later record may have changed the grants by the time compilation
-        // ends.
-        let providers = handle.providers.grant(start.workload.as_str(), &uses);
-        let resources = (running.clone(), self.guest_messaging.clone(), providers, uses);
+        let (handle, running) = (Arc::clone(&self.context), self.exclusive_instances.clone());
+        let (workload, path) = (start.workload.clone(), start.health.clone());
+        let plan = Arc::new(InstancePlan {
+            runtime: Arc::clone(&self.runtime),
+            context: Arc::clone(&handle),
+            messaging: self.guest_messaging.clone(),
+            // Grant before compiling, because a later record may have changed the grants by the time compilation
+            // ends.
+            providers: handle.providers.grant(workload.as_str(), &uses),
+            is_program: matches!(program, Ok(Some(_))),
+            uses,
+            start,
+        });
         let stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
-            let (workload, path) = (start.workload.clone(), start.health.clone());
-            let is_program = matches!(program, Ok(Some(_)));
             let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
-            let reason = match (
-                start_instance(&runtime, &handle, (start, check), is_program, &stopped, &resources).await,
-                program,
-            ) {
+            let reason = match (Box::pin(plan.start(check, &stopped, &running)).await, program) {
                 (Ok(service), Ok(Some(program))) => {
                     program.run(&service, &handle.providers, report_running()).await
                 }
@@ -161,13 +157,15 @@ impl Executor {
 
     /// Stops an instance. A program stops immediately. Calls in progress run to completion, except those of
     /// exclusive work, which are aborted because another node may start running that work immediately.
-    pub fn stop(&mut self, instance: InstanceId) {
+    /// Returns the workload, if the instance was serving.
+    pub fn stop(&mut self, instance: InstanceId) -> Option<WorkloadName> {
         if let Some((task, stop)) = self.instance_tasks.remove(&instance) {
             stop.store(true, Ordering::SeqCst);
             task.abort();
         }
-        self.context.local_replicas.unregister_replica(instance);
+        let workload = self.context.local_replicas.unregister_replica(instance);
         self.exclusive_instances.stop(instance);
+        workload
     }
 
     /// Stops all instances, and waits until calls in progress complete or time out.
@@ -226,84 +224,4 @@ pub async fn load_component(runtime: &Runtime, net: &Net, release: &Release) -> 
         .map_err(|e| e.to_string())?;
     let component = checked.map_err(|e| e.to_string())?;
     runtime.load(&component).await.map_err(|e| compiling::format_load_error(&e))
-}
-
-/// Loads a component and starts an instance of it. The component is verified against its release, and its
-/// imports are checked against the workload's grants.
-async fn start_instance(
-    runtime: &Arc<Runtime>,
-    handle: &ReplicaContext,
-    (start, check): (Start, StartCheck),
-    is_program: bool,
-    stopped: &AtomicBool,
-    (exclusive, messages, providers, uses): &InstanceResources,
-) -> Result<Service, String> {
-    let loaded = load_component(runtime, &handle.net, &start.release).await?;
-    handle.policies.check_start(check, &handle.net, &start.release).await?;
-    let compiled = ExecutorEvent::Compiled { cached: loaded.from_cache(), took: loaded.compile_time() };
-    report_event(handle, start.instance, compiled).await;
-
-    let limits = InstanceLimits {
-        memory_bytes: if start.memory_bytes == 0 {
-            INSTANCE_MEMORY_DEFAULT_BYTES
-        } else {
-            start.memory_bytes
-        },
-        call_time: if start.call_time.is_zero() { Duration::from_secs(30) } else { start.call_time },
-        concurrent: start.concurrency.clamp(1, orbweave_wasm::limit::INSTANCES_MAX),
-    };
-    // Only exclusive work has slot data, because other replicas may also be running on another node.
-    let data = start.exclusive.then(|| {
-        let (inbox, workload) = (handle.actor.inbox().clone(), start.workload.clone());
-        Arc::new(SlotStoreHandle { inbox, workload, slot: start.slot }) as Arc<dyn Data>
-    });
-    let mut links = links::create_links(&handle.ingress, &start.workload, &start.links);
-    links.extend(handle.providers.plugin_links(start.workload.as_str(), uses));
-    let telemetry = handle.local_replicas.telemetry().workload(start.workload.as_str());
-    for link in &mut links {
-        link.answer = telemetry.observe(&link.import, Arc::clone(&link.answer));
-    }
-    let mut bindings = HostBindings::default();
-    (bindings.links, bindings.data) = (&links, data);
-    // The node authorizes topics for each message, because the permissions can change while the instance
-    // runs.
-    bindings.messaging = Some(messages.for_workload(&start.workload));
-    bindings.providers = providers.clone();
-    bindings.stubs_unknown_imports = uses.stubs_unknown_imports == Some(true);
-    telemetry.observe_bindings(&mut bindings);
-    let write_line = logs::create_line_writer(handle, &start);
-    bindings.providers.otel = Some(Arc::new(GuestExporter::new(telemetry, is_program, write_line)));
-    let pins = secrets::acquire_replica_secrets(&handle.secrets, uses).await?;
-    let service = runtime
-        .start_with(&loaded, limits, start.env.clone(), Arc::new(|_| {}), bindings)
-        .map_err(|e| e.to_string())?;
-    service.unpack().await?;
-    // Capture output byte for byte. No guest code runs before the first call.
-    service.log_to(logs::create_log_sink(handle, &start, pins));
-    if start.exclusive {
-        let to_end = service.clone();
-        if !exclusive.insert(start.instance, move || to_end.end()) {
-            return Err(
-                "the replica did not start, because its lease (its time-limited permission to run) had \
-                 already expired"
-                    .to_owned(),
-            );
-        }
-        // As below: a concurrent stop either saw the inserted instance, or its flag is visible here.
-        if stopped.load(Ordering::SeqCst) {
-            exclusive.stop(start.instance);
-            return Err("the replica was stopped while it was starting".to_owned());
-        }
-    }
-    if let Some(path) = &start.health {
-        health::check(&service, &start.workload, path).await?;
-    }
-    handle.local_replicas.register_replica(start.workload, start.slot, start.instance, service.clone());
-    // An abort cannot take effect between the last await and this point. A concurrent stop either saw the
-    // service, or its flag is visible here.
-    if stopped.load(Ordering::SeqCst) {
-        handle.local_replicas.unregister_replica(start.instance);
-        exclusive.stop(start.instance);
-    }
-    Ok(service)
 }

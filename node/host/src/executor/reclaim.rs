@@ -1,10 +1,11 @@
 //! Background tasks that delete unused blobs and compiled components, and fetch damaged blobs again.
 //! The core decides which blobs are live.
 
+use super::ReplicaContext;
 use crate::disk::check_free_space;
 use crate::inbox::ActorHandle;
 use orbweave_core::Node;
-use orbweave_model::{Backoff, Hash, NodeId};
+use orbweave_model::{Backoff, Hash, NodeId, WorkloadName};
 use orbweave_net::Net;
 use orbweave_wasm::Runtime;
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use tokio::time::sleep;
 /// Default time for which unreferenced blobs and compiled components stay on disk. `--reclaim-after`
 /// overrides it.
 pub const UNUSED_BLOB_RETENTION_DEFAULT: Duration = Duration::from_secs(3_600);
+/// Time after which an idle service releases its machine code, unless `--reclaim-after` is shorter.
+pub const IDLE_SERVICE_RETENTION_MAX: Duration = Duration::from_secs(600);
 /// Minimum and maximum interval between garbage collections.
 const GC_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
 const DAMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -63,6 +66,18 @@ async fn collect_garbage(
         let unused_for = if started.elapsed() >= grace { grace } else { Duration::MAX };
         let runtime = Arc::clone(&runtime);
         tokio::task::spawn_blocking(move || runtime.prune_code_cache(&live, unused_for)).await.ok()?;
+    }
+}
+
+/// Releases the machine code of services that have been idle for `idle_time`, until the node stops.
+pub async fn release_idle_services(context: ReplicaContext, idle_time: Duration) {
+    // Scratch files and unpacked assets last as long as their service.
+    let has_files = |name: &WorkloadName| {
+        context.providers.uses(name.as_str()).is_some_and(|uses| !uses.files.is_empty())
+    };
+    let interval = (idle_time / 4).clamp(GC_INTERVAL_RANGE.0, GC_INTERVAL_RANGE.1);
+    while tokio::time::timeout(interval, context.actor.wait_until_stopped()).await.is_err() {
+        context.local_replicas.release_idle_services(idle_time, has_files);
     }
 }
 

@@ -32,11 +32,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time without a response from the actor after which the node is no longer live.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Updates the node's health state until the node stops.
-pub async fn track_health(handle: IngressHandle) {
+/// Updates the node's health state until the node stops. The node first waits up to `rejoin_timeout` for the
+/// majority of its zone.
+pub async fn track_health(handle: IngressHandle, rejoin_timeout: Duration) {
     let health = handle.traffic().health();
     let track = async {
         super::wait_for_initial_routes(&handle).await;
+        if !rejoin_timeout.is_zero() && timeout(rejoin_timeout, wait_for_majority(&handle)).await.is_err() {
+            tracing::warn!(
+                "this node has not reached the majority of its zone within --rejoin-timeout, and starts without it"
+            );
+        }
         let _ = timeout(STARTUP_TIME_MAX, wait_for_peers(&handle)).await;
         loop {
             let service = handle.0.actor.query_node(|node| node.service(node.id()));
@@ -54,6 +60,29 @@ pub async fn track_health(handle: IngressHandle) {
         () = handle.0.actor.wait_until_stopped() => {}
     }
     health.set(HealthState::Stopping);
+}
+
+async fn wait_for_majority(handle: &IngressHandle) {
+    loop {
+        let net = handle.0.net.clone();
+        if handle.0.actor.query_node(move |node| has_rejoined(node, &net)).await != Some(false) {
+            return;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn has_rejoined(node: &Node, net: &Net) -> bool {
+    // A member that seems down counts, because this node may be the one that is cut off.
+    let is_expected = |peer: &NodeId| {
+        *peer != node.id()
+            && !node.is_scheduled(*peer)
+            && node.member_state(*peer) != MemberState::Left
+            && node.service(*peer) != Service::Drained
+    };
+    let (reached, unreached): (Vec<_>, Vec<_>) =
+        node.known().filter(is_expected).partition(|peer| net.is_up(*peer) && node.counts(*peer));
+    node.is_scheduled(node.id()) || (node.has_caught_up() && reached.len() >= unreached.len())
 }
 
 async fn wait_for_peers(handle: &IngressHandle) {

@@ -161,6 +161,14 @@ impl NodeGate {
         self.fetchable_components.store(Arc::new(components));
     }
 
+    pub(crate) fn add_components(&self, components: impl Iterator<Item = Hash>) {
+        let known = self.fetchable_components.load();
+        let new: BTreeSet<Hash> = components.filter(|hash| !known.contains(hash)).collect();
+        if !new.is_empty() {
+            self.set_components(&**known | &new);
+        }
+    }
+
     pub(crate) fn set_zone_members(&self, members: ZoneMembers) {
         self.zone_members.store(Arc::new(members));
     }

@@ -55,7 +55,8 @@ pub fn of_service(authority: &Authority, name: &str, spec: &WorkloadSpec, body: 
     let is_internal = uses.is_route_internal == Some(true);
     input["kind"] = json!("Service");
     input["exclusive"] = json!(is_exclusive);
-    input["replicas"] = json!(replicas);
+    // A limit on replicas must not be bypassed by scaling.
+    input["replicas"] = json!(uses.autoscale.map_or(replicas, |of| of.replicas_max.max(replicas)));
     if uses.per_site.is_some() || uses.site.is_some() {
         input["perSite"] = json!(true);
     }

@@ -67,10 +67,10 @@ pub async fn query_remote_outages(
     join_all(nodes.into_iter().map(query)).await.concat()
 }
 
-/// Returns the other live nodes that run a workload with an external provider, with their names.
+/// Returns the other live nodes that may use an external provider, with their names.
 fn nodes_using_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(NodeId, String)> {
-    let mut names = workload
-        .map_or_else(|| node.workloads().into_iter().map(|known| known.name).collect(), |name| vec![name]);
+    let is_for_all = workload.is_none();
+    let mut names = workload.map_or_else(|| node.workload_names().cloned().collect(), |name| vec![name]);
     names.retain(|name| {
         node.uses_of(name).is_some_and(|uses| {
             uses.stores.values().any(|store| store.url.as_ref().is_some_and(|url| url.contains("://")))
@@ -78,8 +78,13 @@ fn nodes_using_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(No
         })
     });
     let users: BTreeSet<_> = names.iter().flat_map(|name| node.writers(name).nodes).collect();
+    // Any node may have run a job.
+    let others = node.alive().into_iter().filter(|other| is_for_all && !node.is_scheduled(*other));
+    let others: Vec<_> =
+        others.map(|other| (other, node.name(other))).filter(|other| !users.contains(other)).collect();
     users
         .into_iter()
+        .chain(others)
         .filter(|(user, _)| *user != node.id() && node.counts(*user))
         .take(QUERIED_NODES_MAX)
         .collect()

@@ -37,9 +37,6 @@ const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Size of each transaction that writes the compacted copy. Transactions are small so that the node's own
 /// flushes stay fast.
 const COPY_TRANSACTION_BYTES: u64 = 4 << 20;
-/// Maximum size of the writes that are waiting to be replayed into the compacted copy. Above this size, the
-/// copy is abandoned.
-const REPLAY_BACKLOG_BYTES_MAX: u64 = 64 << 20;
 /// Backlog size at which the compaction thread hands over to the writer task. Once fewer bytes remain to be
 /// replayed into the compacted copy, the writer task replays the rest.
 const FINAL_REPLAY_THRESHOLD_BYTES: u64 = 1 << 20;
@@ -116,7 +113,7 @@ impl Compactor {
             Some(running) => {
                 let mut backlog = lock_backlog(&running.backlog);
                 backlog.iter_mut().zip([committed]).for_each(|(backlog, newer)| backlog.append(newer));
-                backlog.take_if(|backlog| backlog.size_bytes() > REPLAY_BACKLOG_BYTES_MAX);
+                backlog.take_if(|backlog| backlog.size_bytes() > *super::writer::QUEUED_BYTES_MAX);
                 drop(backlog);
                 self.try_finish()
             }

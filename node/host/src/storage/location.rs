@@ -4,9 +4,9 @@ use super::checked_file::{PageChecksums, Scrubber};
 use super::compaction::{Compactor, Outcome, compacted_copy_path};
 use super::pending::PendingWrites;
 use super::repair::{copy_values, replace_damaged_file};
-use orbweave_core::StoredValue;
 use super::{Storage, StorageError};
 use crate::disk;
+use orbweave_core::StoredValue;
 use orbweave_platform::MetadataExt;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
@@ -37,7 +37,11 @@ pub trait DatabaseLocation: Send + 'static {
 
     /// Replaces a damaged store with one that contains only `state` and the `kept` values. Also returns those of them
     /// that are lost.
-    fn rebuild(&mut self, _state: &PendingWrites, _kept: &[StoredValue]) -> Result<(Storage, Vec<StoredValue>), CommitError> {
+    fn rebuild(
+        &mut self,
+        _state: &PendingWrites,
+        _kept: &[StoredValue],
+    ) -> Result<(Storage, Vec<StoredValue>), CommitError> {
         Err(CommitError::FileDamaged)
     }
 
@@ -129,7 +133,11 @@ impl DatabaseLocation for DatabaseFile {
         self.is_damaged || self.checksums.as_ref().is_some_and(|checksums| checksums.is_damaged())
     }
 
-    fn rebuild(&mut self, state: &PendingWrites, kept: &[StoredValue]) -> Result<(Storage, Vec<StoredValue>), CommitError> {
+    fn rebuild(
+        &mut self,
+        state: &PendingWrites,
+        kept: &[StoredValue],
+    ) -> Result<(Storage, Vec<StoredValue>), CommitError> {
         self.compactor.cancel();
         if !self.path.metadata().is_ok_and(|found| self.is_same_file(&found).unwrap_or(false)) {
             return Err(CommitError::FileReplaced);
@@ -146,7 +154,10 @@ impl DatabaseLocation for DatabaseFile {
             0 => "no data was lost".to_owned(),
             count => format!("values of stores that are lost here, and restored from other nodes: {count}"),
         };
-        tracing::warn!("{} was damaged, and has been written again from memory and its intact parts; {outcome}", self.path.display());
+        tracing::warn!(
+            "{} was damaged, and has been written again from memory and its intact values; {outcome}",
+            self.path.display()
+        );
         Ok((storage, lost))
     }
 

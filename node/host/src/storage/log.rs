@@ -6,46 +6,98 @@ use super::{KEY_VALUE_ENTRIES_TABLE, StorageError};
 use redb::{ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// One change in the write log: a key and its new value, or `None` for a deletion.
 pub type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// The write log table. Each row holds the changes of one transaction, and its key is the total size of the
+/// The write log table. Each row holds changes of one transaction, and its key is the total size of the
 /// log up to and including that row.
 pub const LOG_TABLE: TableDefinition<u64, Vec<Change<'static>>> = TableDefinition::new("entries-log");
 /// Log size above which the log is merged into the entries table. The limit is small in tests, so that power
 /// failure tests reach it often.
 const LOG_BYTES_MAX: u64 = if cfg!(test) { 4 << 10 } else { 4 << 20 };
+/// A deletion reads the old value's pages, so many of them would block all other writes for a long time. Above this
+/// number, the log is merged in steps, each of which takes about [`MERGE_STEP_TIME`].
+const DELETIONS_PER_MERGE_MAX: usize = if cfg!(test) { 8 } else { 256 };
+const MERGE_STEP_TIME: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 100 });
+/// A step continues while the log is larger than this, because some operations hold the whole log in memory.
+const BACKLOG_BYTES_MAX: u64 = 4 * LOG_BYTES_MAX;
 
-/// Appends changes to the log. Keys must not be empty.
+type LogTable<'a> = Table<'a, u64, Vec<Change<'static>>>;
+
+/// Appends changes to the log, and merges the log if it is full. Keys must not be empty.
 pub fn append(transaction: &WriteTransaction, changes: Vec<Change<'_>>) -> Result<(), StorageError> {
     if changes.is_empty() {
         return Ok(());
     }
     let mut log = transaction.open_table(LOG_TABLE)?;
-    let added_bytes: usize =
-        changes.iter().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
-    let bytes = log.last()?.map_or(0, |(bytes, _)| bytes.value()) + added_bytes as u64;
-    if bytes <= LOG_BYTES_MAX {
-        log.insert(bytes, changes)?;
-        return Ok(());
+    let mut end = log.last()?.map_or(0, |(bytes, _)| bytes.value());
+    let is_full = end + size_bytes(&changes) > LOG_BYTES_MAX;
+    if is_full && end <= LOG_BYTES_MAX {
+        let mut deletions = deletion_count(&changes);
+        for row in log.iter()? {
+            deletions += deletion_count(&row?.1.value());
+        }
+        if deletions <= DELETIONS_PER_MERGE_MAX {
+            return merge_into_entries(transaction, log, changes);
+        }
     }
-    merge_into_entries(transaction, log, changes)
+    for row in changes.chunks(DELETIONS_PER_MERGE_MAX) {
+        end += size_bytes(row);
+        log.insert(end, row.to_vec())?;
+    }
+    if is_full { merge_oldest_rows(transaction, log, end) } else { Ok(()) }
 }
 
-/// Applies the logged changes and then `changes` to the entries table, and empties the log.
-pub fn merge_into_entries(
+fn size_bytes(changes: &[Change<'_>]) -> u64 {
+    changes.iter().map(|(key, value)| (key.len() + value.map_or(0, <[u8]>::len)) as u64).sum()
+}
+
+fn deletion_count(changes: &[Change<'_>]) -> usize {
+    changes.iter().filter(|(_, value)| value.is_none()).count()
+}
+
+/// Merges one step. The last row keeps the key `end`, so that the log counts as full until it is empty.
+fn merge_oldest_rows(
     transaction: &WriteTransaction,
-    log: Table<u64, Vec<Change<'static>>>,
-    changes: Vec<Change<'_>>,
+    mut log: LogTable<'_>,
+    end: u64,
 ) -> Result<(), StorageError> {
-    let (logged, mut entries) = (latest_changes(&log)?, transaction.open_table(KEY_VALUE_ENTRIES_TABLE)?);
-    for (key, value) in logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes) {
+    let (started, mut entries) = (Instant::now(), transaction.open_table(KEY_VALUE_ENTRIES_TABLE)?);
+    while let Some((row_end, row)) = log.pop_first()? {
+        let changes = row.value();
+        let has_deletions = deletion_count(&changes) > 0;
+        apply(&mut entries, changes)?;
+        if has_deletions && started.elapsed() >= MERGE_STEP_TIME && end - row_end.value() <= BACKLOG_BYTES_MAX
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn apply<'a>(
+    entries: &mut Table<&'static [u8], &'static [u8]>,
+    changes: impl IntoIterator<Item = Change<'a>>,
+) -> Result<(), StorageError> {
+    for (key, value) in changes {
         match value {
             Some(value) => entries.insert(key, value)?,
             None => entries.remove(key)?,
         };
     }
+    Ok(())
+}
+
+/// Applies the logged changes and then `changes` to the entries table, and empties the log.
+pub fn merge_into_entries(
+    transaction: &WriteTransaction,
+    log: LogTable<'_>,
+    changes: Vec<Change<'_>>,
+) -> Result<(), StorageError> {
+    let (logged, mut entries) = (latest_changes(&log)?, transaction.open_table(KEY_VALUE_ENTRIES_TABLE)?);
+    apply(&mut entries, logged.iter().map(|(key, value)| (&key[..], value.as_deref())).chain(changes))?;
     transaction.delete_table(log)?;
     transaction.open_table(LOG_TABLE)?;
     Ok(())

@@ -153,9 +153,7 @@ impl Storage {
 
     /// Opens a store like [`Storage::open`], on any backend. Tests use this to simulate power failures.
     pub fn open_on(backend: impl StorageBackend) -> Result<(Self, Restored), StorageError> {
-        Self::new(database_builder().create_with_backend(backend)?, None)
-            .with_missing_tables()?
-            .read_all()
+        Self::new(database_builder().create_with_backend(backend)?, None).with_missing_tables()?.read_all()
     }
 
     fn with_missing_tables(self) -> Result<Self, StorageError> {

@@ -7,12 +7,12 @@ use super::{
     KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError,
     database_builder, log, parent_dir,
 };
-use orbweave_core::{Node, StoredValue};
-use std::collections::BTreeMap;
 use orbweave_core::io::Write;
+use orbweave_core::{Node, StoredValue};
 use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use redb::backends::FileBackend;
 use redb::{DatabaseError, StorageBackend, TableHandle, Value};
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::ops::Bound::Unbounded;
@@ -127,19 +127,26 @@ fn copy_intact_rows(
         bytes += key.len() + value.len();
         if bytes >= SALVAGE_TRANSACTION_BYTES {
             let writes = std::mem::take(&mut writes);
-            (result, bytes) = (std::mem::replace(&mut result, Ok(())).and_then(|()| storage.commit(&writes)), 0);
+            (result, bytes) =
+                (std::mem::replace(&mut result, Ok(())).and_then(|()| storage.commit(&writes)), 0);
         }
     });
     result.and_then(|()| storage.commit(&writes)).map(|()| is_whole)
 }
 
 /// Copies values from a damaged file. Returns those that it has lost, and marks `storage` as damaged if there are any.
-pub fn copy_values(file: &File, storage: &Storage, values: &[StoredValue]) -> Result<Vec<StoredValue>, StorageError> {
-    let mut missing: BTreeMap<Vec<u8>, &StoredValue> = values.iter().map(|value| (value.disk_key(), value)).collect();
+pub fn copy_values(
+    file: &File,
+    storage: &Storage,
+    values: &[StoredValue],
+) -> Result<Vec<StoredValue>, StorageError> {
+    let mut missing: BTreeMap<Vec<u8>, &StoredValue> =
+        values.iter().map(|value| (value.disk_key(), value)).collect();
     if !missing.is_empty() {
         copy_intact_rows(file, storage, |write| {
             let Write::PutEntry { key, value: entry } = write else { return false };
-            missing.get(key).is_some_and(|value| value.parse(entry).is_some()) && missing.remove(key).is_some()
+            missing.get(key).is_some_and(|value| value.parse(entry).is_some())
+                && missing.remove(key).is_some()
         })?;
     }
     storage.commit((!missing.is_empty()).then(Node::damage_marker).as_ref())?;

@@ -335,3 +335,31 @@ fn a_commit_that_fails_is_not_acknowledged_and_later_ones_may_succeed_after_reop
     assert!(restored.records.contains(&vec![1; 10]));
     storage.commit(&put(3)).unwrap();
 }
+
+#[test]
+fn many_deletions_are_atomic_but_reach_the_tree_in_steps() {
+    use redb::{ReadableDatabase, ReadableTableMetadata};
+    let dir = tempfile::tempdir().unwrap();
+    let (storage, _) = Storage::open(&dir.path().join("store.redb")).unwrap();
+    let key = |number: u32| format!("store kv/default@1 {number:04}").into_bytes();
+    let put = |number| Write::PutEntry { key: key(number), value: vec![7; 100] };
+    let state = || {
+        let snapshot = storage.database().begin_read().unwrap();
+        let keys = super::log::iter_entries(&snapshot).unwrap().map(|entry| entry.unwrap().0);
+        (
+            keys.collect::<Vec<_>>(),
+            snapshot.open_table(super::KEY_VALUE_ENTRIES_TABLE).unwrap().len().unwrap(),
+        )
+    };
+    storage.commit(&(0..400).map(put).collect::<Vec<_>>()).unwrap();
+    storage
+        .commit(&(0..400).map(|number| Write::DropEntry { key: key(number) }).collect::<Vec<_>>())
+        .unwrap();
+    assert_eq!(state(), (vec![], 392));
+    // The key is written again while its deletion is still in the log.
+    for _ in 0..50 {
+        storage.commit(&[put(399)]).unwrap();
+        assert_eq!(state().0, [key(399)]);
+    }
+    assert_eq!(state().1, 1);
+}

@@ -1,13 +1,13 @@
 //! The background task that writes to the store. If the disk is temporarily full, read-only or failing, the
 //! task retries until the pending writes are durable, and acknowledges them only then.
 
-use super::{Storage, ValueReader};
-use orbweave_core::StoredValue;
 use super::location::{CommitError, DatabaseLocation};
 use super::pending::PendingWrites;
+use super::{Storage, ValueReader};
+use orbweave_core::StoredValue;
 use orbweave_core::io::{BatchId, Write};
 use orbweave_model::Backoff;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -23,9 +23,10 @@ const SLOW_COMMIT_THRESHOLD: Duration = Duration::from_secs(5);
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often an idle writer checks whether a compaction is ready.
 const COMPACTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum size of the writes that may queue while a transaction runs. Above this size, the node stops
-/// accepting new data.
-const QUEUED_BYTES_MAX: u64 = 64 << 20;
+/// Maximum size of the writes that may queue while a transaction or a compaction runs. Above this size, the node
+/// stops accepting new data, or abandons the compaction.
+pub(super) static QUEUED_BYTES_MAX: LazyLock<u64> =
+    LazyLock::new(|| (orbweave_platform::memory_bytes() / 16).clamp(16 << 20, 64 << 20));
 
 /// The reason why the disk is not accepting new writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +86,7 @@ impl WriteQueue {
     }
 
     async fn wait_for_overflow(&self) {
-        while self.lock().0.size_bytes() <= QUEUED_BYTES_MAX {
+        while self.lock().0.size_bytes() <= *QUEUED_BYTES_MAX {
             self.overflow_signal.notified().await;
         }
     }
@@ -119,7 +120,7 @@ impl Writer {
     pub fn write(&self, batch: BatchId, writes: Vec<Write>) {
         let mut queue = self.queue.lock();
         queue.0.add_batch(batch, writes);
-        if queue.0.size_bytes() > QUEUED_BYTES_MAX {
+        if queue.0.size_bytes() > *QUEUED_BYTES_MAX {
             self.queue.overflow_signal.notify_one();
         }
         drop(queue);
@@ -160,8 +161,8 @@ impl Drop for Writer {
 
 /// The node's database, together with the location from which it can be reopened.
 struct ReopenableDatabase<P> {
-    /// The open store, or `None` after a failed write. The next attempt then reopens the store, because redb
-    /// rejects all writes after a failure.
+    /// The open store, or `None` if it could not be opened again after a failed write. That is necessary, because
+    /// redb rejects all writes after a failure.
     storage: Option<Storage>,
     location: P,
     reader: ValueReader,
@@ -183,7 +184,8 @@ impl<P: DatabaseLocation> ReopenableDatabase<P> {
         let durable = pending.last_batch();
         if self.location.is_damaged(self.storage.as_ref()) {
             self.storage = None;
-            let (storage, lost) = self.location.rebuild(pending, kept_values.ok_or(CommitError::FileDamaged)?)?;
+            let (storage, lost) =
+                self.location.rebuild(pending, kept_values.ok_or(CommitError::FileDamaged)?)?;
             (self.storage, self.lost_values) = (Some(storage), lost);
         } else if durable.is_some() || self.storage.is_none() {
             let storage = match self.storage.take() {
@@ -193,7 +195,13 @@ impl<P: DatabaseLocation> ReopenableDatabase<P> {
             // A reopened file has new checksums, which the location must know before they can reveal damage.
             self.location.is_damaged(Some(&storage));
             self.reader.use_storage(Some(&storage));
-            storage.commit(pending.writes())?;
+            if let Err(error) = storage.commit(pending.writes()) {
+                // Values are read from the database, also while it takes no writes.
+                drop(storage);
+                self.storage = self.location.reopen().ok().flatten();
+                self.reader.use_storage(self.storage.as_ref());
+                return Err(error.into());
+            }
             self.storage = Some(storage);
         } else if self.last_write_at.take_if(|at| at.elapsed() >= FREE_SPACE_CHECK_INTERVAL).is_some() {
             // After a crash, damage to the last commit looks like an interrupted write, and redb drops that commit.
@@ -249,7 +257,7 @@ async fn run_writer<P: DatabaseLocation>(
                 commit_task.await
             }
             () = queue.wait_for_overflow() => {
-                report_refusal(format!("more than {} MiB of writes are queued for the disk", QUEUED_BYTES_MAX >> 20), attempts);
+                report_refusal(format!("more than {} MiB of writes are queued for the disk", *QUEUED_BYTES_MAX >> 20), attempts);
                 commit_task.await
             }
         };
@@ -260,7 +268,11 @@ async fn run_writer<P: DatabaseLocation>(
             Ok(durable) => {
                 if has_full_state {
                     *queue.full_state() = FullState::NotNeeded;
-                    queue.lost_values.lock().unwrap_or_else(PoisonError::into_inner).append(&mut store.lost_values);
+                    queue
+                        .lost_values
+                        .lock()
+                        .unwrap_or_else(PoisonError::into_inner)
+                        .append(&mut store.lost_values);
                 }
                 let refusal =
                     store.low_space_reason.clone().map(|reason| Refusal { why: reason, attempts: 0 });

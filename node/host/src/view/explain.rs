@@ -10,6 +10,7 @@ use orbweave_core::report::WorkloadReport;
 use orbweave_core::rollout::{self, Progress};
 use orbweave_core::why::Place;
 use orbweave_core::{Node, WorkloadSpec, plan, why};
+use orbweave_ingress::RouteTable;
 use orbweave_model::{NodeId, WorkloadName};
 use orbweave_scheduler::term;
 use orbweave_scheduler::verdict::{self, Reason};
@@ -28,7 +29,10 @@ pub fn explain_slot(node: &Node, name: &WorkloadName, slot: u32) -> Option<Why> 
         workload: name.clone(),
         generation,
         slot,
-        answer: why.answer.clone(),
+        answer: match node.explain_replica_count(name) {
+            Some(count) => format!("{}. {count}", why.answer),
+            None => why.answer.clone(),
+        },
         claims: claims.map(|claim| view::instance_view(node, name, &claim, String::new())).collect(),
         keeper: why.keeper.map(|id| node_ref(node, id)),
         placers: why.placers.iter().map(|id| node_ref(node, *id)).collect(),
@@ -129,12 +133,12 @@ pub fn rollout_views(node: &Node) -> Vec<WorkloadRollout> {
 }
 
 /// Returns the changes that deploying a specification would cause.
-pub fn plan_deployment(node: &Node, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
+pub fn plan_deployment(node: &Node, routes: &RouteTable, name: &WorkloadName, spec: &WorkloadSpec) -> Plan {
     let mut plan = node.plan(name, spec);
     if let Some(known) = node.workload(name) {
         adjust_plan_for_rollback(node, name, &known.spec, spec, &mut plan.slots);
     }
-    let route_conflict = spec.route.clone().and_then(|route| view::find_route_conflict(node, name, route));
+    let route_conflict = spec.route.clone().and_then(|route| view::find_route_conflict(routes, name, route));
     let route_conflict =
         route_conflict.map(|(other, place)| format!("{place} is already the route of {other}"));
     Plan {

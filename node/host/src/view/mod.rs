@@ -102,25 +102,34 @@ pub fn node_views(node: &Node) -> Vec<NodeView> {
 }
 
 /// Returns a view of every workload.
-pub fn workload_views(node: &Node) -> Vec<WorkloadView> {
-    let conflicts = route_table(node).conflicts();
-    node.workloads().iter().map(|report| workload_view(node, report, &conflicts)).collect()
+pub fn workload_views(node: &Node, routes: &RouteTable) -> Vec<WorkloadView> {
+    views_of_workloads(node, routes, node.workload_names())
+}
+
+pub fn views_of_workloads<'a>(
+    node: &Node,
+    routes: &RouteTable,
+    names: impl Iterator<Item = &'a WorkloadName>,
+) -> Vec<WorkloadView> {
+    let conflicts = routes.conflicts();
+    names.filter_map(|name| Some(workload_view(node, &node.workload(name)?, &conflicts))).collect()
 }
 
 /// Returns the stop reason of each workload that a revocation stopped.
 pub fn revocation_stop_reasons(node: &Node) -> RevocationStopReasons {
-    let reason = |report: WorkloadReport| {
-        let reason = node.revocation_stop_reason(&report.name).filter(|_| !report.spec.deleted)?;
-        Some((report.name, reason.to_owned()))
-    };
-    node.workloads().into_iter().filter_map(reason).collect()
+    let deployed = node.specifications().filter(|(_, spec, _)| !spec.deleted);
+    deployed
+        .filter_map(|(name, ..)| Some((name.clone(), node.revocation_stop_reason(name)?.to_owned())))
+        .collect()
 }
 
 /// Returns another workload that already uses `route`, together with the formatted route.
-pub fn find_route_conflict(node: &Node, name: &WorkloadName, route: Route) -> Option<(WorkloadName, String)> {
-    route_table(node)
-        .rival(name, &http_route(route))
-        .map(|(other, formatted_route)| (other.clone(), formatted_route))
+pub fn find_route_conflict(
+    routes: &RouteTable,
+    name: &WorkloadName,
+    route: Route,
+) -> Option<(WorkloadName, String)> {
+    routes.rival(name, &http_route(route)).map(|(other, formatted_route)| (other.clone(), formatted_route))
 }
 
 /// Returns the view of one workload.
@@ -167,7 +176,10 @@ fn count_replicas(node: &Node, WorkloadReport { name, spec, .. }: &WorkloadRepor
     };
     // Report at least one desired replica, so that clients never wait for zero replicas.
     let replicas = if spec.is_on_each_node() { count(&|_| true).max(1) } else { spec.replicas };
-    (replicas, count(&is_replica_running))
+    let extra = [node.local_extra_replicas(name), node.remote_extra_replicas(name)];
+    extra.iter().fold((replicas, count(&is_replica_running)), |(wanted, running), extra| {
+        (wanted.saturating_add(extra.wanted), running.saturating_add(extra.running))
+    })
 }
 
 /// Returns a view of every namespace that has a workload or a quota.
@@ -205,7 +217,7 @@ pub fn instance_views(node: &Node, report: &WorkloadReport) -> Vec<InstanceView>
             None => vacant.clone().unwrap_or_default(),
         },
         Some(_) if report.spec.deleted => "the workload was deleted: finishing current requests".to_owned(),
-        Some(_) if slot.slot >= report.spec.replicas => {
+        Some(_) if slot.slot >= report.spec.replicas.max(node.slots_wanted(name)) => {
             "no longer needed: finishing current requests".to_owned()
         }
         Some(rivals::Phase::Draining) => "released by this node: finishing current requests".to_owned(),
@@ -264,18 +276,19 @@ pub fn release_view(release: &Release) -> ReleaseView {
 
 /// Builds the route table for the ingress.
 pub fn route_table(node: &Node) -> RouteTable {
-    let routes = node.routes();
-    let prefix = |name: &WorkloadName| Some((name.clone(), node.uses_of(name)?.stripped_prefix.clone()?));
-    let prefixes = routes.iter().filter_map(|report| prefix(&report.name)).collect();
-    let is_internal =
-        |name: &WorkloadName| node.uses_of(name).is_some_and(|uses| uses.is_route_internal == Some(true));
-    let internal = routes.iter().map(|report| report.name.clone()).filter(is_internal).collect();
-    RouteTable::new(routes.into_iter().map(route_entry))
-        .with_isolation(node.isolation().clone(), internal)
-        .with_stripped_prefixes(prefixes)
+    let mut table = RouteTable::default();
+    node.workload_names().for_each(|name| update_route(node, &mut table, name));
+    table
+        .with_isolation(node.isolation().clone())
         .with_site_workloads(node.own_site_workloads())
         .with_down(node.down())
         .with_initial_sync_complete(node.has_caught_up())
+}
+
+/// Brings one workload's entry in a route table up to date.
+pub fn update_route(node: &Node, table: &mut RouteTable, name: &WorkloadName) {
+    let Some((report, uses)) = node.route_of(name).zip(node.uses_of(name)) else { return table.remove(name) };
+    table.insert(route_entry(report), uses.stripped_prefix.clone(), uses.is_route_internal == Some(true));
 }
 
 fn http_route(route: Route) -> HttpRoute {

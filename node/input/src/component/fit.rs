@@ -55,6 +55,12 @@ pub fn check_service(
         ))
         .fix("pass the values in `env` or `uses.config` instead"));
     }
+    if is_program && file.manifest.spec.autoscale.is_some() {
+        return Err(Failure::new(format!(
+            "{manifest}: spec.autoscale is set, but {path} is a program, which handles no requests"
+        ))
+        .fix("remove `autoscale`"));
+    }
     if is_program && file.manifest.spec.reuse.limits().is_some() {
         return Err(Failure::new(format!(
             "{manifest}: spec.reuse is set, but {path} is a program, which runs in a single instance"

@@ -87,7 +87,11 @@ impl ManifestFile {
             (spec.stub_unknown_imports || strips_prefix || self.is_program || self.has_newer_imports)
                 .then_some(EXTENSIONS_LABEL),
             (self.is_isolated || spec.has_internal_route()).then_some(ISOLATION_LABEL),
-            (spec.per_site || spec.uses.shared_stores().any(|used| used.is_mirror)).then_some(SITE_LABEL),
+            // The nodes that support sites also support scaling.
+            (spec.per_site
+                || spec.autoscale.is_some()
+                || spec.uses.shared_stores().any(|used| used.is_mirror))
+            .then_some(SITE_LABEL),
         ];
         labels.into_iter().flatten().map(str::to_owned).chain(spec.uses.plugins.labels())
     }

@@ -4,6 +4,7 @@
 
 mod allow;
 mod application;
+mod autoscale;
 mod compat;
 #[doc(hidden)]
 pub mod composition;

@@ -145,6 +145,7 @@ pub(super) fn resolve_shared_stores(
 ) -> Result<(), ManifestError> {
     let (namespace, spec) = (&manifest.metadata.namespace, &mut manifest.spec);
     resolve_references(&mut spec.uses, (namespace, application, spec.per_site), &locate)?;
+    super::autoscale::validate(spec).map_err(|error| locate(*error, &["autoscale"]))?;
     super::sites::validate(spec).map_err(|(error, field)| locate(*error, field))
 }
 
@@ -282,7 +283,7 @@ mod tests {
             ("{ shared: orders.other }", "not a valid name"),
             ("{ shared: [a] }", "spec.uses.keyvalue.s.shared: must be"),
             ("{ share: orders }", "`shared`"),
-            ("{ shared: a, mesh: 2Gi }", "at most 1Gi"),
+            ("{ shared: a, mesh: 65Gi }", "at most 64Gi"),
             ("{ shared: a, redis: \"redis://c\" }", "exactly one backend"),
             ("{ acrossZones: 3 }", "spec.uses.keyvalue.s.acrossZones: must be true or false"),
         ] {

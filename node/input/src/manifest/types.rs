@@ -84,6 +84,9 @@ pub struct ServiceSpec {
     /// The number of replicas, or `each-node` for one replica on each eligible node.
     #[serde(default = "Replicas::one")]
     pub replicas: Replicas,
+    /// Adds replicas under sustained load, and removes them afterwards.
+    #[serde(default)]
+    pub autoscale: Option<super::autoscale::Autoscale>,
     /// The rules that determine which nodes run the replicas.
     #[serde(default)]
     pub placement: Placement,

@@ -106,7 +106,7 @@ pub struct MeshStore {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct StoreFields {
-    #[serde(default, deserialize_with = "parsed_option")]
+    #[serde(default, deserialize_with = "deserialize_store_size")]
     mesh: Option<Memory>,
     #[serde(default, deserialize_with = "parsed_option")]
     ttl: Option<Span>,
@@ -121,6 +121,16 @@ struct StoreFields {
     mirror: Option<SharedName>,
     mirror_to: Option<MirrorTo>,
     per_site: Option<bool>,
+}
+
+fn deserialize_store_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+    let Some(text) = Option::<String>::deserialize(d)? else { return Ok(None) };
+    let size = Memory::of_many(&text).map_err(D::Error::custom)?;
+    if size.0 == 0 {
+        Err(D::Error::custom("the size of a `mesh` store must be at least 1Mi"))
+    } else {
+        Ok(Some(size))
+    }
 }
 
 impl StoreFields {
@@ -465,7 +475,7 @@ keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\",
             ("keyvalue: { a/b: memory }", "keyvalue", "not a valid store name"),
             ("keyvalue: { s: { nats: \"nats://host\" } }", "keyvalue.s.nats", "write nats://"),
             ("keyvalue: { s: { nats: \"nats://me:battery@host/b\" } }", "keyvalue.s.nats", "`secret` names"),
-            ("keyvalue: { s: { mesh: 2Gi } }", "keyvalue.s", "at most 1Gi"),
+            ("keyvalue: { s: { mesh: 65Gi } }", "keyvalue.s", "at most 64Gi"),
             ("keyvalue: { s: { mesh: 8Mi, ttl: 0s } }", "keyvalue.s", "remove `ttl`"),
             ("keyvalue: { s: { redis: \"redis://c\", ttl: 1h } }", "keyvalue.s", "`ttl` is for"),
             ("keyvalue: { s: { secret: a } }", "keyvalue.s", "either `mesh`, `redis` or `nats`"),

@@ -51,6 +51,7 @@ impl Manifest {
         uses.permissions = spec.allow.permissions();
         uses.is_route_internal = spec.has_internal_route().then_some(true);
         uses.reuse = spec.reuse.limits();
+        uses.autoscale = spec.autoscale.as_ref().map(super::autoscale::Autoscale::to_settings);
         uses.plugins = spec.uses.plugins.names().to_vec();
         uses.stubs_unknown_imports = spec.stub_unknown_imports.then_some(true);
         let path =

@@ -3,18 +3,79 @@
 use super::{NodeProviders, WorkloadProviders};
 use crate::health::{Outage, ProviderHealth};
 use futures::future::{BoxFuture, FutureExt, join_all};
-use std::sync::Arc;
-use std::time::Duration;
+use orbweave_model::isolation::JOB_PREFIX;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The key that is read to probe a failing key-value store. The key does not need to exist.
 const PROBE_KEY: &str = "orbweave-probe";
+/// Time for which an outage is reported after the batch that met it has ended.
+const JOB_OUTAGE_TTL: Duration = Duration::from_secs(300);
+/// Maximum number of such outages.
+const JOB_OUTAGES_MAX: usize = 16;
+
+/// The outages that the batches of jobs have met.
+#[derive(Default)]
+pub(super) struct JobOutages {
+    running: Mutex<Vec<Weak<WorkloadProviders>>>,
+    /// The latest outage of each provider, with the end of its batch. The newest is last.
+    of_ended_batches: Mutex<Vec<(Instant, Outage)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl JobOutages {
+    pub(super) fn watch(self: &Arc<Self>, batch: &Arc<WorkloadProviders>) {
+        batch.job_outages.get_or_init(|| Arc::clone(self));
+        let mut running = lock(&self.running);
+        running.retain(|batch| batch.strong_count() > 0);
+        running.push(Arc::downgrade(batch));
+    }
+
+    fn on_batch_ended(&self, outages: Vec<Outage>) {
+        let mut ended = lock(&self.of_ended_batches);
+        for outage in outages {
+            ended.retain(|(_, known)| known.provider_url != outage.provider_url);
+            ended.push((Instant::now(), outage));
+        }
+        let surplus = ended.len().saturating_sub(JOB_OUTAGES_MAX);
+        ended.drain(..surplus);
+    }
+
+    /// Returns one outage for each provider, under the name of a job that met it.
+    fn recent(&self) -> Vec<Outage> {
+        let running: Vec<_> = lock(&self.running).iter().filter_map(Weak::upgrade).collect();
+        let mut all: Vec<Outage> = running.iter().flat_map(|batch| batch.outages()).collect();
+        let ended = lock(&self.of_ended_batches).clone().into_iter();
+        all.extend(ended.filter(|(at, _)| at.elapsed() < JOB_OUTAGE_TTL).map(|(_, outage)| outage));
+        all.sort_by(|one, other| one.provider_url.cmp(&other.provider_url));
+        all.dedup_by(|one, other| one.provider_url == other.provider_url);
+        for outage in &mut all {
+            outage.workload_name = outage.workload_name.trim_start_matches(JOB_PREFIX).to_owned();
+            outage.reason.push_str(" (in a job)");
+        }
+        all
+    }
+}
+
+impl Drop for WorkloadProviders {
+    fn drop(&mut self) {
+        self.job_outages.get().into_iter().for_each(|all| all.on_batch_ended(self.outages()));
+    }
+}
 
 #[doc(hidden)]
 impl NodeProviders {
-    /// Returns the current outages of the providers that services use on this node.
+    /// Returns the current outages of the providers that services use on this node, and the recent ones of jobs.
     pub fn outages(&self) -> Vec<Outage> {
-        self.all_workloads().iter().flat_map(|workload| workload.outages()).collect()
+        self.all_workloads()
+            .iter()
+            .flat_map(|workload| workload.outages())
+            .chain(self.0.job_outages.recent())
+            .collect()
     }
 
     /// Sends one probe request to each failing provider.

@@ -3,21 +3,56 @@
 use crate::component::outline::ComponentSummary;
 use crate::files::PackedAssets;
 use orbweave_model::Hash;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use wasmtime::component::Component;
 
 /// A compiled component that is ready to start. None of its code has run yet.
 #[derive(Clone)]
 pub struct Loaded {
-    pub(crate) component: Component,
+    pub(crate) code: Arc<MachineCode>,
     pub(crate) release_name: String,
     pub(crate) component_summary: Arc<ComponentSummary>,
     pub(crate) assets: Option<PackedAssets>,
     pub(crate) hash: Hash,
     pub(crate) from_cache: bool,
     pub(crate) compile_time: Duration,
-    pub(crate) machine_code_bytes: u64,
+}
+
+/// A component's machine code in memory.
+pub(crate) struct MachineCode {
+    pub component: Component,
+    pub bytes: u64,
+}
+
+/// The machine code that is in use, by cache key. Services with the same code share it.
+#[derive(Default)]
+pub(crate) struct CodeInUse(Mutex<BTreeMap<Hash, Weak<MachineCode>>>);
+
+impl CodeInUse {
+    pub fn get(&self, key: &Hash) -> Option<Arc<MachineCode>> {
+        self.lock().get(key)?.upgrade()
+    }
+
+    /// Returns `code`, or the same code if it has been loaded meanwhile.
+    pub fn share(&self, key: Hash, code: MachineCode) -> Arc<MachineCode> {
+        let mut all = self.lock();
+        let known = all.entry(key).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let code = Arc::new(code);
+            *known = Arc::downgrade(&code);
+            code
+        })
+    }
+
+    pub fn forget_unused(&self) {
+        self.lock().retain(|_, code| code.strong_count() > 0);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Weak<MachineCode>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Loaded {
@@ -38,6 +73,6 @@ impl Loaded {
 
     /// Returns the size of the machine code in bytes.
     pub fn bytes(&self) -> u64 {
-        self.machine_code_bytes
+        self.code.bytes
     }
 }

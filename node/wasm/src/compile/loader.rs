@@ -44,7 +44,6 @@ impl CodeLoader {
         open: impl Fn(&[u8]) -> wasmtime::Result<T> + Clone + Send + 'static,
     ) -> Result<(T, bool), LoadError> {
         let LoadRequest { cache_key: key, component_hash: component, .. } = request;
-        self.cache_dirs.record_cache_key(component, key);
         let store = Arc::clone(&self.cache_dirs);
         let cache = run_blocking(component, move || store.open_usable_cache()).await?;
         let failed = |why: String| LoadError::Compiler { component, why };

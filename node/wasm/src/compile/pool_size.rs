@@ -47,6 +47,12 @@ impl InstancePoolSize {
         FALLBACK_INSTANCES.fetch_min(self.instance_count, Relaxed);
     }
 
+    /// Returns how many of the pool's instance permits a component with this many memories takes, so that the
+    /// permits run out before the memories do.
+    pub(crate) fn permits_for(self, memories: u32) -> u32 {
+        (memories * self.instance_count).div_ceil(self.memory_count).clamp(1, self.instance_count)
+    }
+
     fn with_memories(instances: u32, memories: u32) -> Self {
         Self { instance_count: instances.min(memories), memory_count: memories }
     }
@@ -78,6 +84,18 @@ mod tests {
         assert_eq!(size(32, 39), (32, 42));
         assert_eq!(size(1_024, 39), (42, 42));
         assert_eq!(size(1_024, 30), (4, 4));
+    }
+
+    #[test]
+    fn permits_run_out_before_memories() {
+        for (instances, bits) in [(1_024, 47), (32, 39), (1_024, 39), (1, 30), (1_024, 30)] {
+            let size = InstancePoolSize::for_address_space(instances, 1 << bits);
+            for memories in 0..=MEMORIES_PER_COMPONENT_MAX {
+                let calls = size.instance_count / size.permits_for(memories);
+                assert!(calls > 0 && calls * memories <= size.memory_count, "{size:?}, {memories}");
+                assert!(calls == size.instance_count || (memories > 1 && bits < 47));
+            }
+        }
     }
 
     #[test]

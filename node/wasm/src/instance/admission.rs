@@ -74,7 +74,7 @@ impl OutstandingCallGuard {
         deadline: Instant,
     ) -> Result<InstancePermit, CallError> {
         let service = &self.service;
-        let service_permit = acquire_before_deadline(&service.call_permits, service, deadline).await?;
+        let service_permit = acquire_before_deadline((&service.call_permits, 1), service, deadline).await?;
         while !may_start(service) {
             if Instant::now() >= deadline || service.call_permits.is_closed() {
                 return Err(CallError::NoCapacity);
@@ -263,17 +263,18 @@ impl InstancePermit {
     /// Takes the runtime's permit, for an instance that outlives its call. Call this at most once.
     pub(super) fn take_slot(&mut self, memory_bytes: u64) -> SlotPermit {
         self.has_slot = false;
-        SlotPermit::new(Arc::clone(&self.outstanding_call.service.runtime_resources), memory_bytes)
+        SlotPermit::new(&self.outstanding_call.service, memory_bytes)
     }
 }
 
 /// Takes one of the runtime's permits, which the caller must pass to an [`InstancePermit`] without waiting again.
 /// Returns whether none was free.
 async fn acquire_slot(service: &ServiceState, deadline: impl FnOnce() -> Instant) -> Result<bool, CallError> {
-    let (permit, has_waited) = match service.runtime_resources.instance_permits.try_acquire() {
-        Ok(permit) => (permit, false),
-        Err(_) => (evict_or_wait(service, deadline()).await?, true),
-    };
+    let (permit, has_waited) =
+        match service.runtime_resources.instance_permits.try_acquire_many(service.permits_per_instance) {
+            Ok(permit) => (permit, false),
+            Err(_) => (evict_or_wait(service, deadline()).await?, true),
+        };
     permit.forget();
     Ok(has_waited)
 }
@@ -283,25 +284,26 @@ async fn evict_or_wait(service: &ServiceState, deadline: Instant) -> Result<Sema
     let runtime = &service.runtime_resources;
     let _waiting = runtime.instance_pools.register_waiting_call();
     while runtime.instance_pools.evict_oldest() {
-        if let Ok(permit) = runtime.instance_permits.try_acquire() {
+        if let Ok(permit) = runtime.instance_permits.try_acquire_many(service.permits_per_instance) {
             return Ok(permit);
         }
     }
-    acquire_before_deadline(&runtime.instance_permits, service, deadline).await
+    acquire_before_deadline((&runtime.instance_permits, service.permits_per_instance), service, deadline)
+        .await
 }
 
 async fn acquire_before_deadline<'a>(
-    semaphore: &'a Semaphore,
+    (semaphore, count): (&'a Semaphore, u32),
     service: &ServiceState,
     deadline: Instant,
 ) -> Result<SemaphorePermit<'a>, CallError> {
-    match semaphore.try_acquire() {
+    match semaphore.try_acquire_many(count) {
         Ok(permit) => return Ok(permit),
         Err(TryAcquireError::Closed) => return Err(CallError::NoCapacity),
         Err(TryAcquireError::NoPermits) => {}
     }
     let _queued = service.providers.usage.enqueue();
-    match tokio::time::timeout_at(deadline.into(), semaphore.acquire()).await {
+    match tokio::time::timeout_at(deadline.into(), semaphore.acquire_many(count)).await {
         Ok(Ok(permit)) => Ok(permit),
         Ok(Err(_)) | Err(_) => Err(CallError::NoCapacity),
     }
@@ -314,7 +316,7 @@ impl Drop for InstancePermit {
         service.queue.running_count.fetch_sub(1, Relaxed);
         self.memory.settle();
         if self.has_slot {
-            service.runtime_resources.instance_permits.add_permits(1);
+            service.runtime_resources.instance_permits.add_permits(service.permits_per_instance as usize);
         }
         if let Some(held_since) = self.held_since {
             service.queue.shedder().record_hold_time(held_since.elapsed());

@@ -29,6 +29,7 @@ pub(crate) struct NodeMemory {
     limit_bytes: AtomicU64,
     /// The part of the used memory that idle instances have.
     idle_bytes: AtomicU64,
+    shortage_count: AtomicU64,
     totals: Totals,
 }
 
@@ -37,12 +38,24 @@ impl NodeMemory {
         Self {
             limit_bytes: AtomicU64::new(u64::MAX),
             idle_bytes: AtomicU64::new(0),
+            shortage_count: AtomicU64::new(0),
             totals: Totals::default(),
         }
     }
 
     pub(crate) fn set_limit(&self, bytes: u64) {
         self.limit_bytes.store(bytes, Relaxed);
+    }
+
+    pub(crate) fn note_shortage_unless(&self, has_room: bool) -> bool {
+        if !has_room {
+            self.shortage_count.fetch_add(1, Relaxed);
+        }
+        has_room
+    }
+
+    pub(crate) fn shortage_count(&self) -> u64 {
+        self.shortage_count.load(Relaxed)
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
@@ -104,8 +117,10 @@ impl ServiceMemory {
     pub(crate) fn may_grow(&self, bytes: u64) -> bool {
         let node = &self.node;
         let active_bytes = node.totals.used_bytes.load(Relaxed).saturating_sub(node.idle_bytes.load(Relaxed));
-        active_bytes + bytes <= node.limit_bytes.load(Relaxed)
-            || self.totals.used_bytes.load(Relaxed) + bytes <= self.reserved_bytes
+        node.note_shortage_unless(
+            active_bytes + bytes <= node.limit_bytes.load(Relaxed)
+                || self.totals.used_bytes.load(Relaxed) + bytes <= self.reserved_bytes,
+        )
     }
 
     pub(crate) fn allocate(&self, bytes: u64) {

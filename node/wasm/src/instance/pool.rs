@@ -46,20 +46,22 @@ pub(super) struct IdleInstance {
 /// What an idle instance occupies: one of the runtime's instance permits, and memory. Must outlive its store.
 pub(super) struct SlotPermit {
     runtime: Arc<RuntimeResources>,
+    permit_count: u32,
     memory_bytes: u64,
 }
 
 impl SlotPermit {
-    pub(super) fn new(runtime: Arc<RuntimeResources>, memory_bytes: u64) -> Self {
+    pub(super) fn new(service: &ServiceState, memory_bytes: u64) -> Self {
+        let runtime = Arc::clone(&service.runtime_resources);
         runtime.memory.add_idle(memory_bytes);
-        Self { runtime, memory_bytes }
+        Self { runtime, permit_count: service.permits_per_instance, memory_bytes }
     }
 }
 
 impl Drop for SlotPermit {
     fn drop(&mut self) {
         self.runtime.memory.remove_idle(self.memory_bytes);
-        self.runtime.instance_permits.add_permits(1);
+        self.runtime.instance_permits.add_permits(self.permit_count as usize);
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct RuntimeResources {
 /// State shared by all calls of one service.
 pub(crate) struct ServiceState {
     pub(crate) runtime_resources: Arc<RuntimeResources>,
+    /// The number of the runtime's permits that one instance takes.
+    pub(crate) permits_per_instance: u32,
     pub(crate) release_name: String,
     pub(crate) instance_pre: InstancePre<InstanceState>,
     pub(crate) instance_pool: InstancePool,
@@ -99,7 +101,7 @@ impl ServiceState {
     pub(crate) fn make_room_for_call(&self) -> bool {
         while !self.memory.has_free_room() {
             if !self.runtime_resources.instance_pools.evict_oldest() {
-                return self.memory.has_reserved_room();
+                return self.runtime_resources.memory.note_shortage_unless(self.memory.has_reserved_room());
             }
         }
         true

@@ -9,6 +9,7 @@
 - --cache=/var/lib/orbweave/compiled
 - --ticket-file=/etc/orbweave/ticket/{{ .Values.ticket.key }}
 - --shutdown-delay={{ int .Values.shutdownDelaySeconds }}s
+- --rejoin-timeout=5m
 {{- if $isStatefulSet }}
 - --name=$(POD_NAME)
 {{- /* Peers store this name, and resolve it again when the pod's address has changed. */}}

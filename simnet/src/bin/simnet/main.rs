@@ -13,6 +13,7 @@ mod multi_seed;
 mod plants;
 mod plot;
 mod read;
+mod scaling;
 mod shrinking;
 mod single_seed;
 mod sites;
@@ -53,6 +54,8 @@ enum Command {
     Sites(sites::SitesArguments),
     /// Measure the traffic with which a mirror catches up
     MirrorTraffic(sites::TrafficArguments),
+    /// Replay a trace of invocations through a partition, with scaling and with fixed numbers of replicas
+    Scaling(scaling::ScalingArguments),
     /// Print the scenario that a seed generates
     Draw(SeedArguments),
     /// Reduce a failing seed to a short scenario
@@ -223,6 +226,7 @@ fn main() -> ExitCode {
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Sites(a) => sites::run_swarm(&a),
         Command::MirrorTraffic(a) => sites::measure_traffic(&a),
+        Command::Scaling(a) => scaling::compare(&a),
         Command::Plants(a) => plants::run(&a),
         Command::Jobs(a) => fleet::compare_schedulers(&a),
         Command::Planning(a) => fleet::measure_planning(&a),

@@ -48,6 +48,8 @@ pub struct MockNode {
     pub all_running: bool,
     pub has_other_candidate: bool,
     pub has_remote_capacity: bool,
+    /// The assignment of another zone.
+    pub remote: Option<(Claim, crate::claim_fields::AllotmentFields)>,
 }
 
 impl MemberQueries for MockNode {
@@ -95,7 +97,11 @@ impl ZoneQueries for MockNode {
     }
 
     fn remote_claims(&self, _: &WorkloadName) -> Vec<(NodeId, &Claim)> {
-        Vec::new()
+        self.remote.iter().map(|(claim, _)| (NodeId([98; 32]), claim)).collect()
+    }
+
+    fn remote_fields(&self, _: &WorkloadName) -> Vec<&crate::claim_fields::AllotmentFields> {
+        self.remote.iter().map(|(_, fields)| fields).collect()
     }
 
     fn are_all_slots_in_zone_running(&self, _: &WorkloadName) -> bool {
@@ -177,9 +183,10 @@ impl Bench {
             all_running: false,
             has_other_candidate: false,
             has_remote_capacity: false,
+            remote: None,
         };
         let mut bench = Self {
-            agent: Agent::new(ctx.now.mono, 0),
+            agent: Agent::new(0),
             papers,
             ctx,
             info,
@@ -333,7 +340,7 @@ impl Bench {
         }
     }
 
-    fn review(&mut self, name: &WorkloadName) {
+    pub fn review(&mut self, name: &WorkloadName) {
         let rollout = self.agent.compute_rollout_state(&self.view(), name);
         self.agent.update_rollout(&mut self.ctx, &self.catalogue, name, rollout);
         if let Some(why) = self.agent.decide_rollback(self.ctx.now.mono, &self.view(), name) {
@@ -404,11 +411,11 @@ impl Bench {
             (now.mono, now.wall) = (now.mono + step, now.wall + step);
             let now = now.mono;
             self.agent.retry_due_prefetches(now, &self.catalogue);
-            for key in self.agent.due_slots(now).into_iter().flatten() {
+            for key in self.agent.due_slots(now) {
                 self.agent.handle_slot_deadlines(&mut self.ctx, &self.catalogue, &key);
                 self.run_until_idle();
             }
-            self.agent.update_next_deadline(now);
+            self.agent.prune(&mut self.ctx, &self.catalogue);
             for name in self.agent.workloads_with_pending_moves().cloned().collect::<Vec<_>>() {
                 self.review(&name);
             }

@@ -30,8 +30,7 @@ fn node_with_many_slots_batches_progress_updates() {
         claim.at(7).is_some_and(|range| range.phase == Phase::Running)
     };
     assert!(!is_running(&bench));
-    bench.agent.update_next_deadline(bench.ctx.now.mono);
-    assert_eq!(bench.agent.next_deadline(), bench.ctx.now.mono + Duration::from_millis(100));
+    assert_eq!(bench.agent.next_deadline(), Some(bench.ctx.now.mono + Duration::from_millis(100)));
     bench.advance_secs(1);
     assert!(is_running(&bench));
 }

@@ -205,7 +205,7 @@ fn restarted_node_resumes_its_slots() {
     bench.hold(0);
     bench.hold(2);
     let before = bench.agent.started_instance_count();
-    bench.agent = crate::agent::Agent::new(bench.ctx.now.mono, before);
+    bench.agent = crate::agent::Agent::new(before);
     bench.running.clear();
     bench.agent.restore_slots(&bench.ctx, &bench.catalogue);
     bench.run_until_idle();

@@ -8,3 +8,4 @@ mod instances;
 mod moves;
 mod prefetch;
 mod rollouts;
+mod trials;

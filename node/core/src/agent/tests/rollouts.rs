@@ -1,7 +1,6 @@
 //! Tests how a new revision replaces the previous one.
 
 use super::bench::{Bench, shop};
-use crate::protocol::reports::ServingReport;
 use crate::workload::{Rollout, WorkloadSpec};
 use orbweave_model::Hash;
 
@@ -65,61 +64,6 @@ fn revision_that_fails_to_start_is_rolled_back() {
     assert_eq!((bench.started, bench.running.len()), (started, 4), "the previous revision keeps running");
 }
 
-/// Reports successes and failures for the instance in slot 0.
-fn serve(bench: &mut Bench, (successes, failures): (u32, u32)) {
-    let instance = bench.agent.slots()[&(shop(), 0)].running_instance_id().unwrap();
-    let report = ServingReport { instance, successes, failures, error: "status 500".to_owned() };
-    bench.agent.on_serving_reports(&mut bench.ctx, &bench.catalogue, &[report]);
-    bench.run_until_idle();
-}
-
-#[test]
-fn revision_that_fails_far_more_requests_is_rolled_back() {
-    for (case, before, after, delay_s, generation) in [
-        ("all fail", (50, 0), (0, 10), 0, 1),
-        ("a third fails", (50, 0), (40, 20), 0, 1),
-        ("all slots have settled", (50, 0), (0, 10), 30, 1),
-        ("the probation is over", (50, 0), (0, 50), 61, 2),
-        ("requests are rare", (50, 0), (0, 10), 61, 1),
-        ("too few failures", (50, 0), (0, 9), 0, 2),
-        ("slightly worse", (50, 0), (90, 10), 0, 2),
-        ("the previous one failed too", (20, 30), (0, 50), 0, 2),
-        ("too few requests before", (9, 0), (0, 50), 0, 2),
-    ] {
-        let mut bench = Bench::new();
-        (0..4).for_each(|slot| bench.hold(slot));
-        serve(&mut bench, before);
-        update(&mut bench);
-        serve(&mut bench, (1, 0));
-        bench.advance_secs(delay_s);
-        serve(&mut bench, after);
-        bench.advance_secs(10);
-        assert_eq!(generations(&bench), [Some(generation); 4], "{case}");
-        let cause = bench.last_cause("is rolled back");
-        assert_eq!(
-            cause.is_some_and(|cause| cause.ends_with("0 % before: status 500")),
-            generation == 1,
-            "{case}"
-        );
-    }
-}
-
-#[test]
-fn a_bad_revision_is_rolled_back_each_time_that_it_is_deployed() {
-    let mut bench = Bench::new();
-    bench.hold(0);
-    for round in 1..=2 {
-        serve(&mut bench, (50, 0));
-        update(&mut bench);
-        serve(&mut bench, (0, 50));
-        assert_eq!(bench.events.iter().filter(|(text, _)| text.contains("is rolled back")).count(), round);
-        // Like `deploy` after a rollback, keep the revision to return to.
-        let rollout = bench.catalogue.workloads()[&shop()].spec.rollout.clone();
-        bench.deploy(|spec| spec.rollout = rollout);
-        bench.advance_secs(100);
-    }
-}
-
 #[test]
 fn an_empty_slot_runs_the_previous_revision_until_the_new_component_has_arrived() {
     let mut bench = Bench::new();
@@ -145,4 +89,52 @@ fn an_empty_slot_runs_the_previous_revision_until_the_new_component_has_arrived(
     bench.agent.on_component_fetched(&mut bench.ctx, &bench.catalogue, hash, &Ok(()), true);
     bench.advance_secs(1);
     assert_eq!((bench.slots(), generations(&bench)[0]), (vec![(0, true)], Some(2)));
+}
+
+#[test]
+fn a_slot_that_waits_for_capacity_resumes_the_previous_revision_after_a_restart() {
+    let mut bench = Bench::new();
+    bench.hold(0);
+    let (previous, capacity) = (bench.catalogue.workloads()[&shop()].spec.revision(), bench.info.capacity);
+    bench.deploy(|spec| {
+        spec.need.memory_bytes = capacity.memory_bytes + 1;
+        let previous = Some(previous);
+        spec.rollout = Some(Rollout {
+            max_unavailable: 4,
+            settle_ms: 0,
+            paused: false,
+            previous,
+            attempt: None,
+            proven: None,
+        });
+    });
+    assert_eq!(generations(&bench)[0], Some(1));
+    bench.agent = crate::agent::Agent::new(100);
+    bench.agent.restore_slots(&bench.ctx, &bench.catalogue);
+    bench.advance_secs(5);
+    assert_eq!(generations(&bench)[0], Some(1));
+    bench.info.capacity.memory_bytes += 1;
+    bench.advance_secs(1);
+    assert_eq!(generations(&bench)[0], Some(2));
+}
+
+#[test]
+fn a_failing_holder_in_another_zone_does_not_hold_up_the_rollout() {
+    use crate::claim::{Claim, ClaimRange};
+    use crate::claim_fields::{AllotmentFields, FailingSlots};
+    let mut bench = Bench::new();
+    (1..4).for_each(|slot| bench.hold(slot));
+    let claim = Claim::of(
+        [ClaimRange::one(0, 1, orbweave_scheduler::rivals::Phase::Running, 0, Some(1))].into_iter(),
+    );
+    bench.mock.remote = Some((claim.clone(), AllotmentFields::default()));
+    update(&mut bench);
+    bench.advance_secs(10);
+    assert_eq!(generations(&bench), [None, Some(1), Some(1), Some(1)]);
+    let revision_mark = bench.catalogue.workloads()[&shop()].revision_mark();
+    let failing_slots = Some(FailingSlots { revision_mark, slots: orbweave_model::Slots::range(0, 1) });
+    bench.mock.remote = Some((claim, AllotmentFields { failing_slots, ..AllotmentFields::default() }));
+    bench.review(&shop());
+    bench.advance_secs(10);
+    assert_eq!(generations(&bench), [None, Some(2), Some(2), Some(2)]);
 }

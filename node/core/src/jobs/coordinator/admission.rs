@@ -92,6 +92,8 @@ impl Jobs {
             return Err(JobAdmissionError::FinishedAndEvicted { name: name.clone() });
         }
         let release = view.check_admission(ctx, &ticket, &spec)?;
+        let unfinished = self.coordinated_jobs.iter().filter(|(_, job)| !job.is_finished);
+        view.check_job_quota(name, unfinished.map(|(name, _)| name))?;
         self.ensure_job_capacity(ctx, view)?;
         let component = release.statement().blake3;
         let recovery = self.recovery_state_for_received_job(view, &ticket);

@@ -48,6 +48,10 @@ pub struct Zone {
 }
 
 impl MeshQueries for Zone {
+    fn jobs_max(&self, _: &str) -> Option<u64> {
+        None
+    }
+
     fn member_state(&self, node: NodeId) -> MemberState {
         if self.unreachable.contains(&node) { MemberState::Down } else { MemberState::Alive }
     }

@@ -61,6 +61,10 @@ impl World {
 }
 
 impl MessagingQueries for NodePerspective<'_> {
+    fn message_quota(&self, _: &WorkloadName) -> Option<(orbweave_model::Namespace, u64)> {
+        None
+    }
+
     fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
         let NodePerspective(world, me) = self;
         let is_known = !world.satellites.contains(me) || world.placements.contains(&(workload.clone(), *me));

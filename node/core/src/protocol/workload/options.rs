@@ -33,6 +33,11 @@ pub struct WorkloadOptions {
     /// nodes.
     #[n(25)]
     pub spread_voters_across_zones: Option<bool>,
+    /// Identifies the manifest with which the workload's application last changed it, so that an interrupted
+    /// deployment can be resumed.
+    #[doc(hidden)]
+    #[n(27)]
+    pub deployment: Option<u64>,
 }
 
 impl WorkloadOptions {
@@ -82,7 +87,14 @@ impl WorkloadOptions {
             } = rest.unwrap_or_default();
             let topics = topics.filter(|topics| topics.beyond().is_none());
             let stores = stores.filter(|stores| stores.voters.exceeded_limit(0).is_none());
-            Self { topics, uses: None, stores, drops_stores, spread_voters_across_zones: across_zones }
+            Self {
+                topics,
+                uses: None,
+                stores,
+                drops_stores,
+                spread_voters_across_zones: across_zones,
+                deployment: None,
+            }
         })
     }
 }

@@ -144,7 +144,7 @@ async fn a_long_queue_behind_a_slow_disk_is_reported_until_it_is_written() {
     disk.stalled.store(true, Ordering::SeqCst);
     // The first transaction takes the whole queue, at an unknown moment.
     for n in 1..=2 {
-        let value = vec![0; if n == 1 { 1 } else { QUEUED_BYTES_MAX as usize }];
+        let value = vec![0; if n == 1 { 1 } else { *QUEUED_BYTES_MAX as usize }];
         writer.write(BatchId(n), vec![Write::PutRecord { key: vec![1], value }]);
         while n == 1 && writer.queue.lock().0.last_batch().is_some() {
             tokio::task::yield_now().await;

@@ -14,14 +14,15 @@ use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Mes
 use bytes::Bytes;
 use futures::StreamExt;
 use orbweave_model::Server;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{interval, sleep};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(4);
+const HANDSHAKE_BYTES_MAX: u64 = 1 << 20;
 /// Time after which a NATS request without a response is considered lost. The wait is extended during a large
 /// transfer. The timeout is needed because JetStream silently drops requests during a leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -86,9 +87,11 @@ impl Dialer {
                 let events = events.clone();
                 async move { drop(events.send(event).await) }
             });
-            let (address, tunnel) = self.address_on(server, &route).await?;
+            let (handshake_sender, handshake_end) = oneshot::channel();
+            let (address, tunnel) = self.address_on(server, &route, handshake_end).await?;
             let error = match options.connect(format!("nats://{address}")).await {
                 Ok(client) => {
+                    let _ = handshake_sender.send(());
                     return Ok(Connection::new(
                         client,
                         received,
@@ -127,21 +130,32 @@ impl Dialer {
         }))
     }
 
-    /// Returns the address that the client dials. On a route through the proxy, it works while the task exists.
+    /// Returns the address that the client dials. If there is a task, the address works while it exists.
+    ///
+    /// The client buffers any amount during the handshake, so it reaches a server through a port that limits this.
+    /// Servers on private networks are spared that detour, because the operator has allowed them.
     async fn address_on(
         &self,
         server: &Server,
         route: &Route,
+        handshake_end: oneshot::Receiver<()>,
     ) -> Result<(SocketAddr, Option<AbortOnDropTask>), StoreRequestError> {
-        if let Route::Direct(ip) = route {
+        let is_private = |ip: IpAddr| match ip.to_canonical() {
+            IpAddr::V4(ip) => ip.is_loopback() || ip.is_private(),
+            IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local(),
+        };
+        if let Route::Direct(ip) = route
+            && is_private(*ip)
+        {
             return Ok((SocketAddr::new(*ip, server.port), None));
         }
         let tunnel = self.servers.connect_on(server, route.clone()).await?;
-        let (address, task) = proxy::offer_on_loopback(tunnel).await.map_err(|error| {
-            StoreRequestError::Unavailable(format!(
-                "cannot open a loopback port for the proxy's tunnel: {error}"
-            ))
-        })?;
+        let (address, task) =
+            proxy::offer_on_loopback(tunnel, HANDSHAKE_BYTES_MAX, handshake_end).await.map_err(|error| {
+                StoreRequestError::Unavailable(format!(
+                    "cannot open a loopback port for the connection: {error}"
+                ))
+            })?;
         Ok((address, Some(task)))
     }
 

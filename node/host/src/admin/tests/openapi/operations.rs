@@ -28,8 +28,8 @@ use orbweave_api::store_data::{KeyPage, StoreInfo};
 use orbweave_api::ticket::{TicketList, TicketRemoval, TicketRemovalRequest};
 use orbweave_api::trust::KeyReport;
 use orbweave_api::types::{
-    BlobResponse, CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaView, Status, TicketRequest,
-    TicketResponse, Why, WorkloadDetails, WorkloadRollout, WorkloadView, ZoneView,
+    BlobResponse, CallRequest, CallResponse, InstanceView, NodeView, Plan, QuotaDetails, Status,
+    TicketRequest, TicketResponse, Why, WorkloadDetails, WorkloadRollout, WorkloadView, ZoneView,
 };
 use orbweave_api::uses::{MigrationView, OutageView};
 use orbweave_api::voters::GroupView;
@@ -147,7 +147,7 @@ fn workloads() -> Vec<Operation> {
             .returns(Bytes("The component of the current or the previous revision.")),
         get("/v1/instances", Read, "List all replicas").with(&[everywhere]).json::<Vec<InstanceView>>(),
         get("/v1/rollouts", Read, "List rolling updates").json::<Vec<WorkloadRollout>>(),
-        get("/v1/quotas", Read, "List the quota and usage of each namespace").json::<Vec<QuotaView>>(),
+        get("/v1/quotas", Read, "List the quota and usage of each namespace").json::<Vec<QuotaDetails>>(),
         get("/v1/messages", Read, "List this node's message queues").json::<Vec<QueueView>>(),
         post("/v1/plans/{name}", Admin, "Preview a deployment")
             .with(&[WORKLOAD])

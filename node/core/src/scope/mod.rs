@@ -1,9 +1,9 @@
 //! Decides whether a record stays within the namespace of its name, and whether its author may change that
 //! namespace. Permissions between namespaces can change later, so nodes check those at each use instead.
 
-use super::body::WorkloadRecordBody;
-use super::lineage::Lineage;
 use crate::job::ticket::{JobOptions, JobSpec};
+use crate::protocol::body::WorkloadRecordBody;
+use crate::protocol::lineage::Lineage;
 use crate::schedule::record::Schedule;
 use crate::workload::WorkloadSpec;
 use orbweave_model::isolation::{DEFAULT, ISOLATION_LABEL};

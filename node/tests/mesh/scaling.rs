@@ -1,0 +1,33 @@
+//! Tests that real requests add replicas, and that the replicas go afterwards.
+
+use crate::support::{Mesh, acquire_permit, http_request, manifest, secs, wait_for};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_follow_the_load_within_their_range() {
+    let _permit = acquire_permit().await;
+    let mesh = Mesh::start(&[("a", &[]), ("b", &[])]).await;
+    let [a, b] = &mesh.nodes[..] else { unreachable!() };
+    let spec = "autoscale: { maxReplicas: 3, downAfter: 10s }\nlimits: { concurrency: 1 }\nroute: { host: shop.mesh }";
+    a.deploy(&manifest("shop", "sleep-then-answer", spec)).await;
+    let shows = async |args: &[&str], text: &str| b.run(args).await.ok().contains(text).then_some(());
+
+    let mut clients = tokio::task::JoinSet::new();
+    for ingress in [a.ingress(), b.ingress()].repeat(4) {
+        clients.spawn(async move {
+            loop {
+                let _ = http_request(ingress, "shop.mesh", "/?ms=500", "").await;
+            }
+        });
+    }
+    wait_for("three replicas", secs(90), async || shows(&["get", "shop"], "3/3").await).await;
+    let why = b.run(&["why", "shop"]).await.ok().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(why.contains("This zone has added 2") && why.contains("`maxReplicas` is reached"), "{why}");
+
+    drop(clients);
+    wait_for("one replica", secs(90), async || shows(&["get", "shop"], "1/1").await).await;
+    let events: Vec<_> = [a.events().await, b.events().await].concat();
+    assert!(
+        events.iter().any(|event| event.text.starts_with("shop scales from 1 to 3 replicas")),
+        "{events:?}"
+    );
+}
