@@ -60,11 +60,11 @@ class CommandError(AssertionError):
     """A program exited with an error."""
 
 
-def run(*command, stdin="", env=None):
+def run(*command, stdin="", **options):
     """Runs a program, and returns its standard output."""
     command = [str(word) for word in command]
     done = subprocess.run(
-        command, check=False, input=stdin, env=env, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX
+        command, check=False, input=stdin, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX, **options
     )
     if done.returncode != 0:
         raise CommandError(f"{' '.join(command)} exited with {done.returncode}:\n{done.stdout}{done.stderr}")

@@ -1,7 +1,6 @@
-"""A kube-apiserver and its etcd on loopback. No controller, scheduler or kubelet runs."""
+"""A kube-apiserver and its etcd, and a release in it. `machines` adds the rest of a cluster."""
 
 import atexit
-import functools
 import json
 import os
 import secrets
@@ -12,9 +11,12 @@ from pathlib import Path
 
 from chart import helm, run, wait_for
 
+SERVICE_RANGE = "198.18.0.0/24"
+# The spawned programs, by the paths of their logs.
+processes = {}
 
-@functools.cache
-def start():
+
+def start(host="127.0.0.1"):
     """Starts the servers until this process exits, and points $KUBECONFIG at them."""
     work = Path(tempfile.mkdtemp())
     token, port = secrets.token_hex(), free_port()
@@ -33,20 +35,22 @@ def start():
     api_server = [
         "kube-apiserver",
         f"--etcd-servers={client}",
-        "--bind-address=127.0.0.1",
-        "--advertise-address=127.0.0.1",
+        f"--bind-address={host}",
+        f"--advertise-address={host}",
         f"--secure-port={port}",
         "--cert-dir=.",
         "--token-auth-file=tokens",
         "--authorization-mode=RBAC",
         "--endpoint-reconciler-type=none",
-        "--service-cluster-ip-range=198.18.0.0/24",
+        "--kubelet-preferred-address-types=InternalIP",
+        f"--service-cluster-ip-range={SERVICE_RANGE}",
         "--service-account-issuer=https://issuer.invalid",
         "--service-account-key-file=accounts.key",
         "--service-account-signing-key-file=accounts.key",
     ]
-    servers = {command[0]: spawn(command, work) for command in (etcd, api_server)}
-    address = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(work / "apiserver.crt")}
+    spawn(etcd, work)
+    spawn(api_server, work)
+    address = {"server": f"https://{host}:{port}", "certificate-authority": str(work / "apiserver.crt")}
     configuration = {
         "apiVersion": "v1",
         "kind": "Config",
@@ -56,21 +60,28 @@ def start():
         "current-context": "test",
     }
     Path(os.environ["KUBECONFIG"]).write_text(json.dumps(configuration))
-
-    def is_ready():
-        for name, server in servers.items():
-            if server.poll() is not None:
-                raise RuntimeError(f"{name} exited:\n{(work / f'{name}.log').read_text()[-2000:]}")
-        return run("kubectl", "get", "--raw", "/readyz")
-
-    wait_for("the API server", is_ready)
+    wait_for_servers("the API server", lambda: run("kubectl", "get", "--raw", "/readyz"))
 
 
-def spawn(command, work):
-    with (work / f"{command[0]}.log").open("w") as log:
-        process = subprocess.Popen(command, cwd=work, stdout=log, stderr=log)
+def spawn(command, work, wrapper=()):
+    """Runs a program in this directory until this process exits."""
+    path = work / f"{command[0]}.log"
+    with path.open("w") as log:
+        process = processes[path] = subprocess.Popen([*wrapper, *command], cwd=work, stdout=log, stderr=log)
     atexit.register(lambda: (process.kill(), process.wait()))
     return process
+
+
+def wait_for_servers(description, condition):
+    """Waits for a condition, and fails with the log of any spawned program that exits."""
+
+    def check():
+        for log, process in processes.items():
+            if process.poll() is not None:
+                raise RuntimeError(f"{log.stem} exited:\n{log.read_text()[-2000:]}")
+        return condition()
+
+    wait_for(description, check)
 
 
 def free_port():
@@ -82,7 +93,6 @@ class Release:
     """The release `orbweave` in a new namespace, which enforces a Pod Security level."""
 
     def __init__(self, namespace, level="restricted"):
-        start()
         self.namespace = namespace
         self.kubectl("create", "namespace", namespace)
         self.kubectl("create", "serviceaccount", "default")
@@ -91,8 +101,8 @@ class Release:
     def kubectl(self, *arguments, stdin=""):
         return run("kubectl", "--namespace", self.namespace, *arguments, stdin=stdin)
 
-    def get(self, *arguments):
-        return json.loads(self.kubectl("get", "--output=json", "--ignore-not-found", *arguments) or "null")
+    def items(self, *arguments):
+        return json.loads(self.kubectl("get", "--output=json", *arguments))["items"]
 
     def enforce(self, level):
         self.kubectl(
@@ -111,7 +121,7 @@ class Release:
         return helm("upgrade", "--install", "orbweave", "--namespace", self.namespace, values=values)
 
     def workload(self):
-        (found,) = self.get("statefulsets,daemonsets")["items"]
+        (found,) = self.items("statefulsets,daemonsets")
         return found
 
     def create_pod(self, index):
@@ -128,6 +138,3 @@ class Release:
                 {"name": volume, "persistentVolumeClaim": {"claimName": f"{volume}-{name}"}}
             )
         return json.loads(self.kubectl("create", "--validate=strict", "-ojson", "-f-", stdin=json.dumps(pod)))
-
-    def delete_pod(self, index):
-        self.kubectl("delete", "pod", f"orbweave-{index}", "--force", "--grace-period=0")

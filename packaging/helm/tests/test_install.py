@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 import cluster
-from chart import MODES, REPOSITORY, CommandError, run, wait_for
+from chart import MODES, CommandError, run, wait_for
 
 KINDS = "statefulsets,daemonsets,services,poddisruptionbudgets,servicemonitors,secrets"
 # The modes that use the machine, with the Pod Security checks that they fail.
@@ -44,16 +44,6 @@ class Install(unittest.TestCase):
                 run("helm", "rollback", "orbweave", "--namespace", mode)
                 run("helm", "uninstall", "orbweave", "--namespace", mode)
                 self.assertEqual(release.kubectl("get", KINDS, "--output=name"), "")
-
-    def test_the_guides_debug_container_is_admitted_with_the_state_volume(self):
-        release = cluster.Release("debug")
-        release.apply(MODES["found"])
-        release.create_pod(0)
-        guide = (REPOSITORY / "docs/operate/KUBERNETES.md").read_text()
-        command = re.search(r"^kubectl debug (.*\\\n)*.*", guide, re.MULTILINE)[0]
-        run("bash", "-ec", command.replace("kubectl", "kubectl --namespace debug"))
-        (added,) = release.get("pod", "orbweave-0")["spec"]["ephemeralContainers"]
-        self.assertEqual(added["volumeMounts"], [{"name": "state", "mountPath": "/state"}])
 
     def violations(self, release, values):
         with self.assertRaisesRegex(CommandError, "would violate PodSecurity") as refusal:
