@@ -32,6 +32,9 @@ pub struct Window {
     pub failures: u64,
     #[n(2)]
     errors: BTreeMap<String, u64>,
+    /// The successes since the last failure. Of several nodes with failures, the lowest number counts.
+    #[n(3)]
+    pub(crate) later_successes: Option<u64>,
 }
 
 impl Window {
@@ -44,9 +47,20 @@ impl Window {
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
+        self.later_successes = match (self.failures, other.failures) {
+            (_, 0) => self.later_successes,
+            (0, _) => other.later_successes,
+            _ => self.later_successes.min(other.later_successes),
+        };
         self.requests = self.requests.saturating_add(other.requests);
         self.failures = self.failures.saturating_add(other.failures);
         other.errors.iter().take(ERRORS_MAX).for_each(|(error, count)| self.count_error(error, *count));
+    }
+
+    /// Returns whether there have been more successes since the last failure than chance explains.
+    fn has_recovered(&self) -> bool {
+        let needed = (self.requests / self.failures.max(1)).saturating_mul(4).max(REQUESTS_MIN);
+        self.later_successes >= Some(needed)
     }
 
     pub fn most_frequent_error(&self) -> &str {
@@ -76,6 +90,10 @@ pub fn failing_window(windows: &Windows) -> Option<(&Window, u64)> {
         (&windows[index], WINDOW_SECONDS[index])
     };
     let (latest, sample) = (shortest_with(REQUESTS_MIN), shortest_with(PARTIAL_REQUESTS_MIN));
+    // Otherwise an old burst of failures would count again once the workload is quiet.
+    if latest.1 > WINDOW_SECONDS[0] && latest.0.has_recovered() {
+        return None;
+    }
     if latest.0.failures >= FAILURES_MIN && latest.0.failures > latest.0.requests / 2 {
         return Some(latest);
     }

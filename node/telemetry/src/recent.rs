@@ -150,10 +150,13 @@ impl Recent {
     pub fn health(&self) -> Windows {
         let (mut window, mut newest_first) =
             (self.current.outcomes.clone(), self.outcomes.iter().rev().peekable());
+        let all = [&self.current.outcomes].into_iter().chain(newest_first.clone().map(|(_, of)| of));
+        let successes: u64 = all.take_while(|of| of.failures == 0).map(|of| of.requests).sum();
         WINDOW_SECONDS.map(|seconds| {
             while let Some((_, outcomes)) = newest_first.next_if(|(at, _)| at + seconds > self.now_s) {
                 window.add(outcomes);
             }
+            window.later_successes = (window.failures > 0 && successes > 0).then_some(successes);
             window.clone()
         })
     }

@@ -43,6 +43,16 @@ fn health_follows_a_busy_workload_within_seconds_and_a_quiet_one_within_minutes(
 }
 
 #[test]
+fn a_workload_that_has_recovered_stays_healthy_when_its_requests_stop() {
+    let burst = |second| match second {
+        0..10 => (5, 70),
+        30 => (9, 0),
+        _ => (0, 0),
+    };
+    assert_eq!(degraded_seconds(burst), Vec::from_iter(0..30));
+}
+
+#[test]
 fn a_workload_is_degraded_if_more_than_a_tenth_of_its_requests_keep_failing() {
     assert_eq!(degraded_seconds(|_| (6, 4)), Vec::from_iter(2..1_000));
     assert_eq!(degraded_seconds(|s| (8, if s < 100 { 2 } else { 0 })), Vec::from_iter(4..104));

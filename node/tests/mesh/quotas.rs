@@ -16,7 +16,8 @@ async fn a_quota_limits_stored_data_messages_and_jobs() {
     let file = mesh.root.path().join("second.yaml");
     std::fs::write(&file, store("second", "41Mi")).unwrap();
     let deploy = ["deploy", "-f", file.to_str().unwrap()];
-    assert!(node.run(&deploy).await.failed().contains("its quota allows 104857600"));
+    assert!(node.run(&deploy).await.failed().contains("its quota allows 100 MiB"));
+    assert!(node.run(&["plan", "-f", deploy[2]]).await.stdout.contains("its quota allows 100 MiB"));
     assert!(node.run(&["quota", "ls"]).await.ok().contains("60Mi/100Mi"));
     node.run(&["delete", "first"]).await.ok();
     node.run(&deploy).await.failed();

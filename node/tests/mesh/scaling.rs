@@ -22,6 +22,18 @@ async fn replicas_follow_the_load_within_their_range() {
     wait_for("three replicas", secs(90), async || shows(&["get", "shop"], "3/3").await).await;
     let why = b.run(&["why", "shop"]).await.ok().split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(why.contains("This zone has added 2") && why.contains("`maxReplicas` is reached"), "{why}");
+    assert!(b.run(&["describe", "shop"]).await.ok().contains("1 to 3 replicas, for a load of 70 %"));
+    assert!(a.run(&["scale", "shop", "4"]).await.failed().contains("maxReplicas"));
+
+    // An update covers the added replicas.
+    let file = a.dir.path().join("shop.yaml");
+    let plan = ["plan", "-f", file.to_str().unwrap()];
+    assert_eq!(a.run(&plan).await.ok(), "shop: nothing would change\n");
+    let update = format!("{spec}\nenv: {{ A: b }}\nupdate: {{ settle: 1s }}");
+    std::fs::write(&file, manifest("shop", "sleep-then-answer", &update)).unwrap();
+    assert!(a.run(&plan).await.stdout.starts_with("shop: 3 would restart\n"));
+    let deployed = a.run(&["deploy", "-f", plan[2], "--wait"]).await;
+    assert!(deployed.stderr.contains("3 of 3 replicas"), "{}", deployed.stderr);
 
     drop(clients);
     wait_for("one replica", secs(90), async || shows(&["get", "shop"], "1/1").await).await;

@@ -55,10 +55,10 @@ pub struct BoundsArgs {
     #[arg(long, value_name = "DEVICES", value_parser = |text: &str| Thousandths::any(text, QuantityError::Accelerator))]
     pub accelerators: Option<Thousandths>,
     /// Maximum sum of the sizes of stores and containers, with a unit, such as `20Gi`
-    #[arg(long, value_name = "BYTES", value_parser = Memory::of_many)]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     pub storage: Option<Memory>,
     /// Maximum size of the published messages that wait on each node, with a unit, such as `16Mi`
-    #[arg(long, value_name = "BYTES", value_parser = Memory::of_many)]
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     pub messages: Option<Memory>,
     /// Maximum number of unfinished jobs that each node coordinates
     #[arg(long, value_name = "COUNT")]
@@ -73,4 +73,13 @@ pub struct QuotaRemoveArgs {
     /// Admission key file [default: admission.key in the state directory]
     #[arg(long, value_name = "FILE")]
     pub admission_key: Option<PathBuf>,
+}
+
+fn parse_size(text: &str) -> Result<Memory, String> {
+    match Memory::any(text) {
+        Ok(Memory(1..1_000)) | Err(_) => {
+            Err("write a size with a unit, such as 64Ki, 16Mi or 20Gi".to_owned())
+        }
+        Ok(size) => Ok(size),
+    }
 }

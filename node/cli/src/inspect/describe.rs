@@ -8,7 +8,9 @@ use super::preferences::{self, SpecSummary};
 use super::top;
 use crate::args::DescribeArgs;
 use crate::client::naming::{match_node, node_not_found_error, workload_or_node_not_found_error};
-use crate::client::workloads::{fetch_spec_if_allowed, fetch_workload_details_from_all_holders};
+use crate::client::workloads::{
+    fetch_spec_if_allowed, fetch_workload_details_from_all_holders, fetch_workload_options,
+};
 use crate::logs::follow::{NodeNames, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback, sanitise_for_terminal};
 use crate::store::listing::{self, is_used_by_workload};
@@ -58,8 +60,28 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         let activity = top::fetch_activity(client).await?.unwrap_or_default();
         let activity = activity.workload(&name);
         let (load, degraded) = (activity.map(|a| &a.load), activity.and_then(|a| a.degraded.as_ref()));
-        let described =
-            WorkloadDescription { known: &details, wishes, data, stopped, failing, load, degraded };
+        let autoscale = match &spec {
+            Some(spec) => fetch_workload_options(client, &name).await?.uses.and_then(|uses| {
+                let (autoscale, min) =
+                    (uses.autoscale?, uses.per_site.map_or(spec.replicas, |of| of.replicas));
+                Some(ReplicaRange {
+                    min,
+                    max: autoscale.replicas_max,
+                    target_load: autoscale.target_load_percent,
+                })
+            }),
+            None => None,
+        };
+        let described = WorkloadDescription {
+            known: &details,
+            wishes,
+            data,
+            stopped,
+            failing,
+            load,
+            degraded,
+            autoscale,
+        };
         return match args.output.format {
             Format::Json => output::print_json(&described),
             Format::Text => {
@@ -109,6 +131,16 @@ struct WorkloadDescription<'a> {
     /// Present if many recent requests failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     degraded: Option<&'a Degraded>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    autoscale: Option<ReplicaRange>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ReplicaRange {
+    min: u32,
+    max: u32,
+    target_load: u32,
 }
 
 #[derive(Serialize)]
@@ -163,6 +195,9 @@ fn format_workload(
             None => format!("{} of {} replicas running", w.running, w.replicas),
         },
     );
+    if let Some(ReplicaRange { min, max, target_load }) = described.autoscale {
+        page.push_line("Scaling", format!("{min} to {max} replicas, for a load of {target_load} %"));
+    }
     if let Some(evidence) = described.degraded {
         page.push_line("Health", sanitise_for_terminal(&format!("degraded: {evidence}")));
     }

@@ -2,13 +2,14 @@
 //! would not fit. It changes nothing. Exit codes: 0 for no changes, 1 for changes, 255 on error.
 
 use super::changes::{self, Change};
-use super::deploy::{Source, prepare_manifest, references, shared};
+use super::deploy::{PreparedWorkload, Source, prepare_manifest, references, shared};
 use super::sites::{self, Dependency};
 use super::{rollout, uses};
 use crate::args::PlanArgs;
+use crate::client::workloads::fetch_workload_details;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use comfy_table::Cell;
-use orbweave_api::types::{Fate, NodeRef, Plan, PlannedView};
+use orbweave_api::types::{Fate, NodeRef, Phase, Plan, PlannedView};
 use orbweave_api::{Client, ClientError};
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
@@ -82,13 +83,29 @@ pub async fn placement_warning(client: &Client, name: &WorkloadName, spec: &Work
     Some(format!("{count} of {all} replicas cannot be placed yet: {why}"))
 }
 
+/// Returns the new specification with the replicas that this zone has added because of load, as far as they stay.
+async fn with_added_replicas(client: &Client, prepared: &PreparedWorkload) -> Result<WorkloadSpec, Failure> {
+    let mut spec = prepared.spec.clone();
+    let autoscale = prepared.desired_options.uses.as_ref().and_then(|uses| uses.autoscale);
+    if let Some((autoscale, current)) = autoscale.zip(prepared.current_spec.as_ref())
+        && spec.replicas > 0
+        && let Some(details) = fetch_workload_details(client, prepared.name()).await?
+    {
+        let held = details.instances.iter().filter(|of| of.node.is_some() && of.phase != Phase::Draining);
+        let end = held.map(|of| of.slot + 1).max().unwrap_or(0).min(details.workload.replicas);
+        spec.replicas = (spec.replicas + end.saturating_sub(current.replicas)).min(autoscale.replicas_max);
+    }
+    Ok(spec)
+}
+
 async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Result<ManifestPlan, Failure> {
     let Source { application, workloads, dropped } = prepare_manifest(client, dir, &args.source).await?;
     let mut owners = shared::prepare_shared_stores(client, &workloads, &dropped).await?;
     references::warn_of_missing_workloads(client, &workloads).await;
     let mut plans = Vec::new();
     for prepared in &workloads {
-        let mut plan = fetch_plan(client, prepared.name(), &prepared.spec).await?;
+        let mut plan =
+            fetch_plan(client, prepared.name(), &with_added_replicas(client, prepared).await?).await?;
         if let Some(refusal) = super::deploy::review::find_refusal(client, prepared).await? {
             plan = Plan {
                 changes: true,

@@ -45,10 +45,12 @@ pub async fn run(client: &Client, dir: &StateDir, args: ScaleArgs) -> Result<(),
             .fix("set `replicas` to a number in its manifest, and deploy that"));
     }
     if let Some(autoscale) = options.uses.as_ref().and_then(|uses| uses.autoscale) {
-        output::note(&format!(
-            "{name} scales with its load, up to {}: this sets its minimum",
-            autoscale.replicas_max
-        ));
+        let max = autoscale.replicas_max;
+        if args.replicas > max {
+            return Err(Failure::new(format!("{name} scales with its load, to at most {max} replicas"))
+                .fix("raise `autoscale.maxReplicas` in its manifest, and deploy that"));
+        }
+        output::note(&format!("{name} scales with its load, up to {max}: this sets its minimum"));
     }
     let (before, unchanged) = (current.replicas, current.replicas == args.replicas);
     let mut spec =

@@ -50,7 +50,7 @@ async fn poll_until_running(
     let mut progress = DeployProgress::new();
     let deadline = Instant::now() + timeout;
     let mut next_failure_poll = Instant::now() + FAILURE_POLL_INTERVAL;
-    // Replicas that were added because of load are not awaited.
+    // Replicas that are added because of load need not start, but those that run must have been updated.
     let scales =
         fetch_workload_options(client, name).await?.uses.is_some_and(|uses| uses.autoscale.is_some());
     let minimum = if scales { fetch_spec(client, name).await?.map(|spec| spec.replicas) } else { None };
@@ -86,14 +86,17 @@ async fn poll_until_running(
                 return Err(Failure::new(format!("the rollout of {name} is paused"))
                     .fix(format!("continue with `orbweave rollout resume {name}`")));
             }
+            let is_added = |of: &&InstanceView| minimum.is_some_and(|min| of.slot >= min);
+            let added =
+                || description.instances.iter().filter(is_added).filter(|of| of.phase == Phase::Running);
             if description.workload.generation == generation
                 && count_running_replicas(description, oldest) >= description.workload.replicas
+                && added().all(|replica| is_running(replica, oldest))
             {
                 progress.finish();
-                output::note(&format!(
-                    "{0} of {0} replicas of {name} are running",
-                    description.workload.replicas
-                ));
+                let added: BTreeSet<u32> = added().map(|replica| replica.slot).collect();
+                let count = description.workload.replicas as usize + added.len();
+                output::note(&format!("{count} of {count} replicas of {name} are running"));
                 return Ok(());
             }
         }

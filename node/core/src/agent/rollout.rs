@@ -12,7 +12,7 @@ use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::claim::ClaimRange;
 use crate::context::Context;
 use crate::interface::{Event, EventKind};
-use crate::workload::{Revision, Rollout, WorkloadSpec, resources_per_replica};
+use crate::workload::{Revision, WorkloadSpec, resources_per_replica};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
@@ -76,12 +76,6 @@ fn rollout_attempt(spec: &WorkloadSpec) -> u64 {
 }
 
 impl DesiredWorkload {
-    /// Returns the rollout settings, if there is a valid previous revision to roll back to.
-    pub(super) fn rollout(&self) -> Option<&Rollout> {
-        let good = self.previous_revision.as_ref().is_some_and(|previous| previous.release.is_ok());
-        self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
-    }
-
     pub(crate) fn revision_mark(&self) -> u64 {
         mark(&self.revision_hash, rollout_attempt(&self.spec))
     }

@@ -4,7 +4,7 @@ use crate::messaging::Topics;
 use crate::protocol::body::WorkloadRecordBody;
 use crate::protocol::lineage::Restore;
 use crate::protocol::register::StoreVoters;
-use crate::workload::{WorkloadSpec, resources_per_replica};
+use crate::workload::{Rollout, WorkloadSpec, resources_per_replica};
 use orbweave_model::uses::{Autoscale, Uses};
 use orbweave_model::{Hash, Hlc, Namespace, PublicKey, Resources, SlotRange, Wall, WorkloadName, limit};
 use orbweave_scheduler::candidate::Need;
@@ -66,6 +66,12 @@ pub(crate) struct PreviousRevision {
 }
 
 impl DesiredWorkload {
+    /// Returns the rollout settings, if there is a valid previous revision to roll back to.
+    pub fn rollout(&self) -> Option<&Rollout> {
+        let good = self.previous_revision.as_ref().is_some_and(|previous| previous.release.is_ok());
+        self.spec.rollout.as_ref().filter(|rollout| good && rollout.previous.is_some())
+    }
+
     /// Returns the number of slots that should have a holder.
     pub fn slot_count(&self) -> u32 {
         let wanted = if self.spec.deleted { 0 } else { self.spec.replicas + self.requested_extra_replicas() };

@@ -85,8 +85,11 @@ pub(crate) enum SubmitError {
     )]
     SiteExclusivityChanged { name: WorkloadName },
     #[error(
-        "with {name}, the stores and containers of namespace {namespace} could grow to {total_bytes} bytes, but its quota \
-         allows {bytes_max}: lower their `size`, or delete data with `orbweave delete NAME --data`; see `orbweave quota ls`"
+        "with {name}, the stores and containers of namespace {namespace} could grow to {} MiB, but its quota allows \
+         {} MiB: give them smaller sizes in `uses`, as in `default: {{ mesh: 16Mi }}`, or delete data with \
+         `orbweave delete NAME --data`; see `orbweave quota ls`",
+        total_bytes.div_ceil(1 << 20),
+        bytes_max >> 20
     )]
     StorageQuota { name: WorkloadName, namespace: Namespace, total_bytes: u64, bytes_max: u64 },
     #[error(transparent)]
@@ -152,6 +155,14 @@ impl Node {
             return Err(SubmitError::OutdatedSpecGeneration);
         }
         self.validate_exclusivity(&name, spec)
+    }
+
+    /// Returns why a record with this body would exceed its namespace's quota of storage.
+    #[doc(hidden)]
+    pub fn storage_quota_refusal(&self, name: &WorkloadName, body: &[u8]) -> Option<String> {
+        self.validate_storage_quota(name, &WorkloadRecordBody::decode(body).ok()?)
+            .err()
+            .map(|e| e.to_string())
     }
 
     /// Rejects a specification that adds storage beyond its namespace's quota. Existing data is never affected.

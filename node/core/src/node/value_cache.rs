@@ -24,9 +24,15 @@ impl Node {
         if let Some(limit) = self.value_cache_bytes_max {
             let replicas = self.registers.all_replicas_mut().chain(self.mirrors.replicas_mut());
             cache::trim(replicas, limit, self.ctx.value_reads.durable_batch);
-            let offered = self.own_node_info.capacity.memory_bytes.max(KEY_MEMORY_BASE_BYTES_MIN);
-            self.ctx.value_reads.key_memory_percent = self.store_memory_bytes().0 / (offered / 100);
+            self.ctx.value_reads.key_memory_percent =
+                self.store_memory_bytes().0 / (self.key_memory_base_bytes() / 100);
         }
+    }
+
+    /// Returns the memory of which the keys of stores may use half.
+    #[doc(hidden)]
+    pub fn key_memory_base_bytes(&self) -> u64 {
+        self.own_node_info.capacity.memory_bytes.max(KEY_MEMORY_BASE_BYTES_MIN)
     }
 
     /// Handles the end of a read, and then the requests that waited for it. Returns whether all parts must run.

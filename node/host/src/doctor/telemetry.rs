@@ -10,7 +10,14 @@ pub const DEGRADED_FINDING_CODE: &str = "workload-degraded";
 pub const SETTINGS_FINDING_CODES: [&str; 2] = ["telemetry-config", "access-log"];
 
 pub fn degraded_finding((name, evidence): (WorkloadName, Degraded)) -> Finding {
-    let fix = format!("see `orbweave logs {name}`; if an update caused this: orbweave rollout undo {name}");
+    let fix = match evidence.error.starts_with("no capacity") {
+        true => format!(
+            "it is overloaded: run more replicas with `orbweave scale {name} COUNT`, or with `autoscale`"
+        ),
+        false => {
+            format!("see `orbweave logs {name}`; if an update caused this: orbweave rollout undo {name}")
+        }
+    };
     Finding::warning(DEGRADED_FINDING_CODE, format!("{name} is degraded: {evidence}"), fix)
 }
 

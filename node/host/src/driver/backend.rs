@@ -137,7 +137,9 @@ impl Backend for NodeHandle {
     }
 
     async fn instances(&self) -> Vec<InstanceView> {
-        replicas::list_known_replicas(&self.0.replica_queries).await
+        let mut instances = replicas::list_known_replicas(&self.0.replica_queries).await;
+        self.0.ingress.annotate_ejected(&mut instances);
+        instances
     }
 
     async fn instances_everywhere(&self) -> Vec<InstanceView> {
@@ -204,6 +206,7 @@ impl Backend for NodeHandle {
             .await??;
         described.functions = self.functions(workload);
         replicas::add_local_failure_details(&self.0.replica_queries, &mut described.instances);
+        self.0.ingress.annotate_ejected(&mut described.instances);
         let events = self.0.events.matching_events(|e| e.workload.as_ref() == Some(workload));
         described.events = events.into_iter().rev().take(DESCRIBE_COMMAND_EVENTS_MAX).rev().collect();
         if !everywhere {

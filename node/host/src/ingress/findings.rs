@@ -59,7 +59,7 @@ pub fn ejection_finding((workload, node): &(WorkloadName, NodeId)) -> Finding {
             node.short()
         ),
         format!(
-            "find the cause with `orbweave logs {workload}`; the replica returns after one successful request"
+            "see `orbweave ps {workload}` and `orbweave logs {workload}`; the replica returns after one successful request"
         ),
     )
 }

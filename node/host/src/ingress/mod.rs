@@ -12,6 +12,7 @@ pub use services::LocalReplicaRegistry;
 
 use crate::inbox::ActorHandle;
 use orbweave_api::finding::Finding;
+use orbweave_api::types::{InstanceView, Phase};
 use orbweave_ingress::invoke::{self, Called, Values};
 use orbweave_ingress::listener::{self, Door};
 use orbweave_ingress::mesh::Mesh;
@@ -54,6 +55,16 @@ impl IngressHandle {
 
     pub fn reload_certificates(&self) {
         self.0.certificates.iter().for_each(|certificates| certificates.request_reload());
+    }
+
+    /// Notes which replicas this node has ejected from load balancing.
+    pub fn annotate_ejected(&self, instances: &mut [InstanceView]) {
+        for (workload, node) in self.traffic().ejected_replicas(&self.routes()) {
+            let on_node = instances.iter_mut().filter(|of| of.workload == workload && of.node == Some(node));
+            for instance in on_node.filter(|of| of.phase == Phase::Running) {
+                instance.note = "keeps failing its requests: this node sends them to the others".to_owned();
+            }
+        }
     }
 
     /// Runs the health checks of the ingress.

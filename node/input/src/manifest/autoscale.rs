@@ -110,6 +110,10 @@ mod tests {
         for (fields, message) in [
             ("autoscale: { targetLoad: 50 }", "maxReplicas"),
             ("replicas: 3, autoscale: { maxReplicas: 2 }", "is less than `replicas`"),
+            ("replicas: 2-5", "add `autoscale"),
+            ("replicas: { min: 2, max: 5 }", "add `autoscale"),
+            ("maxReplicas: 5", "add `autoscale"),
+            ("autoscale: { minReplicas: 2, maxReplicas: 5 }", "set `replicas` to the minimum"),
             ("replicas: each-node, autoscale: { maxReplicas: 2 }", "on each node"),
             ("partition: { class: exclusive }, autoscale: { maxReplicas: 2 }", "exclusive work cannot scale"),
             ("autoscale: { maxReplicas: 2, targetLoad: 101 }", "out of bounds"),

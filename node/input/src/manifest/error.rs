@@ -107,11 +107,10 @@ impl serde::de::Error for ManifestError {
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
-        Self::new(format!("unknown field `{field}`")).help(suggest_known_name(
-            field,
-            expected,
-            "expected one of",
-        ))
+        Self::new(format!("unknown field `{field}`")).help(match field {
+            "minReplicas" | "maxReplicas" => super::replicas::RANGE_HINT.to_owned(),
+            _ => suggest_known_name(field, expected, "expected one of"),
+        })
     }
 
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {

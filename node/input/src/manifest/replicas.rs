@@ -9,6 +9,8 @@ use std::fmt;
 
 /// The value of `replicas` that requests one replica per node.
 pub const EACH_NODE: &str = "each-node";
+pub(super) const RANGE_HINT: &str =
+    "for a range, set `replicas` to the minimum, and add `autoscale: { maxReplicas: N }` beside it";
 
 /// The number of replicas to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl<'de> Deserialize<'de> for Replicas {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         struct ReplicasVisitor;
 
-        impl Visitor<'_> for ReplicasVisitor {
+        impl<'de> Visitor<'de> for ReplicasVisitor {
             type Value = Replicas;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,6 +59,10 @@ impl<'de> Deserialize<'de> for Replicas {
             fn visit_unit<E: Error>(self) -> Result<Replicas, E> {
                 let expected = &self as &dyn serde::de::Expected;
                 Err(E::custom(format!("must be {expected}, but nothing was given")))
+            }
+
+            fn visit_map<A: serde::de::MapAccess<'de>>(self, _: A) -> Result<Replicas, A::Error> {
+                Err(A::Error::custom(format!("must be a whole number, or {EACH_NODE}: {RANGE_HINT}")))
             }
 
             fn visit_str<E: Error>(self, text: &str) -> Result<Replicas, E> {
@@ -69,6 +75,12 @@ impl<'de> Deserialize<'de> for Replicas {
                          workload"
                     ))),
                     Ok(count) => Err(E::custom(format!("{count} is out of bounds: 1 to {max} are allowed"))),
+                    Err(_)
+                        if text.starts_with(|c: char| c.is_ascii_digit())
+                            && (text.contains('-') || text.contains("..")) =>
+                    {
+                        Err(E::custom(format!("{text:?} is not a whole number: {RANGE_HINT}")))
+                    }
                     Err(_) => {
                         let expected = &self as &dyn serde::de::Expected;
                         Err(E::custom(format!("must be {expected}, but {text:?} was given")))

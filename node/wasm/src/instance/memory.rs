@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 
 const SAMPLE_COUNT: usize = 16;
+/// The fraction of the node's memory that new calls do not borrow, so that running ones can grow more than usual.
+const HEADROOM_DIVISOR: u64 = 8;
 
 #[derive(Default)]
 struct Totals {
@@ -91,8 +93,9 @@ impl ServiceMemory {
 
     /// Returns whether another call fits into the node's free memory.
     pub(crate) fn has_free_room(&self) -> bool {
+        let limit = self.node.limit_bytes.load(Relaxed);
         self.node.totals.committed_bytes() + self.usual_bytes.load(Relaxed)
-            <= self.node.limit_bytes.load(Relaxed)
+            <= limit - limit / HEADROOM_DIVISOR
     }
 
     /// Returns whether another call fits into what placement has reserved for the service.
@@ -155,6 +158,11 @@ pub(crate) struct CallMemory {
 }
 
 impl CallMemory {
+    /// Returns whether growing to `bytes` stays within what was promised when the call started.
+    pub(crate) fn was_promised(&self, bytes: u64) -> bool {
+        bytes <= self.size_bytes.load(Relaxed) + self.promised_bytes.load(Relaxed)
+    }
+
     /// Records the size that the call's instance has, or was denied.
     pub(crate) fn record_size(&self, bytes: u64) {
         self.reduce_promise(bytes.saturating_sub(self.size_bytes.fetch_max(bytes, Relaxed)));
@@ -200,8 +208,9 @@ mod tests {
     fn a_service_borrows_free_memory_and_cannot_take_what_another_has_reserved() {
         let [large, small] = services([400, 200]);
         start(&large, 300).settle();
-        let second = start(&large, 10);
         assert!(large.has_free_room() && !large.has_reserved_room());
+        let second = start(&large, 10);
+        assert!(!large.has_free_room(), "an eighth stays free");
         start(&large, 300).settle();
         assert!(!large.has_free_room() && small.has_reserved_room(), "the second call may still grow");
         large.allocate(290);
@@ -211,6 +220,16 @@ mod tests {
         assert_eq!([200, 201].map(|bytes| small.may_grow(bytes)), [true, false]);
         large.node.add_idle(300);
         assert_eq!([400, 401].map(|bytes| large.may_grow(bytes)), [true, false]);
+    }
+
+    #[test]
+    fn a_promise_holds_although_the_memory_has_been_used_up_since() {
+        let [service, _] = services([100, 0]);
+        start(&service, 100).settle();
+        let call = start(&service, 10);
+        service.node.set_limit(110);
+        assert!(!service.may_grow(90));
+        assert_eq!([100, 101].map(|bytes| call.was_promised(bytes)), [true, false]);
     }
 
     #[test]

@@ -298,7 +298,9 @@ impl ResourceLimiter for InstanceState {
             return Ok(false);
         }
         let growth = (used - budget.used_bytes) as u64;
-        let is_allowed = budget.is_exempt || self.service.memory.may_grow(growth);
+        let is_allowed = budget.is_exempt
+            || budget.call.as_ref().is_some_and(|call| call.was_promised(used as u64))
+            || self.service.memory.may_grow(growth);
         if is_allowed {
             self.service.memory.allocate(growth);
         }

@@ -144,7 +144,9 @@ async fn review_spec(
     let spec = WorkloadSpec::decode(&body).map_err(|e| ApiError::bad_request(e.to_string()))?;
     let input = input::of_service(&state.gate.authority().load(), name.as_str(), &spec, &body);
     let review = state.network.actor.query_node(move |node| Review {
-        denials: node.namespace_refusal(&name, &body).into_iter().collect(),
+        denials: (node.namespace_refusal(&name, &body).or_else(|| node.storage_quota_refusal(&name, &body)))
+            .into_iter()
+            .collect(),
         warnings: deploy_warnings(node, &name, &spec, &body),
     });
     let mut review = review.await.ok_or_else(|| ApiError::unavailable("the node is stopping"))?;
