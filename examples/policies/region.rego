@@ -9,7 +9,8 @@ deny_placement contains message if {
 }
 
 deny_destination contains message if {
-	some destination in array.concat(input.uses.http, input.uses.tcp)
+	some protocol in ["http", "tcp", "udp"]
+	some destination in input.uses[protocol]
 	not regex.match(`\.eu\.example\.com(:[0-9]+)?$`, destination)
 	message := sprintf("%s is outside the region", [destination])
 }

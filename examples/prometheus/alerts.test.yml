@@ -18,6 +18,13 @@ tests:
       - { series: 'up{instance="a"}', values: 1+0x20 0+0x39 }
       - { series: 'up{instance="another-program"}', values: 0+0x60 }
       - { series: 'orbweave_telemetry_dropped_total{instance="b"}', values: 0+0x20 5+5x39 }
+      - { series: 'orbweave_messages_used_ratio{workload="shop"}', values: 0.5+0x20 0.8+0x39 }
+      - { series: 'orbweave_messages_full_in_seconds{workload="shop"}', values: 900000+0x20 7200+0x39 }
+      - { series: 'orbweave_messages_oldest_seconds{workload="shop"}', values: 60+0x20 90000+0x39 }
+      - { series: 'orbweave_messages_oldest_seconds{workload=""}', values: 90000+0x60 }
+      - { series: 'orbweave_messages_set_aside{workload="shop"}', values: 0+0x20 1+0x39 }
+      - { series: 'orbweave_messages_uncopied{instance="b"}', values: 0+0x10 5+0x3 0+0x5 5+0x39 }
+      - { series: 'orbweave_messages_lost_total{instance="b",cause="expired"}', values: 3+0x20 4+1x39 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 20m, exp_samples: [] }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -31,3 +38,9 @@ tests:
           - { labels: '{alertname="OrbweaveNodeLost"}', value: 1 }
           - { labels: '{alertname="OrbweaveNodeNotScraped"}', value: 1 }
           - { labels: '{alertname="OrbweaveTelemetryDropped"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessageQueueAlmostFull"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessageQueueFilling"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessagesDelayed"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessagesSetAside"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessagesUncopied"}', value: 1 }
+          - { labels: '{alertname="OrbweaveMessagesLost"}', value: 1 }

@@ -54,6 +54,46 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not respond to scrapes."
+      - alert: OrbweaveMessageQueueAlmostFull
+        expr: >-
+          orbweave_messages_used_ratio >= 0.75
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The queue for {{ $labels.workload }} on {{ $labels.instance }} is at least 75 % full. See `orbweave doctor` there."
+      - alert: OrbweaveMessageQueueFilling
+        expr: >-
+          orbweave_messages_full_in_seconds < 24 * 3600
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue for {{ $labels.workload }} on {{ $labels.instance }} will be full within a day. See `orbweave messages` there."
+      - alert: OrbweaveMessagesDelayed
+        expr: >-
+          orbweave_messages_oldest_seconds{workload!=""} > 24 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages for {{ $labels.workload }} have waited on {{ $labels.instance }} for more than a day. See `orbweave messages` there."
+      - alert: OrbweaveMessagesSetAside
+        expr: >-
+          sum by (job, workload) (orbweave_messages_set_aside) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.workload }} failed to handle messages. See `orbweave messages aside {{ $labels.workload }}`."
+      - alert: OrbweaveMessagesUncopied
+        expr: >-
+          sum by (job, instance) (orbweave_messages_uncopied) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages on {{ $labels.instance }} have no second copy. See `orbweave nodes`."
+      - alert: OrbweaveMessagesLost
+        expr: >-
+          sum by (job, instance, cause) (increase(orbweave_messages_lost_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lost messages ({{ $labels.cause }}). See `orbweave events` there."
       - alert: OrbweaveTelemetryDropped
         expr: >-
           sum by (job, instance) (rate(orbweave_telemetry_dropped_total[5m])) > 0

@@ -6,6 +6,7 @@
 use crate::interner::BytesInterner;
 use orbweave_core::copies::Ledger;
 use orbweave_core::io::{BatchId, Write};
+use orbweave_core::messages::queue::QUEUE_ENTRIES;
 use orbweave_core::{Restored, STORE_ENTRIES, StoredValue};
 use orbweave_model::{Hash, PublicKey, WorkloadName, wire};
 use orbweave_state::record::{RecordId, RecordKind};
@@ -116,7 +117,7 @@ impl Disk {
         Some((batch, put))
     }
 
-    /// Makes the `kept` values and the pending batches, up to `last`, replace all other contents. Returns the values
+    /// Makes the `kept` values, the queues and the pending batches, up to `last`, replace all other contents. Returns the values
     /// that the disk has lost.
     pub(crate) fn replace_with_batches_until(
         &mut self,
@@ -131,6 +132,11 @@ impl Disk {
                 None => lost.push(value),
             }
         }
+        for (key, entry) in
+            self.durable_entries().filter(|(key, _)| key.starts_with(QUEUE_ENTRIES.as_bytes()))
+        {
+            new.overwrite_entry(key, entry);
+        }
         if !lost.is_empty() {
             new.mark_damaged();
         }
@@ -139,8 +145,12 @@ impl Disk {
     }
 
     /// Drops the entries of stores for which `is_lost` returns `true`, as damage to an open database does.
-    pub(crate) fn lose_store_entries(&mut self, mut is_lost: impl FnMut() -> bool) {
-        self.key_value_entries.retain(|key, _| !key.starts_with(STORE_ENTRIES.as_bytes()) || !is_lost());
+    pub(crate) fn lose_store_entries(&mut self, is_lost: impl FnMut() -> bool) {
+        self.lose_entries(STORE_ENTRIES, is_lost);
+    }
+
+    pub(crate) fn lose_entries(&mut self, prefix: &str, mut is_lost: impl FnMut() -> bool) {
+        self.key_value_entries.retain(|key, _| !key.starts_with(prefix.as_bytes()) || !is_lost());
         self.mark_damaged();
     }
 
@@ -166,6 +176,17 @@ impl Disk {
 
     pub(crate) fn entry(&self, key: &[u8]) -> Option<&[u8]> {
         self.key_value_entries.get(key).map(Vec::as_slice)
+    }
+
+    /// Returns the entries with the first keys, until they exceed `bytes_max`.
+    pub(crate) fn read_entries(&self, keys: &[Vec<u8>], bytes_max: usize) -> Vec<Option<Vec<u8>>> {
+        let mut bytes = 0;
+        let read = |key: &Vec<u8>| {
+            let entry = (bytes <= bytes_max).then(|| self.entry(key))?;
+            bytes += entry.map_or(0, <[u8]>::len);
+            Some(entry.map(<[u8]>::to_vec))
+        };
+        keys.iter().map_while(read).collect()
     }
 
     pub(crate) fn durable_entries(&self) -> impl Iterator<Item = (&[u8], &[u8])> {

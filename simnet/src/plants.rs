@@ -13,6 +13,7 @@ use crate::cluster::data::CHECKER_NAME as DATA_CHECKER_NAME;
 use crate::hooks::{Checker, Observed};
 use crate::run::{Run, RunOptions};
 use crate::schedule::{Scenario, Schedule};
+use crate::sites::{self, Outcome};
 use orbweave_model::plant::{self, DataDefect, Plant};
 use serde::Serialize;
 
@@ -103,10 +104,14 @@ pub enum Defect {
 impl Defect {
     /// Returns all defects.
     pub fn all() -> impl Iterator<Item = Self> {
-        Plant::ALL
-            .into_iter()
-            .map(Self::General)
-            .chain(DataDefect::ALL.iter().chain(DataDefect::OF_SITES).copied().map(Self::StoredData))
+        Plant::ALL.into_iter().map(Self::General).chain(
+            DataDefect::ALL
+                .iter()
+                .chain(DataDefect::OF_SITES)
+                .chain(DataDefect::OF_MESSAGES)
+                .copied()
+                .map(Self::StoredData),
+        )
     }
 
     /// Returns the defect's name, as shown in reports.
@@ -137,6 +142,10 @@ impl Defect {
             Self::StoredData(DataDefect::SiteDataLeavesHome) => ("home", ""),
             Self::StoredData(DataDefect::ServesDuringRestore) => ("sales", ""),
             Self::StoredData(DataDefect::ExpiryBreaksSite) => ("autonomy", ""),
+            // A lost reading shows as soon as a later one arrives.
+            Self::StoredData(DataDefect::MessageOnOneDisk | DataDefect::OrderEndsAtFailover) => ("order", ""),
+            Self::StoredData(DataDefect::QueueNotTakenOver) => ("loss", ""),
+            Self::StoredData(DataDefect::OfflineSiteSkipped) => ("every-site", ""),
             Self::StoredData(_) => (DATA_CHECKER_NAME, "a read returned None"),
         };
         Sign { checker, words }
@@ -164,13 +173,13 @@ impl Defect {
         let run = |seed| Run::from_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
         DataDefect::inject(Some(defect));
         let sign = self.expected_violation();
-        let found =
-            run_seeds_until_detected(start, seeds_max, |seed| match DataDefect::OF_SITES.contains(&defect) {
-                true => {
-                    Some(crate::sites::run(seed).failure.filter(|of| of.checker == sign.checker)?.to_string())
-                }
-                false => find_violation(run(seed), sign),
-            });
+        let in_sites =
+            |outcome: Outcome| Some(outcome.failure.filter(|of| of.checker == sign.checker)?.to_string());
+        let found = run_seeds_until_detected(start, seeds_max, |seed| match defect {
+            _ if DataDefect::OF_SITES.contains(&defect) => in_sites(sites::run(seed)),
+            _ if DataDefect::OF_MESSAGES.contains(&defect) => in_sites(sites::messages::run(seed)),
+            _ => find_violation(run(seed), sign),
+        });
         DataDefect::inject(None);
         found
     }
@@ -320,8 +329,12 @@ mod tests {
     fn each_defect_names_an_existing_checker() {
         let known: Vec<&str> =
             check::invariants_and_liveness().iter().map(|checker| checker.name()).collect();
-        let is_of_sites =
-            |defect: &Defect| DataDefect::OF_SITES.iter().any(|of| *defect == Defect::StoredData(*of));
+        let is_of_sites = |defect: &Defect| {
+            DataDefect::OF_SITES
+                .iter()
+                .chain(DataDefect::OF_MESSAGES)
+                .any(|of| *defect == Defect::StoredData(*of))
+        };
         for defect in Defect::all().filter(|defect| !is_of_sites(defect)) {
             let Sign { checker, .. } = defect.expected_violation();
             let is_known = [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME, DATA_CHECKER_NAME]

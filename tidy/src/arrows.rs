@@ -33,6 +33,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("orbweave-wasm", &["orbweave-platform", "orbweave-model", "orbweave-trust"]),
     ("orbweave-providers", &["orbweave-platform", "orbweave-model", "orbweave-core", "orbweave-wasm"]),
     ("orbweave-telemetry", &["orbweave-platform", "orbweave-model", "orbweave-wasm"]),
+    ("orbweave-mqtt", &["orbweave-model"]),
     ("orbweave-failure", &[]),
     ("orbweave-platform", &[]),
     (
@@ -103,6 +104,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "orbweave-net",
             "orbweave-wasm",
             "orbweave-providers",
+            "orbweave-mqtt",
             "orbweave-input",
             "orbweave-ingress",
             "orbweave-data",

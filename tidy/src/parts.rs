@@ -146,7 +146,14 @@ pub const PARTS: &[Part] = &[
         state: Some("Relay"),
         uses: &["job", "protocol", "context", "contacts", "job_view"],
     },
-    Part { name: "messages", state: None, uses: &["common", "protocol", "context", "messaging"] },
+    Part { name: "queues", state: Some("Queues"), uses: &["protocol", "context", "messaging"] },
+    Part { name: "recipients", state: None, uses: &["messaging", "queues"] },
+    Part { name: "streams", state: None, uses: &["messaging"] },
+    Part {
+        name: "messages",
+        state: Some("Messages"),
+        uses: &["common", "protocol", "context", "messaging", "queues", "recipients", "streams"],
+    },
     Part { name: "worker", state: Some("Worker"), uses: &["job", "protocol", "context", "job_view"] },
 ];
 

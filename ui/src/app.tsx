@@ -8,7 +8,7 @@ import { StatusIcon } from "./shape";
 import type { Fleet } from "./sites";
 import { type Summary, summarize } from "./summary";
 import type { Traffic } from "./traffic/state";
-import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
+import type { Contacts, JobView, MessageStorage, QueueView, SecretView, Sky } from "./types";
 import { Calls } from "./views/calls";
 import { EventSection } from "./views/events";
 import { Header } from "./views/header";
@@ -32,6 +32,7 @@ interface Props {
   traffic: Traffic;
   secrets: Polled<SecretView[]>;
   queues: Polled<QueueView[]>;
+  messageStorage: Polled<MessageStorage>;
   fleet: Polled<Fleet>;
   sky: Sky | undefined;
   contacts: Contacts | undefined;
@@ -94,6 +95,7 @@ function Overview({
   traffic,
   secrets,
   queues,
+  messageStorage,
   fleet,
   jobs,
   clock,
@@ -108,7 +110,7 @@ function Overview({
         <Sites fleet={fleet} now={mesh.now(clock)} />
         <Stores mesh={mesh} />
         <Secrets secrets={secrets} now={mesh.now(clock)} />
-        <Messages traffic={traffic} queues={queues} />
+        <Messages traffic={traffic} queues={queues} storage={messageStorage} />
       </div>
       <Calls edges={traffic.now?.calls ?? []} failing={failingWorkloads(problems)} />
       <Jobs jobs={jobs} clock={clock} />

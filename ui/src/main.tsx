@@ -10,7 +10,7 @@ import { routeSegments } from "./router";
 import { loadFleet } from "./sites";
 import { Traffic } from "./traffic/state";
 import type { Activity } from "./traffic/types";
-import type { Contacts, JobView, QueueView, SecretView, Sky } from "./types";
+import type { Contacts, JobView, MessageStorage, QueueView, SecretView, Sky } from "./types";
 
 /** Polling interval for orbits. A response covers hours of passes and more than one orbit. */
 const SKY_MS = 120_000;
@@ -37,6 +37,7 @@ function draw(): void {
         traffic={new Traffic(activity, lastHour)}
         secrets={secrets}
         queues={queues}
+        messageStorage={messageStorage}
         fleet={fleet}
         sky={sky.value}
         contacts={contacts.value}
@@ -71,10 +72,11 @@ const activity = new Poller<Activity>("/v1/activity", ACTIVITY_MS, draw, ACTIVIT
 const lastHour = new Poller<Activity>("/v1/activity?history=true", HISTORY_MS, draw);
 const secrets = new Poller<SecretView[]>("/v1/secrets", SECRETS_MS, draw);
 const queues = new Poller<QueueView[]>("/v1/messages", QUEUES_MS, draw);
+const messageStorage = new Poller<MessageStorage>("/v1/message-storage", QUEUES_MS, draw);
 const fleet = new Poller(() => loadFleet(get), SITES_MS, draw);
 
 function refresh(): void {
-  for (const poller of [activity, lastHour, secrets, queues, fleet, jobs]) void poller.poll();
+  for (const poller of [activity, lastHour, secrets, queues, messageStorage, fleet, jobs]) void poller.poll();
 }
 
 root.id = "app";

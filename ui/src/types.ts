@@ -286,6 +286,17 @@ export interface QueueView {
   messages: number;
   oldestMs: number;
   way: "Here" | "Node" | "Contact" | "Nowhere";
+  setAside?: boolean;
+  uncopied?: number;
+  usedPercent?: number;
+  fullInMs?: number;
+}
+
+export interface MessageStorage {
+  bytes: number;
+  limitBytes: number;
+  /** Counts by cause. */
+  lost: Record<string, number>;
 }
 
 export interface SiteView {

@@ -211,6 +211,14 @@ pub enum DataDefect {
     ServesDuringRestore,
     /// Injected defect: the nodes of a zone refuse each other once their certificates have expired.
     ExpiryBreaksSite,
+    /// Injected defect: a message is acknowledged before its second copy is durable.
+    MessageOnOneDisk,
+    /// Injected defect: no node takes over the queue of a lost one.
+    QueueNotTakenOver,
+    /// Injected defect: a replica's messages do not wait for those that it published on another node.
+    OrderEndsAtFailover,
+    /// Injected defect: a message for every site is not kept for those that are out of reach.
+    OfflineSiteSkipped,
 }
 
 impl DataDefect {
@@ -225,6 +233,14 @@ impl DataDefect {
         Self::SiteDataLeavesHome,
         Self::ServesDuringRestore,
         Self::ExpiryBreaksSite,
+    ];
+
+    /// The defects that runs with ordered messages expose.
+    pub const OF_MESSAGES: &[Self] = &[
+        Self::MessageOnOneDisk,
+        Self::QueueNotTakenOver,
+        Self::OrderEndsAtFailover,
+        Self::OfflineSiteSkipped,
     ];
 
     /// All other variants of this enum.
@@ -257,6 +273,10 @@ impl DataDefect {
             Self::SiteDataLeavesHome => "site-data-leaves-home",
             Self::ServesDuringRestore => "serves-during-restore",
             Self::ExpiryBreaksSite => "expiry-breaks-site",
+            Self::MessageOnOneDisk => "message-on-one-disk",
+            Self::QueueNotTakenOver => "queue-not-taken-over",
+            Self::OrderEndsAtFailover => "order-ends-at-failover",
+            Self::OfflineSiteSkipped => "offline-site-skipped",
             Self::WipedVoterCountsAsCopy => "wiped-voter-counts-as-copy",
             Self::ExclusiveWorkNeedsNoQuorum => "exclusive-work-needs-no-quorum",
         }

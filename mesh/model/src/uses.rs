@@ -2,6 +2,8 @@
 
 mod container;
 mod files;
+mod listen;
+mod mqtt;
 mod permission;
 mod plugin;
 mod runtime;
@@ -14,6 +16,10 @@ pub use container::ContainerUse;
 #[doc(hidden)]
 pub use container::ProviderTrial;
 pub use files::{FileUse, is_guest_path, lies_in};
+#[doc(hidden)]
+pub use listen::{LISTEN_LABEL_PREFIX, LISTEN_PORTS_MAX, ListenPort};
+#[doc(hidden)]
+pub use mqtt::{MAPPINGS_MAX, MqttBridge, TopicMapping};
 #[doc(hidden)]
 pub use permission::{PERMISSIONS_MAX, Permission};
 #[doc(hidden)]
@@ -151,6 +157,20 @@ pub struct Uses {
     #[doc(hidden)]
     #[n(23)]
     pub autoscale: Option<Autoscale>,
+    /// Destinations with which the workload may exchange UDP datagrams.
+    #[doc(hidden)]
+    #[n(24)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub udp: Vec<Destination>,
+    /// The ports on which the workload may listen.
+    #[doc(hidden)]
+    #[n(25)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub listen: Vec<ListenPort>,
+    /// Set if the workload is a bridge to an MQTT broker.
+    #[doc(hidden)]
+    #[n(26)]
+    pub mqtt: Option<Box<MqttBridge>>,
 }
 
 /// The configuration of a workload's key-value store.
@@ -226,6 +246,7 @@ impl Uses {
             .chain(stores)
             .chain(self.containers.values().flat_map(|container| &container.secret))
             .chain(self.provider_trial.iter().flat_map(|trial| &trial.container.secret))
+            .chain(self.mqtt.iter().flat_map(|bridge| &bridge.secret))
     }
 
     fn all_key_value_stores(&self) -> impl Iterator<Item = &StoreUse> {
@@ -237,7 +258,13 @@ impl Uses {
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
         let limits = [
             (self.config.len(), "configuration values", CONFIG_MAX),
-            (self.http.len().max(self.tcp.len()), "destinations", DESTINATIONS_MAX),
+            (self.http.len().max(self.tcp.len()).max(self.udp.len()), "destinations", DESTINATIONS_MAX),
+            (self.listen.len(), "ports", LISTEN_PORTS_MAX),
+            (
+                self.mqtt.as_ref().map_or(0, |of| of.inbound.len().max(of.outbound.len())),
+                "topic mappings",
+                MAPPINGS_MAX,
+            ),
             (self.stores.len(), "stores", STORES_MAX),
             (self.containers.len(), "containers", CONTAINERS_MAX),
             (self.files.len(), "file paths", FILES_MAX),

@@ -40,8 +40,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
 use tracing::debug;
 
 /// QUIC stream priority of blob transfers. It is lower than that of calls and record reconciliation on the
@@ -163,12 +163,8 @@ impl BlobStore {
         };
         send.set_priority(BLOB_STREAM_PRIORITY);
         let peer = link.peer;
-        match timeout(BLOB_SERVE_DEADLINE, self.serve_request(link, gate, send, recv)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                debug!(peer = %peer.short(), error = error.to_string(), "failed to serve a blob")
-            }
-            Err(_) => debug!(peer = %peer.short(), "timed out serving a blob"),
+        if let Err(error) = self.serve_request(link, gate, send, recv).await {
+            debug!(peer = %peer.short(), error = error.to_string(), "failed to serve a blob");
         }
     }
 
@@ -179,7 +175,8 @@ impl BlobStore {
         mut send: SendStream,
         mut recv: RecvStream,
     ) -> Result<(), BlobServeError> {
-        let read = timeout(BLOB_STALL_MAX, Request::read_async(&mut RecvAdapter(&mut recv))).await;
+        let read =
+            link.progress().step(BLOB_STALL_MAX, Request::read_async(&mut RecvAdapter(&mut recv))).await;
         let (request, _) = read
             .map_err(|_| BlobServeError::RequestTimeout)?
             .map_err(|e| BlobServeError::Transfer(e.to_string()))?;
@@ -197,7 +194,7 @@ impl BlobStore {
         };
         let is_complete = self.is_complete(hash).await?;
         let id = link.connection.stable_id() as u64;
-        let send = SendAdapter { stream: send, may_end_early: !is_complete };
+        let send = SendAdapter { stream: send, may_end_early: !is_complete, stall_max: BLOB_SERVE_DEADLINE };
         let pair = provider::StreamPair::new(id, RecvAdapter(recv), send, EventSender::DEFAULT);
         let served = provider::handle_get(pair, (*self.store.current_store()).clone(), request).await;
         if served.is_err() && is_complete {
@@ -257,19 +254,17 @@ impl BlobStore {
         hash: Hash,
         size_max: u64,
     ) -> Result<(), PeerFetchError> {
-        let size = timeout(BLOB_STALL_MAX, fetch_verified_size(link, hash))
-            .await
-            .map_err(|_| stalled_transfer_error())??;
+        let size = fetch_verified_size(link, hash).await?;
         if size > size_max {
             return Err(PeerFetchError::BlobTooLarge(size));
         }
-        let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
+        let (send, recv) = open_blob_stream(link).await.map_err(peer_fetch_error)?;
         let id = link.connection.stable_id() as u64;
         let pair = get::StreamPair::new(id, RecvAdapter(recv), SendAdapter::new(send));
         let progress = store.remote().fetch(pair, HashAndFormat::raw(to_iroh_hash(hash))).stream();
         let mut progress = std::pin::pin!(progress);
         loop {
-            match timeout(BLOB_STALL_MAX, progress.next()).await.map_err(|_| stalled_transfer_error())? {
+            match progress.next().await {
                 Some(GetProgressItem::Progress(_)) => {}
                 Some(GetProgressItem::Done(_)) => break,
                 Some(GetProgressItem::Error(error)) => return Err(peer_fetch_error(format!("{error:#}"))),
@@ -313,13 +308,14 @@ fn peer_fetch_error(reason: impl std::fmt::Display) -> PeerFetchError {
     PeerFetchError::Failed(reason.to_string())
 }
 
-fn stalled_transfer_error() -> PeerFetchError {
-    peer_fetch_error(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()))
+/// Opens a stream for a request. The adapters of its halves fail when the transfer stalls.
+async fn open_blob_stream(link: &Link) -> io::Result<(SendStream, RecvStream)> {
+    link.progress().step(BLOB_STALL_MAX, open_stream(link, StreamKind::Blob)).await?.map_err(io::Error::other)
 }
 
 /// Returns the blob's verified size by requesting its last chunk, whose proof also proves the size.
 async fn fetch_verified_size(link: &Link, hash: Hash) -> Result<u64, PeerFetchError> {
-    let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(peer_fetch_error)?;
+    let (send, recv) = open_blob_stream(link).await.map_err(peer_fetch_error)?;
     let request =
         GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::last_chunk()]));
     let pair = get::StreamPair::new(0, RecvAdapter(recv), SendAdapter::new(send));
@@ -361,21 +357,22 @@ struct SendAdapter {
     /// Set while a partial blob is served. The stream then finishes at the first missing block, because a
     /// reset would discard the blocks that are still in transit.
     may_end_early: bool,
+    stall_max: Duration,
 }
 
 impl SendAdapter {
     fn new(stream: SendStream) -> Self {
-        Self { stream, may_end_early: false }
+        Self { stream, may_end_early: false, stall_max: BLOB_STALL_MAX }
     }
 }
 
 impl iroh_blobs::util::SendStream for SendAdapter {
     async fn send_bytes(&mut self, bytes: Bytes) -> io::Result<()> {
-        self.stream.write_chunk(bytes).await
+        self.stream.write_unless_stalled(bytes, self.stall_max).await
     }
 
     async fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes).await
+        self.stream.write_unless_stalled(Bytes::copy_from_slice(bytes), self.stall_max).await
     }
 
     async fn sync(&mut self) -> io::Result<()> {
@@ -390,7 +387,9 @@ impl iroh_blobs::util::SendStream for SendAdapter {
     }
 
     async fn stopped(&mut self) -> io::Result<Option<VarInt>> {
-        Ok(self.stream.stopped().await?.and_then(|code| VarInt::from_u64(code).ok()))
+        let progress = self.stream.progress();
+        let code = progress.while_sending(self.stall_max, usize::MAX, self.stream.stopped()).await??;
+        Ok(code.and_then(|code| VarInt::from_u64(code).ok()))
     }
 
     fn id(&self) -> u64 {
@@ -398,13 +397,8 @@ impl iroh_blobs::util::SendStream for SendAdapter {
     }
 }
 
-/// Fails a read that receives nothing. A slow link is not an error, even if one block takes long to cross it.
-async fn unless_stalled<T>(read: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let stalled = |_| io::Error::other(format!("received no data for {} s", BLOB_STALL_MAX.as_secs()));
-    timeout(BLOB_STALL_MAX, read).await.map_err(stalled)?
-}
-
-/// Adapts a [`RecvStream`] to the stream trait of iroh-blobs.
+/// Adapts a [`RecvStream`] to the stream trait of iroh-blobs. A read fails if it receives nothing. A slow link
+/// is not an error, even if one block takes long to cross it.
 #[derive(Debug)]
 struct RecvAdapter<R>(R);
 
@@ -412,8 +406,9 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
     async fn recv_bytes(&mut self, len: usize) -> io::Result<Bytes> {
         // The length may come from the peer, so the buffer grows only with the data actually received.
         let mut buffer = BytesMut::with_capacity(len.min(READ_PREALLOCATION_BYTES_MAX));
+        let progress = self.0.borrow().progress().clone();
         while buffer.len() < len {
-            match unless_stalled(self.0.borrow_mut().read_chunk(len - buffer.len())).await? {
+            match progress.step(BLOB_STALL_MAX, self.0.borrow_mut().read_chunk(len - buffer.len())).await?? {
                 Some(chunk) => buffer.extend_from_slice(&chunk),
                 None => break,
             }
@@ -433,7 +428,8 @@ impl<R: std::borrow::BorrowMut<RecvStream> + Send> iroh_blobs::util::RecvStream 
     }
 
     async fn recv_exact(&mut self, target: &mut [u8]) -> io::Result<()> {
-        unless_stalled(self.0.borrow_mut().read_exact(target)).await
+        target.copy_from_slice(&self.recv_bytes_exact(target.len()).await?);
+        Ok(())
     }
 
     fn stop(&mut self, reason: VarInt) -> io::Result<()> {

@@ -4,13 +4,13 @@
 use crate::error::Failure;
 use crate::limit::{
     DATAGRAM_BUFFER_BYTES, DIAL_DEADLINE, DIAL_STAGGER, HANDSHAKES_MAX, KEEP_ALIVE, LINK_IDLE_TIMEOUT,
-    QUIC_PACKET_BYTES_MAX, STRANGER_WINDOW_BYTES,
+    QUIC_PACKET_BYTES_MAX, SLOW_HANDSHAKE_EXTENSION, STRANGER_WINDOW_BYTES,
 };
 use crate::socket::{MultipathSocket, bind_udp};
 use crate::tls::{TlsConfigs, server_name};
 use crate::{EmulatedLinks, NetError, PeerAddress, congestion};
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryFutureExt};
+use futures::{FutureExt, StreamExt, TryFutureExt};
 use orbweave_model::limit::ADDRESSES_MAX;
 use orbweave_paths::{Paths, is_placeholder};
 use orbweave_trust::SecretKey;
@@ -199,7 +199,12 @@ pub(crate) async fn connect_to_address(
     address: SocketAddr,
     name: &str,
 ) -> Result<Connection, Failure> {
-    let connecting = endpoint.connect(address, name).map_err(|error| Failure::Other(error.to_string()))?;
-    let connected = timeout(DIAL_DEADLINE, connecting).await.map_err(|_| Failure::Timeout)?;
+    let mut connecting =
+        endpoint.connect(address, name).map_err(|error| Failure::Other(error.to_string()))?;
+    let mut connected = timeout(DIAL_DEADLINE, &mut connecting).await;
+    if connected.is_err() && matches!(connecting.handshake_data().now_or_never(), Some(Ok(_))) {
+        connected = timeout(SLOW_HANDSHAKE_EXTENSION, connecting).await;
+    }
+    let connected = connected.map_err(|_| Failure::Timeout)?;
     connected.map_err(|error| Failure::Other(error.to_string()))
 }

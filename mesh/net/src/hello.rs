@@ -7,7 +7,11 @@
 //! reason.
 
 use crate::ip::canonical_address;
-use crate::limit::{HELLO_BYTES_MAX, HELLO_DEADLINE, JOIN_DEADLINE, JOIN_REPLY_BYTES_MAX, REASON_BYTES_MAX};
+use crate::limit::{
+    HELLO_BYTES_MAX, HELLO_DEADLINE, JOIN_DEADLINE, JOIN_REPLY_BYTES_MAX, REASON_BYTES_MAX,
+    SLOW_HANDSHAKE_EXTENSION,
+};
+use crate::progress::LinkProgress;
 use crate::{Gate, NetError, REFUSED_BY_PEER};
 use minicbor::{Decode, Encode};
 use orbweave_model::{Hash, NodeId, wire};
@@ -394,6 +398,7 @@ async fn with_timeout<T>(
     deadline: std::time::Duration,
     exchange: impl Future<Output = Result<T, NetError>>,
 ) -> Result<T, NetError> {
+    let deadline = deadline + LinkProgress(connection.clone()).extension().min(SLOW_HANDSHAKE_EXTENSION);
     let result = timeout(deadline, exchange).await.unwrap_or_else(|_| {
         Err(NetError::Hello(format!("timed out after {} s waiting for the peer", deadline.as_secs())))
     });

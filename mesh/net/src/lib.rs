@@ -65,6 +65,8 @@ pub mod limit;
 mod link;
 mod net;
 mod peer_id;
+mod progress;
+mod progress_reader;
 mod reach;
 #[doc(hidden)]
 pub mod session;
@@ -84,6 +86,10 @@ pub use error::{FetchError, NetError};
 pub use futures::future::BoxFuture;
 pub use join::join;
 pub use net::Net;
+#[doc(hidden)]
+pub use progress::LinkProgress;
+#[doc(hidden)]
+pub use progress_reader::ProgressReader;
 pub use reach::{Reach, reach};
 pub use stream::{RecvStream, SendStream, StreamKind};
 pub use tls::install_crypto_provider;

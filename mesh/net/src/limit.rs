@@ -21,6 +21,9 @@ pub const HANDSHAKES_BEFORE_RETRY: usize = 16;
 pub const DIALS_MAX: usize = 64;
 /// Timeout for dialling one address.
 pub const DIAL_DEADLINE: Duration = Duration::from_secs(3);
+/// Maximum time that is added to a handshake, and to a hello exchange, with a peer that responds slowly. At
+/// 9.6 kbit/s, each packet of a handshake takes a second.
+pub(crate) const SLOW_HANDSHAKE_EXTENSION: Duration = Duration::from_secs(15);
 /// Delay before a dial tries the next address in parallel with the previous ones.
 pub const DIAL_STAGGER: Duration = Duration::from_millis(250);
 /// Time that a dial waits for UDP before it searches for a relay.
@@ -57,7 +60,7 @@ pub(crate) const QUIC_PACKET_BYTES_MAX: u16 = 1_420;
 pub(crate) const RELAYED_JOIN_BYTES_MAX: u64 = 128 * 1024;
 /// Maximum number of concurrent streams for pushing gossip or relaying join requests, per link and direction.
 pub(crate) const GOSSIP_AND_JOIN_STREAMS_MAX: usize = 64;
-/// Timeout for pushing one gossip message over a link.
+/// Time without progress after which a gossip message that is pushed over a link is dropped.
 pub(crate) const GOSSIP_PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between TCP probes of a peer that is unreachable over QUIC. The probe distinguishes
 /// blocked UDP from a peer that is down.
@@ -101,13 +104,14 @@ pub const EVENTS_MAX: usize = 4096;
 pub const BLOB_SERVES_MAX: usize = 64;
 /// Maximum number of blobs served concurrently to one peer.
 pub const BLOB_SERVES_PER_PEER_MAX: usize = 8;
-/// Timeout for serving one blob.
+/// Time for which a blob is served to a peer that has stopped reading it.
 pub const BLOB_SERVE_DEADLINE: Duration = Duration::from_secs(900);
 /// Maximum number of concurrent blob fetches.
 pub const BLOB_FETCHES_MAX: usize = 16;
 /// Maximum number of concurrent blob fetches from one peer, which may send arbitrarily slowly.
 pub const BLOB_FETCHES_PER_PEER_MAX: usize = 4;
-/// Time without data after which a blob fetch abandons its current source and tries the next peer.
+/// Time without data after which a blob fetch abandons its current source and tries the next peer. Some
+/// round trips of the link are added to it.
 pub const BLOB_STALL_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of commands queued for the libp2p task.
 pub const DISCOVERY_COMMANDS_MAX: usize = 1024;

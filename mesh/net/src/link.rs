@@ -6,6 +6,7 @@ use crate::limit::{
     BLOB_FETCHES_PER_PEER_MAX, BLOB_SERVES_PER_PEER_MAX, GOSSIP_AND_JOIN_STREAMS_MAX, LINK_WINDOW_BYTES,
     LINKS_MAX, SIMULTANEOUS_WINDOW, STREAMS_PER_LINK_MAX,
 };
+use crate::progress::LinkProgress;
 use crate::{NetError, RecvStream, SendStream, StreamKind};
 use orbweave_model::NodeId;
 use quinn::ConnectionError;
@@ -60,6 +61,10 @@ impl Link {
             },
             superseded_link: Mutex::default(),
         }
+    }
+
+    pub(crate) fn progress(&self) -> LinkProgress {
+        LinkProgress(self.connection.clone())
     }
 
     pub(crate) fn is_alive(&self) -> bool {
@@ -265,7 +270,7 @@ pub(crate) fn rtt(link: &Link) -> Duration {
 pub(crate) async fn open_stream(link: &Link, kind: StreamKind) -> Result<(SendStream, RecvStream), NetError> {
     let broken = |e: ConnectionError| NetError::LinkBroken { peer: link.peer, why: e.to_string() };
     let (send, recv) = link.connection.open_bi().await.map_err(broken)?;
-    Ok((SendStream::new_outgoing(send, kind), RecvStream::new(recv)))
+    Ok((SendStream::new_outgoing(send, kind, link.progress()), RecvStream::new(recv, link.progress())))
 }
 
 #[cfg(test)]

@@ -1,16 +1,22 @@
 //! The streams of a link. The first byte of a stream identifies its kind. It is sent with the first payload,
 //! so opening a stream costs no extra packet.
 
+use crate::limit::STREAM_WINDOW_BYTES;
+use crate::progress::LinkProgress;
 use bytes::Bytes;
 use futures::FutureExt;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum number of payload bytes that a stream's first write copies. The bytes are copied so that they
 /// share one buffer with the leading byte that identifies the stream's kind.
 const FIRST_WRITE_COPY_BYTES_MAX: usize = 4096;
+/// Number of bytes that a peer reads before a blocked write continues, with a margin. It extends the stream's
+/// window in steps of an eighth.
+const WINDOW_STEP_BYTES: usize = STREAM_WINDOW_BYTES as usize / 4;
 
 /// The first byte of a stream that relays a join request to a ticket's issuer. These streams are handled
 /// inside this crate. Only peers that announce [features](crate::hello::PeerFeatures) support them.
@@ -60,18 +66,19 @@ impl StreamKind {
 #[derive(Debug)]
 pub struct SendStream {
     inner: quinn::SendStream,
+    progress: LinkProgress,
     /// The leading byte that identifies the stream's kind, or `None` once it has been written or if the peer
     /// opened the stream.
     unsent_kind_byte: Option<u8>,
 }
 
 impl SendStream {
-    pub(crate) fn new_outgoing(inner: quinn::SendStream, kind: StreamKind) -> Self {
-        Self { inner, unsent_kind_byte: Some(kind as u8) }
+    pub(crate) fn new_outgoing(inner: quinn::SendStream, kind: StreamKind, progress: LinkProgress) -> Self {
+        Self { inner, progress, unsent_kind_byte: Some(kind as u8) }
     }
 
-    pub(crate) fn new_incoming(inner: quinn::SendStream) -> Self {
-        Self { inner, unsent_kind_byte: None }
+    pub(crate) fn new_incoming(inner: quinn::SendStream, progress: LinkProgress) -> Self {
+        Self { inner, progress, unsent_kind_byte: None }
     }
 
     /// Writes all of `bytes`, waiting while the peer's flow-control window is full.
@@ -98,6 +105,24 @@ impl SendStream {
         }
         self.write_all(&[]).await?;
         Ok(self.inner.write_chunk(bytes).await?)
+    }
+
+    /// Returns the timeouts of the stream's link.
+    #[doc(hidden)]
+    pub fn progress(&self) -> LinkProgress {
+        self.progress.clone()
+    }
+
+    /// Writes all of `bytes`, however slow the link is. Resets the stream if the peer stops receiving.
+    #[doc(hidden)]
+    pub async fn write_unless_stalled(&mut self, mut bytes: Bytes, base: Duration) -> io::Result<()> {
+        let progress = self.progress();
+        while !bytes.is_empty() {
+            let write = self.write_chunk(bytes.split_to(bytes.len().min(WINDOW_STEP_BYTES)));
+            let written = progress.while_sending(base, WINDOW_STEP_BYTES, write).await;
+            written.inspect_err(|_| self.reset(0))??;
+        }
+        Ok(())
     }
 
     /// Signals that no more data will be written. Data already written is still delivered.
@@ -162,11 +187,18 @@ impl AsyncWrite for SendStream {
 #[derive(Debug)]
 pub struct RecvStream {
     inner: quinn::RecvStream,
+    progress: LinkProgress,
 }
 
 impl RecvStream {
-    pub(crate) fn new(inner: quinn::RecvStream) -> Self {
-        Self { inner }
+    pub(crate) fn new(inner: quinn::RecvStream, progress: LinkProgress) -> Self {
+        Self { inner, progress }
+    }
+
+    /// Returns the timeouts of the stream's link.
+    #[doc(hidden)]
+    pub fn progress(&self) -> &LinkProgress {
+        &self.progress
     }
 
     /// Reads into `buffer` and returns the number of bytes read, or `None` at the end of the stream.

@@ -11,7 +11,7 @@ use crate::event::{Event, NodeEvent};
 use crate::finding::Finding;
 use crate::job::JobView;
 use crate::log::LogEntry;
-use crate::message::QueueView;
+use crate::message::{MessageStorageView, QueueDetails, QueueView};
 use crate::paths::Paths;
 use crate::secret::{SecretView, SetSecret};
 use crate::sky::{LinkView, Sky};
@@ -149,6 +149,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// returns an empty list.
     fn messages(&self) -> impl Future<Output = Vec<QueueView>> + Send {
         async { Vec::new() }
+    }
+    /// The successor of [`messages`](Self::messages).
+    #[doc(hidden)]
+    fn queue_details(&self) -> impl Future<Output = Vec<QueueDetails>> + Send {
+        let queues = self.messages();
+        async { queues.await.into_iter().map(QueueDetails::from).collect() }
+    }
+    /// Returns the use of this node's storage for messages.
+    #[doc(hidden)]
+    fn message_storage(&self) -> impl Future<Output = MessageStorageView> + Send {
+        async { MessageStorageView::default() }
     }
     /// Returns the details of one workload.
     fn describe(&self, workload: &WorkloadName) -> impl Future<Output = Option<Describe>> + Send;

@@ -11,6 +11,7 @@ pub(crate) mod front;
 mod help;
 mod job;
 pub(crate) mod line;
+pub(crate) mod messages;
 mod network;
 pub(crate) mod node;
 mod node_flags;

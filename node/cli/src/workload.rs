@@ -6,6 +6,7 @@ pub(crate) mod conflicts;
 pub(crate) mod deploy;
 mod history;
 pub(crate) mod manifests;
+pub(crate) mod messaging;
 pub(crate) mod plan;
 pub(crate) mod provider;
 pub(crate) mod push;

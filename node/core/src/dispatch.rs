@@ -19,7 +19,7 @@ impl Node {
     }
 
     /// Handles a message from a peer. Returns whether the message may have changed any state other than that
-    /// of shared stores.
+    /// of shared stores and messages.
     ///
     /// A message that cannot be decoded is corrupt or from a newer version, and is ignored. A peer that needs
     /// a response retries.
@@ -38,7 +38,19 @@ impl Node {
                 self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message));
             }
             PeerMessage::Custody(message, _) => {
-                self.with_messages(|messages, ctx, view| messages.handle_message(ctx, view, from, message));
+                return self.change_messages(|messages, ctx, view| {
+                    messages.handle_custody_message(ctx, view, from, message)
+                });
+            }
+            PeerMessage::Queue(message) => {
+                return self.change_messages(|messages, ctx, view| {
+                    messages.handle_queue_message(ctx, view, from, message)
+                });
+            }
+            PeerMessage::Session(id, message) => {
+                return self.change_messages(|messages, ctx, view| {
+                    messages.handle_session_message(ctx, view, from, id, message)
+                });
             }
             PeerMessage::Registers(messages, _) => {
                 self.with_registers(|registers, ctx, view| {

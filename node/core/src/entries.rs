@@ -18,6 +18,7 @@ impl Node {
                 DatabaseEntry::Job(kept) => jobs.push(kept),
                 DatabaseEntry::SlotStore(entry) => self.leases.restore_replica(entry),
                 DatabaseEntry::Message(entry) => messages.push(entry),
+                DatabaseEntry::Queue(entry) => self.messages.restore_queue_entry(&self.ctx, entry),
                 DatabaseEntry::Store(entry) => self.registers.restore(entry),
                 DatabaseEntry::OnboardBatch(order, receipt) => {
                     self.with_relay(|relay, ctx, view| relay.restore(ctx, view, order, receipt));
@@ -34,7 +35,7 @@ impl Node {
             }
         }
         self.with_jobs(|part, ctx, view| part.restore(ctx, view, jobs));
-        self.messages.restore(&mut self.ctx, messages);
+        self.messages.finish_restoring(&mut self.ctx, messages);
         self.restore_node_entries(&own);
     }
 }

@@ -48,6 +48,7 @@
 //! | `worker` | runs batches of a job's tasks |
 //! | `contacts` | predicts passes, and chooses the satellite for a batch |
 //! | `relay` | carries batches to and from satellites |
+//! | `queues` | keeps messages on the disk, with a second copy in the zone |
 //! | [`messages`] | routes publish-subscribe messages |
 //!
 //! # Example
@@ -103,6 +104,8 @@ mod placer;
 pub mod plan;
 mod progress;
 mod protocol;
+mod queues;
+mod recipients;
 mod reconcile;
 mod records;
 mod registers;
@@ -117,6 +120,7 @@ pub mod schedules;
 pub mod scope;
 pub mod secrets;
 pub mod sky;
+mod streams;
 mod submitter;
 mod sync;
 #[cfg(test)]

@@ -66,7 +66,7 @@ use crate::io::{BatchId, Write};
 use crate::jobs::Jobs;
 use crate::leases::Leases;
 use crate::links::Links;
-use crate::messages::Messages;
+use crate::messages::{Messages, Outcome};
 use crate::node_info::NodeInfo;
 use crate::partition::PartitionDetector;
 use crate::placer::{PLACEMENT_PAUSE_AFTER_FIRST_PEERS, Placer};
@@ -167,7 +167,7 @@ impl Node {
     }
 
     /// Passes an input to its part. Returns whether all parts must run. Most inputs are heartbeats, operations on
-    /// stores, or completions of writes that nothing waits for, and need no such pass.
+    /// stores or messages, or completions of writes that nothing waits for, and need no such pass.
     fn dispatch_input(&mut self, input: Input) -> bool {
         match input {
             Input::Datagram { from, bytes } => return self.on_datagram(from, &bytes),
@@ -236,10 +236,19 @@ impl Node {
                     leases.submit_operation(ctx, view, id, (workload, slot), operation)
                 });
             }
-            Input::Publish { id, publication } => {
-                self.with_messages(|messages, ctx, view| messages.publish(ctx, view, id, &publication));
+            Input::Publish { id, publication } => return self.publish_messages(id, vec![*publication]),
+            Input::PublishAll { id, publications } => return self.publish_messages(id, publications),
+            Input::Delivered { id, outcome } => {
+                return self.on_delivered(id, outcome.map_or_else(Outcome::Rejected, |()| Outcome::Handled));
             }
-            Input::Delivered { id, outcome } => self.messages.on_delivered(&mut self.ctx, id, outcome),
+            Input::DeliveryPostponed { id } => return self.on_delivered(id, Outcome::Postponed),
+            Input::EntriesRead { id, entries } => {
+                return self.change_messages(|messages, _, _| messages.on_entries_read(id, entries));
+            }
+            Input::QueueCommand { id, command } => {
+                return self
+                    .change_messages(|messages, ctx, view| messages.run_command(ctx, view, id, command));
+            }
             Input::Disk { writes } => self.on_disk_status(writes),
             Input::FailingPlugins { workloads } => {
                 self.with_agent(|agent, _, _| agent.set_workloads_with_failing_plugin(workloads));
@@ -464,7 +473,6 @@ impl Node {
         if self.ctx.has_pending_writes() || self.records.has_staged_records() {
             let batch = self.ctx.commit_batch();
             self.records.assign_staged_to_batch(batch);
-            self.messages.on_write_batch_started(batch);
         }
     }
 
@@ -477,9 +485,11 @@ impl Node {
         self.ctx.value_reads.durable_batch = batch;
         self.trim_value_cache_if_due();
         self.with_registers(|registers, ctx, view| registers.on_persisted(ctx, view, batch));
-        let was_awaited = self.send_messages_awaiting_batch(batch)
-            | self.mirrors.on_persisted(&mut self.ctx, batch)
-            | self.messages.on_write_batch_persisted(&mut self.ctx, batch);
+        if self.messages.on_persisted(batch) {
+            self.change_messages(|_, _, _| {});
+        }
+        let was_awaited =
+            self.send_messages_awaiting_batch(batch) | self.mirrors.on_persisted(&mut self.ctx, batch);
         let Some(committed) = self.records.take_persisted_batch(batch) else { return was_awaited };
         committed.into_iter().for_each(|staged| self.apply_durable_record(staged));
         true
@@ -505,6 +515,7 @@ impl Node {
 
     pub(crate) fn on_leave(&mut self) {
         self.is_leaving = true;
+        self.messages.tick_now(&self.ctx);
         self.progress.save_peer_marks(&mut self.ctx, true);
         let is_revoked = self.authority.is_revoked(&self.ctx.me.into());
         self.with_agent(|agent, ctx, catalogue| agent.drain_all_slots(ctx, catalogue, is_revoked));

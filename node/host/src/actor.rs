@@ -16,7 +16,7 @@ use crate::peers::gate::NodeGate;
 use crate::peers::network::{Network, is_reportable_refusal};
 use crate::peers::sync::ReconciliationStreams;
 use crate::policy::StartCheck;
-use crate::storage::{Progress, Refusal, Writer};
+use crate::storage::{Progress, Refusal, ValueReader, Writer};
 use bytes::Bytes;
 use orbweave_core::durability::{ObjectFetch, StoreError};
 use orbweave_core::interface::{Event, EventKind, Input, Output};
@@ -24,7 +24,7 @@ use orbweave_core::io::{BatchId, CommandId};
 use orbweave_core::register::StoreOutcome;
 use orbweave_core::report::StoreVersion;
 use orbweave_core::vault::Outcome;
-use orbweave_core::{ExecutorEvent, Node, StoredValue};
+use orbweave_core::{ExecutorEvent, Node};
 use orbweave_data::StoreDriver;
 use orbweave_model::uses::Uses;
 use orbweave_model::{NodeId, Now, Wall, WorkloadName};
@@ -264,12 +264,13 @@ impl Actor {
                     None => Input::Store { id, request },
                 });
             }
-            Message::Publish(publication, publisher) => {
+            Message::Publish(publications, publisher) => {
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_publishers.insert(id, publisher);
-                self.handle_input(Input::Publish { id, publication });
+                self.handle_input(Input::PublishAll { id, publications });
             }
+            Message::Reader(reply) => drop(reply.send(self.database_writer.value_reader())),
             Message::Ask(query) => query(&self.node),
             Message::Stop => {
                 self.is_stop_requested = true;
@@ -364,12 +365,14 @@ impl Actor {
         });
     }
 
-    fn read_values(&self, id: u64, values: Vec<StoredValue>) {
+    /// Reads from the database in the background, and passes the result to the node.
+    fn read_database(&self, read: impl FnOnce(ValueReader) -> Input + Send + 'static) {
         let (reader, reports) =
             (self.database_writer.value_reader(), self.context.actor.report_sender().clone());
         tokio::spawn(async move {
-            let contents = tokio::task::spawn_blocking(move || reader.read(&values)).await.ok().flatten();
-            let _ = reports.send(Input::ValuesRead { id, contents }).await;
+            if let Ok(input) = tokio::task::spawn_blocking(move || read(reader)).await {
+                let _ = reports.send(input).await;
+            }
         });
     }
 
@@ -483,7 +486,12 @@ impl Actor {
                 Output::FullState { batch, kept_values } => {
                     self.database_writer.expect_full_state_in(batch, kept_values)
                 }
-                Output::ReadValues { id, values } => self.read_values(id, values),
+                Output::ReadValues { id, values } => {
+                    self.read_database(move |reader| Input::ValuesRead { id, contents: reader.read(&values) })
+                }
+                Output::ReadEntries { id, keys, bytes_max } => self.read_database(move |reader| {
+                    Input::EntriesRead { id, entries: reader.read_entries(&keys, bytes_max) }
+                }),
                 // The lint above fails if the core has a variant that is missing here.
                 _ => {}
             }

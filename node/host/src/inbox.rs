@@ -1,5 +1,6 @@
 //! The input queues of the [actor](crate::actor), and the handle through which other subsystems send to them.
 
+use crate::storage::ValueReader;
 use orbweave_api::ApiError;
 use orbweave_core::Node;
 use orbweave_core::durability::StoreError;
@@ -30,8 +31,10 @@ pub enum Message {
     Data(WorkloadName, u32, Operation, oneshot::Sender<Result<Outcome, String>>),
     /// An instance's operation on a store that replicas share, and the channel for the result.
     Store(Box<orbweave_data::Operation>, oneshot::Sender<Result<StoreOutcome, StoreError>>),
-    /// A message published by an instance, and the publisher that waits for the result.
-    Publish(Box<Publication>, Publisher),
+    /// Messages that one instance publishes together, and the publisher that waits for the result.
+    Publish(Vec<Publication>, Publisher),
+    /// A request for the handle through which the database is read.
+    Reader(oneshot::Sender<ValueReader>),
     /// A read-only query of the node's state.
     Ask(NodeQuery),
     /// A request to leave the mesh and then stop the actor task.
@@ -65,6 +68,9 @@ pub(crate) struct ShutdownState {
     pub request_token: CancellationToken,
     /// How long the node keeps serving after the request.
     pub stop_delay: OnceLock<Duration>,
+    /// Cancelled when telemetry must be exported or spooled, and when it has been. Spooling needs the actor.
+    pub telemetry_flush_requested: CancellationToken,
+    pub telemetry_flushed: CancellationToken,
 }
 
 impl ActorHandle {
@@ -121,6 +127,15 @@ impl ActorHandle {
         });
         self.inbox().send(Message::Ask(query)).await.ok()?;
         answered.await.ok()
+    }
+
+    /// Reads entries of the database in the given order, until they exceed `bytes_max`. Returns `None` if it cannot
+    /// be read now.
+    pub async fn read_entries(&self, keys: Vec<Vec<u8>>, bytes_max: usize) -> Option<Vec<Option<Vec<u8>>>> {
+        let (sender, reader) = oneshot::channel();
+        self.inbox.send(Message::Reader(sender)).await.ok()?;
+        let reader = reader.await.ok()?;
+        tokio::task::spawn_blocking(move || reader.read_entries(&keys, bytes_max)).await.ok()?
     }
 
     /// Submits a signed record, and waits until it is durable.

@@ -5,7 +5,7 @@ use crate::audit::{AuditLog, AuditPage, AuditRequest};
 use crate::executor::reclaim::fetch_blob_if_missing;
 use crate::inbox::ActorHandle;
 use crate::peers::gate::NodeGate;
-use crate::peers::query::{self, QUERY_STEP_TIMEOUT};
+use crate::peers::query::{self, CALL_STALL_TIMEOUT, QUERY_STEP_TIMEOUT};
 use crate::peers::tickets::TicketSnapshot;
 use futures::future::join_all;
 use orbweave_core::Node;
@@ -25,8 +25,6 @@ use tokio::time::timeout;
 /// The kinds of query for a page of the audit log, and for the tickets. A second frame follows each.
 pub const AUDIT_QUERY: u8 = 24;
 pub const TICKETS_QUERY: u8 = 25;
-/// Time for one page of a ledger, which may cross a thin link.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of pages in one transfer of the audit log.
 const AUDIT_PAGES_MAX: usize = 4_096;
 /// Time for which a reader of the audit log waits for the nodes that have all of it.
@@ -104,7 +102,7 @@ impl SpareTransfers {
         };
         let (mut request, authority) = tokio::task::spawn_blocking(prepare).await??;
         for _ in 0..AUDIT_PAGES_MAX {
-            let page = timeout(PAGE_TIMEOUT, query::call(&self.net, source, AUDIT_QUERY, &request)).await??;
+            let page = query::call(&self.net, source, AUDIT_QUERY, &request).await?;
             let AuditPage { records, next } = page.ok_or(io::ErrorKind::Unsupported)?;
             let (audit, authority) = (Arc::clone(&self.audit), Arc::clone(&authority));
             let (current, now) = (self.gate.authority().load_full(), self.gate.corrected_wall_time());
@@ -123,7 +121,7 @@ impl SpareTransfers {
     async fn merge_tickets(&self, source: NodeId) -> io::Result<()> {
         let tickets = self.gate.tickets().ok_or(io::ErrorKind::NotConnected)?;
         let snapshots: Option<Vec<TicketSnapshot>> =
-            timeout(PAGE_TIMEOUT, query::call(&self.net, source, TICKETS_QUERY, &())).await??;
+            query::call(&self.net, source, TICKETS_QUERY, &()).await?;
         tickets.merge_snapshots(snapshots.ok_or(io::ErrorKind::Unsupported)?).await
     }
 
@@ -131,12 +129,13 @@ impl SpareTransfers {
     pub async fn serve(&self, kind: u8, send: &mut SendStream, recv: &mut RecvStream) -> io::Result<()> {
         let _permit = timeout(QUERY_STEP_TIMEOUT, SERVING_PERMITS.acquire()).await?;
         let response = if kind == AUDIT_QUERY {
+            let mut reader = recv.unless_stalled(CALL_STALL_TIMEOUT);
             let read = frame::read_head::<AuditRequest, _>(
                 "a request for the audit log",
-                recv,
+                &mut reader,
                 query::CALL_BYTES_MAX,
             );
-            let (audit, request) = (Arc::clone(&self.audit), timeout(PAGE_TIMEOUT, read).await??);
+            let (audit, request) = (Arc::clone(&self.audit), read.await?);
             frame::head_bytes(
                 &tokio::task::spawn_blocking(move || audit.page(&request)).await??,
                 query::CALL_BYTES_MAX,
@@ -145,11 +144,8 @@ impl SpareTransfers {
             let tickets = self.gate.tickets().ok_or(io::ErrorKind::NotConnected)?;
             frame::head_bytes(&tickets.snapshots().await?, query::CALL_BYTES_MAX)
         };
-        timeout(
-            PAGE_TIMEOUT,
-            send.write_all(&response.ok_or_else(|| io::Error::other("the response is too long"))?),
-        )
-        .await??;
+        let response = response.ok_or_else(|| io::Error::other("the response is too long"))?;
+        send.write_unless_stalled(response.into(), CALL_STALL_TIMEOUT).await?;
         send.finish()
     }
 }

@@ -103,6 +103,12 @@ pub fn disk_at(path: &Path) -> io::Result<Disk> {
     Ok(to_disk(&rustix::fs::statvfs(path)?))
 }
 
+/// Returns the total size of the file system that contains `path`, or 0 if it reports none.
+pub fn disk_size_at(path: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(path)?;
+    Ok(disk.f_blocks.saturating_mul(disk.f_frsize))
+}
+
 /// Returns the statistics of the file system that contains an open file.
 pub fn disk_of(file: &File) -> io::Result<Disk> {
     Ok(to_disk(&rustix::fs::fstatvfs(file)?))

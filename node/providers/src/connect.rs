@@ -10,7 +10,7 @@ use crate::share::{ConnectionLimit, ConnectionLimiter, ConnectionPermit, Workloa
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use orbweave_model::uses::Destination;
+use orbweave_model::uses::{Destination, ListenPort};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -46,6 +46,7 @@ pub(crate) struct NodeEgress {
     pub connector: Arc<dyn Connect>,
     pub proxy: Option<Matcher>,
     pub address_policy: Policy,
+    pub listen_ports: Vec<ListenPort>,
     pub connection_limiter: Arc<ConnectionLimiter>,
     pub secrets: Option<Arc<dyn Secrets>>,
     /// Set once the node's ingress exists.
@@ -236,6 +237,11 @@ impl WorkloadEgress {
     pub fn may_reach(&self, address: IpAddr, is_listed_in_manifest: bool) -> bool {
         let policy = &self.node_egress.address_policy;
         policy.allows(address) || (is_listed_in_manifest && policy.allows_named(address))
+    }
+
+    /// Returns whether the node's operator allows workloads to listen on `port`.
+    pub fn node_allows_listening(&self, port: ListenPort) -> bool {
+        self.node_egress.listen_ports.contains(&port)
     }
 
     /// Waits up to `time_limit` for a connection permit.

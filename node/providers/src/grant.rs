@@ -1,6 +1,7 @@
 //! Tracks the resources currently granted to each workload on a node. Manifest changes also apply to running
 //! instances.
 
+mod network;
 mod outages;
 mod plugins;
 
@@ -10,7 +11,7 @@ use crate::http::{WorkloadHttpClient, placeholders};
 use crate::limit;
 use crate::mesh_routes::MeshRoutes;
 use crate::mesh_stores::{MeshStores, shared_entry_name};
-use crate::network::TcpFilter;
+use crate::network::DestinationFilter;
 use crate::plugins::Plugins;
 use crate::policy::Policy;
 use crate::resolve::{Resolve, SystemResolver};
@@ -29,21 +30,19 @@ use hyper_util::client::proxy::matcher::Matcher as ProxySettings;
 use orbweave_core::migration::Report;
 use orbweave_model::isolation::{JOB_PREFIX, SEPARATOR, full_name};
 use orbweave_model::uses::{
-    ContainerUse, MESH, PluginInterface, StoreUse, Uses, is_guest_path, name_at_site,
+    ContainerUse, ListenPort, MESH, PluginInterface, StoreUse, Uses, is_guest_path, name_at_site,
 };
 use orbweave_wasm::{
-    Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, LookupError, Mounts,
-    Network, Providers, ReusePolicy, ReuseSettings, SocketPlace, Store, Stores, Timeouts,
+    Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, Mounts, Network,
+    Providers, ReusePolicy, ReuseSettings, Store, Stores, Timeouts,
 };
 use rustls::RootCertStore;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
 
 /// The configuration of a node's providers. Create it with `Options::default()`, then set the fields that you
 /// need.
@@ -78,6 +77,9 @@ pub struct Options {
     /// The proxy for HTTP requests.
     #[doc(hidden)]
     pub proxy: Option<ProxySettings>,
+    /// The ports on which workloads may listen, if their manifests list them.
+    #[doc(hidden)]
+    pub listen_ports: Vec<ListenPort>,
 }
 
 impl Default for Options {
@@ -90,6 +92,7 @@ impl Default for Options {
             resolver: Arc::new(SystemResolver::default()),
             connector: Arc::new(SystemConnector),
             proxy: None,
+            listen_ports: Vec::new(),
             roots: None,
             connections_max: limit::CONNECTIONS_MAX,
             mesh: None,
@@ -140,7 +143,8 @@ struct GrantedResources {
     /// A number that differs from that of all earlier grants of the workload.
     generation: u64,
     http_client: WorkloadHttpClient,
-    tcp_filter: TcpFilter,
+    tcp_filter: DestinationFilter,
+    udp_filter: DestinationFilter,
     stores: BTreeMap<String, Arc<StoreProviderSwitch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
     mounts: Arc<Mounts>,
@@ -164,6 +168,7 @@ impl NodeProviders {
             peers,
             plugins,
             proxy,
+            listen_ports,
         } = options;
         let connections = Arc::new(ConnectionLimiter::new(connections_max));
         let egress = Arc::new(NodeEgress {
@@ -171,6 +176,7 @@ impl NodeProviders {
             connector,
             proxy,
             address_policy: policy,
+            listen_ports,
             connection_limiter: connections,
             secrets: sealed,
             mesh_routes: OnceLock::new(),
@@ -366,7 +372,8 @@ impl NodeProviders {
                 .collect(),
             containers: blobs.open_containers(&uses.containers, (egress, tls), secrets, mesh.as_deref()),
             http_client: WorkloadHttpClient::new(uses.http.clone(), egress, tls),
-            tcp_filter: TcpFilter::new(uses.tcp.clone(), egress),
+            tcp_filter: DestinationFilter::new(uses.tcp.clone(), "tcp", egress),
+            udp_filter: DestinationFilter::new(uses.udp.clone(), "udp", egress),
             mounts: Arc::new(build_mounts(uses)),
             declared_uses: uses.clone(),
             generation: retained.next_generation.fetch_add(1, Relaxed),
@@ -463,28 +470,6 @@ impl HttpClient for WorkloadProviders {
             return Box::pin(std::future::ready(Err(failure)));
         }
         grants.http_client.send(request, timeouts)
-    }
-}
-
-impl Network for WorkloadProviders {
-    fn look_up(
-        &self,
-        host: String,
-        within: Duration,
-    ) -> BoxFuture<'static, Result<Vec<IpAddr>, LookupError>> {
-        self.granted_resources.load().tcp_filter.resolve_host(host, within)
-    }
-
-    fn may_connect(&self, address: SocketAddr) -> bool {
-        self.granted_resources.load().tcp_filter.may_connect(address)
-    }
-
-    fn socket(&self) -> Option<SocketPlace> {
-        self.retained_state
-            .egress
-            .resource_quota
-            .try_acquire_connection()
-            .map(|place| Box::new(place) as SocketPlace)
     }
 }
 

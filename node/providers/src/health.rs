@@ -26,7 +26,7 @@ pub(crate) enum AccessKind {
 pub struct Outage {
     /// The workload that uses the provider.
     pub workload_name: String,
-    /// The provider's name: `keyvalue.NAME` or `blobstore.NAME`.
+    /// The provider's name: `keyvalue.NAME`, `blobstore.NAME` or `mqtt`.
     pub provider_name: String,
     /// The provider's URL, without credentials.
     pub provider_url: String,

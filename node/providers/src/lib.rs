@@ -1,4 +1,4 @@
-//! Implements the external resources that workloads may use: HTTP requests, TCP connections, key-value stores
+//! Implements the external resources that workloads may use: HTTP requests, sockets, key-value stores
 //! and object containers.
 //!
 //! A manifest grants access by name ([`Uses`]). Names alone are not trusted: after a name is resolved, each
@@ -21,6 +21,7 @@
 //! ```
 
 mod blobs;
+mod broker;
 mod connect;
 mod grant;
 mod health;
@@ -42,6 +43,8 @@ mod tls;
 mod trial;
 
 pub use blobs::UploadPartReader as Parts;
+#[doc(hidden)]
+pub use broker::{BrokerDialer, BrokerStream};
 pub use connect::{Connect, SystemConnector};
 pub use grant::{NodeProviders, Options};
 #[doc(hidden)]

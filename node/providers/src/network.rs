@@ -1,4 +1,4 @@
-//! Controls one workload's TCP connections. It may connect only to the hosts that its manifest lists, at the
+//! Controls one workload's TCP connections and UDP datagrams. It may reach only the hosts that its manifest lists, at the
 //! addresses that they resolved to.
 
 use crate::connect::{ConnectError, ConnectRequest, WorkloadEgress};
@@ -15,26 +15,38 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 #[derive(Clone)]
-pub(crate) struct TcpFilter(Arc<TcpFilterState>);
+pub(crate) struct DestinationFilter(Arc<DestinationFilterState>);
 
-struct TcpFilterState {
+struct DestinationFilterState {
     destinations: Vec<Destination>,
+    /// The field of `uses` that lists the destinations.
+    manifest_field: &'static str,
     egress: Arc<WorkloadEgress>,
     /// The permitted addresses that the workload has resolved, oldest first.
     resolved_addresses: Mutex<VecDeque<SocketAddr>>,
     runtime: Handle,
 }
 
-impl TcpFilter {
+impl DestinationFilter {
     /// Creates a filter that allows only `destinations`. Must be called within a tokio runtime.
-    pub fn new(destinations: Vec<Destination>, egress: &Arc<WorkloadEgress>) -> Self {
+    pub fn new(
+        destinations: Vec<Destination>,
+        manifest_field: &'static str,
+        egress: &Arc<WorkloadEgress>,
+    ) -> Self {
         let (egress, resolved) = (Arc::clone(egress), Mutex::default());
-        Self(Arc::new(TcpFilterState {
+        Self(Arc::new(DestinationFilterState {
             destinations,
+            manifest_field,
             egress,
             resolved_addresses: resolved,
             runtime: Handle::current(),
         }))
+    }
+
+    /// Returns whether a destination has the name `host`.
+    pub fn lists_host(&self, host: &str) -> bool {
+        self.0.destinations.iter().any(|destination| destination.is_named(host))
     }
 
     pub fn resolve_host(
@@ -51,7 +63,7 @@ impl TcpFilter {
     }
 
     pub fn may_connect(&self, address: SocketAddr) -> bool {
-        let TcpFilterState { destinations, egress, .. } = &*self.0;
+        let DestinationFilterState { destinations, egress, .. } = &*self.0;
         // The default port is 0, so a destination without a port matches nothing.
         let (ip, port) = (address.ip(), address.port());
         let is_named = destinations.iter().any(|destination| destination.is_address(ip, port, 0));
@@ -61,7 +73,7 @@ impl TcpFilter {
     }
 }
 
-impl TcpFilterState {
+impl DestinationFilterState {
     /// Resolves `host`, and remembers its permitted addresses for each port that the manifest lists with it.
     async fn resolve_host(&self, host: &str, time_limit: Duration) -> Result<Vec<IpAddr>, LookupError> {
         let ports: Vec<u16> = self
@@ -84,7 +96,7 @@ impl TcpFilterState {
                 port,
                 default_port: 0,
                 destinations: &self.destinations,
-                manifest_field: "tcp",
+                manifest_field: self.manifest_field,
             };
             for address in self.egress.filter_allowed_addresses(request, all.clone()).unwrap_or_default() {
                 self.remember_address(SocketAddr::new(address.to_canonical(), port));

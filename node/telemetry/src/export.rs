@@ -3,9 +3,10 @@
 use crate::config::Collector;
 use crate::queue::{Queue, Record, Signal};
 use crate::sink::Sink;
+use crate::spool::{self, SAVE_INTERVAL, Spool, SpoolHead, Spooler};
 use crate::{access_log, otlp};
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, Shared, join_all};
 use http::HeaderMap;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
@@ -13,12 +14,13 @@ use prost::Message;
 use reqwest::{Certificate, Client};
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Maximum time for which a record waits for its batch to fill.
 const BATCH_DELAY: Duration = Duration::from_secs(1);
@@ -27,6 +29,10 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(15);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// Time for which a stopping node tries to export the remaining records.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which it then tries to spool them.
+const FINAL_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time to wait for the spool to read its records from the disk.
+const SPOOL_READ_DELAY: Duration = Duration::from_millis(50);
 
 /// Whether the node's links allow an export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,8 +63,10 @@ impl ExportError {
 }
 
 /// Exports until `stop` completes, and then flushes. `resource` has the attributes that identify the node.
+/// Records that cannot be exported wait in `spool`, or in memory if there is none.
 pub fn run_exports(
     sink: Arc<Sink>,
+    spool: Option<Arc<dyn Spool>>,
     mut resource: BTreeMap<String, String>,
     contact: watch::Receiver<Contact>,
     stop: BoxFuture<'static, ()>,
@@ -71,12 +79,9 @@ pub fn run_exports(
             let (resource, contact) = (&resource, contact.clone());
             let exporter =
                 Exporter { sink: &sink, signal, queue, resource, contact, client: None, pass_usage: (0, 0) };
-            tasks.push(exporter.run(stop.clone().boxed()));
+            tasks.push(exporter.run(Spooler::new(spool.as_deref(), signal, queue), stop.clone()));
         }
-        tokio::select! {
-            _ = join_all(tasks) => {}
-            () = stop.then(|()| sleep(FLUSH_TIMEOUT)) => {}
-        }
+        join_all(tasks).await;
     })
 }
 
@@ -92,14 +97,20 @@ struct Exporter<'a> {
 }
 
 impl Exporter<'_> {
-    async fn run(mut self, mut stop: BoxFuture<'static, ()>) {
-        let mut retry_delay = Duration::ZERO;
+    async fn run(mut self, mut spooler: Spooler<'_>, stop: Shared<BoxFuture<'static, ()>>) {
+        tokio::select! {
+            () = self.export_until(&mut spooler, stop.clone()) => {}
+            () = stop.then(|()| sleep(FLUSH_TIMEOUT)) => {}
+        }
+        let _ = timeout(FINAL_SAVE_TIMEOUT, spooler.save()).await;
+    }
+
+    async fn export_until(&mut self, spooler: &mut Spooler<'_>, mut stop: Shared<BoxFuture<'static, ()>>) {
+        let (mut retry_delay, mut retry_at, mut has_more) = (Duration::ZERO, Instant::now(), false);
         loop {
-            let (queue, has_batch) = (self.queue, self.queue.has_batch() && self.may_send());
+            let queue = self.queue;
             let next = async {
-                if !retry_delay.is_zero() {
-                    sleep(retry_delay).await;
-                } else if !has_batch {
+                if !has_more {
                     let _ = timeout(BATCH_DELAY, queue.batch_ready.notified()).await;
                 }
             };
@@ -108,14 +119,19 @@ impl Exporter<'_> {
                 () = &mut stop => break,
                 () = next => {}
             }
-            retry_delay = match self.export_batch().await {
-                Some(Err(ExportError::Temporary(_, delay))) => {
-                    (retry_delay * 2).clamp(BATCH_DELAY, RETRY_DELAY_MAX).max(delay)
-                }
-                _ => Duration::ZERO,
-            };
+            has_more = false;
+            if !self.may_send() || Instant::now() < retry_at {
+                spooler.save().await;
+            } else if let Some(Err(ExportError::Temporary(_, delay))) = self.export_batch(spooler).await {
+                retry_delay = (retry_delay * 2).clamp(BATCH_DELAY, RETRY_DELAY_MAX).max(delay);
+                retry_at = Instant::now() + retry_delay;
+                spooler.save().await;
+            } else {
+                retry_delay = Duration::ZERO;
+                has_more = queue.has_batch() || spooler.read(0).await.is_some();
+            }
         }
-        while let Some(Ok(())) = self.export_batch().await {}
+        while let Some(Ok(())) = self.export_batch(spooler).await {}
     }
 
     fn may_send(&mut self) -> bool {
@@ -133,11 +149,54 @@ impl Exporter<'_> {
     }
 
     /// Returns `None` if there is nothing that may be sent.
-    async fn export_batch(&mut self) -> Option<Result<(), ExportError>> {
-        let batch = self.may_send().then(|| self.queue.take_batch()).filter(|batch| !batch.is_empty())?;
+    async fn export_batch(&mut self, spooler: &mut Spooler<'_>) -> Option<Result<(), ExportError>> {
+        if !self.may_send() {
+            return None;
+        }
+        // Save before reading, because a full spool drops its oldest records.
+        if spooler.read(0).await.is_some() {
+            spooler.save_if_due().await;
+        }
+        if let Some(head) = spooler.read(self.queue.batch_bytes()).await {
+            return Some(self.export_spooled(spooler, head).await);
+        }
+        let batch = Some(self.queue.lend_batch()).filter(|batch| !batch.records.is_empty())?;
+        let result = self.export(&batch.records).await;
+        if !matches!(result, Err(ExportError::Temporary(..))) {
+            batch.remove();
+        }
+        Some(result)
+    }
+
+    async fn export_spooled(
+        &mut self,
+        spooler: &mut Spooler<'_>,
+        head: SpoolHead,
+    ) -> Result<(), ExportError> {
+        let Some(removal) = head.removal else {
+            sleep(SPOOL_READ_DELAY).await;
+            return Ok(());
+        };
+        let batch: Vec<_> = head.records.iter().filter_map(|stored| spool::decode(stored)).collect();
+        let (queue, mut export) = (self.queue, pin!(self.export(&batch)));
+        let result = loop {
+            match timeout(SAVE_INTERVAL, &mut export).await {
+                Ok(result) => break result,
+                Err(_) => spooler.save().await,
+            }
+        };
+        if !matches!(result, Err(ExportError::Temporary(..))) {
+            queue.lock().rejected += (head.records.len() - batch.len()) as u64;
+            removal.await;
+        }
+        result
+    }
+
+    /// Sends a batch, and counts the outcome.
+    async fn export(&mut self, batch: &[Record]) -> Result<(), ExportError> {
         let result = match self.sink.config.collector(self.signal) {
-            Some(collector) => self.post(collector, &batch).await,
-            None => self.append(&batch).await,
+            Some(collector) => self.post(collector, batch).await,
+            None => self.append(batch).await,
         };
         let (count, mut state) = (batch.len() as u64, self.queue.lock());
         state.error = result.as_ref().err().map(ToString::to_string);
@@ -147,12 +206,9 @@ impl Exporter<'_> {
                 state.rejected += rejected.min(count);
                 state.exported += count.saturating_sub(rejected);
             }
-            Err(ExportError::Temporary(..)) => {
-                drop(state);
-                self.queue.restore(batch);
-            }
+            Err(ExportError::Temporary(..)) => {}
         }
-        Some(result)
+        result
     }
 
     async fn append(&self, batch: &[Record]) -> Result<(), ExportError> {

@@ -31,6 +31,7 @@ mod replica;
 mod series;
 mod sink;
 mod span;
+mod spool;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -48,4 +49,5 @@ pub use registry::{JOBS, Telemetry};
 pub use replica::{Invocation, ReplicaOutcomes, ReplicaTelemetry};
 pub use sink::{Severity, Sink};
 pub use span::{Span, SpanKind, method_label, read_traceparent, write_traceparent};
+pub use spool::{Spool, SpoolHead};
 pub use workload::{Trigger, WorkloadTelemetry};

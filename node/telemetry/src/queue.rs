@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 const RECORD_OVERHEAD_BYTES: usize = 96;
 const BATCH_BYTES_MAX: usize = 512 * 1024;
 
-/// A kind of telemetry. Each has its own queue, so that one cannot displace another.
+/// A kind of telemetry. Each has its own queue, so that one cannot displace another. The spool stores
+/// the numbers of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
     Traces,
@@ -44,6 +45,9 @@ pub(crate) struct QueueState {
     pub overflowed: u64,
     pub rejected: u64,
     pub over_limit: u64,
+    /// The size of the spool, and the number of records that it dropped.
+    pub spooled_bytes: u64,
+    pub spool_overflowed: u64,
     /// The error of the latest export, if it failed.
     pub error: Option<String>,
 }
@@ -81,6 +85,11 @@ impl Queue {
         batch
     }
 
+    /// Takes the oldest records, which return to the queue unless they are removed.
+    pub fn lend_batch(&self) -> Batch<'_> {
+        Batch { queue: self, records: self.take_batch() }
+    }
+
     /// Puts back a batch that could not be sent.
     pub fn restore(&self, batch: Vec<Record>) {
         let mut state = self.lock();
@@ -99,7 +108,7 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn batch_bytes(&self) -> usize {
+    pub fn batch_bytes(&self) -> usize {
         BATCH_BYTES_MAX.min(self.bytes_max / 4)
     }
 
@@ -110,6 +119,24 @@ impl Queue {
             state.bytes -= size(&oldest);
             state.overflowed += 1;
         }
+    }
+}
+
+/// Records that are being exported or spooled. Dropping the batch puts them back.
+pub(crate) struct Batch<'a> {
+    queue: &'a Queue,
+    pub records: Vec<Record>,
+}
+
+impl Batch<'_> {
+    pub fn remove(mut self) {
+        self.records.clear();
+    }
+}
+
+impl Drop for Batch<'_> {
+    fn drop(&mut self) {
+        self.queue.restore(std::mem::take(&mut self.records));
     }
 }
 

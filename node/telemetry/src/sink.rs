@@ -150,11 +150,11 @@ impl Sink {
             })
         };
         out.counter("orbweave_telemetry_exported", "Telemetry records exported", each(None, |q| q.exported));
-        let dropped = each(Some("buffer-full"), |q| q.overflowed)
+        let dropped = each(Some("buffer-full"), |q| q.overflowed + q.spool_overflowed)
             .chain(each(Some("rejected"), |q| q.rejected))
             .chain(each(Some("guest-limit"), |q| q.over_limit));
         out.counter("orbweave_telemetry_dropped", "Telemetry records dropped", dropped);
-        let buffered = each(None, |q| q.bytes as u64);
+        let buffered = each(None, |q| q.bytes as u64 + q.spooled_bytes);
         out.gauge("orbweave_telemetry_buffered_bytes", "Telemetry that is waiting for export", buffered);
     }
 }

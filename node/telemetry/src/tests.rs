@@ -204,7 +204,7 @@ async fn flush(status: u16, contact: Contact) -> (u64, u64, usize) {
     });
     let sink = telemetry.sink();
     sink.log("shop", Severity::Info, "text", &[]);
-    run_exports(Arc::clone(sink), [].into(), watch::channel(contact).1, async {}.boxed()).await;
+    run_exports(Arc::clone(sink), None, [].into(), watch::channel(contact).1, async {}.boxed()).await;
     let queue = sink.queue(Signal::Logs).unwrap();
     let (waiting, state) = (queue.take_batch().len(), queue.lock());
     (state.exported, state.rejected, waiting)

@@ -84,6 +84,7 @@ expect 503 curl --no-fail --retry 0 -w '%{http_code}' -H 'Host: till.mesh' local
 
 cp "$dist/hash-input.wasm" report.wasm
 doc 'orbweave schedule' 'in each site'
+doc 'orbweave plan' 'the broker mqtt://192.168.1.10:1883'
 doc 'orbweave grant' 'to the zone factory'
 on factory1
 eventually expect 'site key admits' orbweave doctor

@@ -137,3 +137,35 @@ async fn acknowledged_message_reaches_its_subscriber_although_its_custodian_is_k
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released program: .ci/night mixed-mesh"]
+async fn released_nodes_exchange_messages_and_keep_them_through_an_upgrade() {
+    let _permit = acquire_permit().await;
+    for (release, old) in [("414e7c5", 0), ("414e7c5", 1), ("fb974a9", 0), ("fb974a9", 1)] {
+        let mut mesh = Mesh::prepare(&[("n1", &[PUBLISHER_LABEL]), ("n2", &[SUBSCRIBER_LABEL])]);
+        let current =
+            std::mem::replace(&mut mesh.nodes[old].program, crate::support::released_program(release));
+        mesh.init_and_join().await;
+        for manifest in [desk_manifest(), subscriber_manifest("kitchen", "orders.*")] {
+            mesh.nodes[0].deploy(&manifest).await;
+        }
+        let response = publish(&mesh.nodes[0], "/orders.new?ask=9000", "tea?").await;
+        assert_eq!(response, Some((200, "tea?".to_owned())), "node {old} runs {release}");
+        mesh.nodes[1].kill();
+        let texts: Vec<String> = (10..30).map(|n| format!("order {n}")).collect();
+        for text in &texts {
+            assert_eq!(publish(&mesh.nodes[0], "/orders.new", text).await.unwrap().0, 202);
+        }
+        mesh.nodes[0].kill();
+        mesh.nodes[0].program = current;
+        for node in &mut mesh.nodes {
+            node.up().await;
+        }
+        wait_for(&format!("the messages arrive after node {old} ran {release}"), TIMEOUT, async || {
+            let printed = mesh.nodes[1].run(&["logs", "kitchen", "--here", "--raw"]).await.stdout;
+            texts.iter().all(|text| printed.contains(text)).then_some(())
+        })
+        .await;
+    }
+}

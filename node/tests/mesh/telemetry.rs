@@ -166,7 +166,11 @@ async fn telemetry_waits_for_an_absent_collector_within_its_buffer_and_losses_ar
     let seen_by_guest = send_traced(node, "shop.mesh", "/").await;
     let is_reported = async || node.run(&["doctor"]).await.stdout.contains("telemetry is not being exported");
     wait_for("doctor reports the collector", secs(30), async || is_reported().await.then_some(())).await;
-    assert!(metric(node, "orbweave_telemetry_buffered_bytes").await <= 300.0 * 1024.0);
+    let buffered = async || metric(node, "orbweave_telemetry_buffered_bytes{signal=\"traces\"").await;
+    wait_for("the buffer is within its limit", secs(30), async || {
+        (buffered().await <= 100.0 * 1024.0).then_some(())
+    })
+    .await;
 
     collector.server.restart();
     let span =
@@ -175,9 +179,10 @@ async fn telemetry_waits_for_an_absent_collector_within_its_buffer_and_losses_ar
         seen_by_guest.contains(&format!("traceparent: 00-{TRACE}-{}-01", span["spanId"].as_str().unwrap()))
     );
     assert_eq!(span["authorization"], "Bearer key");
-    let dropped = metric(node, "orbweave_telemetry_dropped_total{signal=\"traces\"").await as usize;
-    assert!(dropped > 0);
-    let is_accounted = async || (collector.records("traces").len() + dropped == 2 * 500).then_some(());
+    let dropped = async || metric(node, "orbweave_telemetry_dropped_total{signal=\"traces\"").await as usize;
+    assert!(dropped().await > 0);
+    let is_accounted =
+        async || (collector.records("traces").len() + dropped().await == 2 * 500).then_some(());
     wait_for("each span has arrived or is counted as dropped", secs(30), is_accounted).await;
     let is_complete = |m: &Value| {
         m["name"] == "http.server.request.duration" && m["histogram"]["dataPoints"][0]["count"] == "500"
@@ -196,4 +201,44 @@ async fn a_satellite_keeps_its_telemetry_until_the_next_pass() {
     http_request(sky.node(SATELLITE).ingress(), "nothing.mesh", "/", "").await.unwrap();
     collector.wait_for("traces", |_| true).await;
     assert!(now_ms() >= sky.begins_ms(next_pass), "{} ms early", sky.begins_ms(next_pass) - now_ms());
+}
+
+#[requires("toolchains")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn buffered_telemetry_survives_a_kill_and_a_stop_and_arrives_in_order() {
+    let _permit = acquire_permit().await;
+    let mut collector = Collector::start();
+    collector.server.kill();
+    let endpoint = format!("--otlp-endpoint={}", collector.url());
+    let mut mesh = Mesh::start(&[("a", &[endpoint.as_str()])]).await;
+    let node = &mut mesh.nodes[0];
+    let request =
+        async |node: &Node| drop(http_request(node.ingress(), "nothing.mesh", "/", "").await.unwrap());
+    let restart = async |node: &mut Node| {
+        node.kill();
+        node.spawn_command(node.command(&[], &["up"]));
+        node.wait_until_ready().await;
+    };
+    let buffered =
+        async |node: &Node| metric(node, "orbweave_telemetry_buffered_bytes{signal=\"traces\"").await;
+
+    request(node).await;
+    // Only the time shows that a record has moved to the disk: the node promises about a second after the failure.
+    let deadline = now_ms() + 5_000;
+    let is_spooled = async || (buffered(node).await > 0.0 && now_ms() > deadline).then_some(());
+    wait_for("the span is on the disk", secs(30), is_spooled).await;
+    restart(node).await;
+    request(node).await;
+    node.run(&["down"]).await.ok();
+    restart(node).await;
+    request(node).await;
+
+    collector.server.restart();
+    let all = async || Some(collector.records("traces")).filter(|spans| spans.len() >= 3);
+    let spans = wait_for("the three spans arrive", secs(60), all).await;
+    assert!(
+        spans.len() == 3 && spans.is_sorted_by_key(|span| span["startTimeUnixNano"].as_str()),
+        "{spans:#?}"
+    );
+    wait_for("the buffer is empty", secs(30), async || (buffered(node).await == 0.0).then_some(())).await;
 }

@@ -75,6 +75,32 @@ async fn check_programs(dir: &Path, programs: &[Program]) {
     }
 }
 
+/// Deploys programs, given by file prefix and printed language, as services, and waits for their output.
+async fn check_programs_as_services(dir: &Path, programs: &[(&str, &str)]) {
+    let mesh = Mesh::start(&[("n1", &[])]).await;
+    let node = &mesh.nodes[0];
+    for (program, language) in programs {
+        let manifest = format!(
+            "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: {{ name: {program} }}\nspec: {{ \
+             component: {}, version: 1.0.0, args: [poller], resources: {{ memory: 256Mi }} }}\n",
+            dir.join(format!("{program}-program.wasm")).display()
+        );
+        let file = mesh.root.path().join(format!("{program}.yaml"));
+        std::fs::write(&file, manifest).unwrap();
+        // These programs exit without input, so they may never count as running.
+        node.run(&["deploy", "-f", file.to_str().unwrap()]).await.ok();
+        wait_for(&format!("the output of {program}"), secs(240), async || {
+            node.run(&["logs", program])
+                .await
+                .stdout
+                .contains(&format!("{language}: Hello poller"))
+                .then_some(())
+        })
+        .await;
+        node.run(&["delete", program]).await.ok();
+    }
+}
+
 /// Starts one node that receives the commands, and one worker node that runs the components.
 async fn start_two_nodes() -> Mesh {
     Mesh::start(&[("n1", &[]), ("n2", &["--label=role=worker"])]).await
@@ -107,6 +133,20 @@ async fn python_and_javascript_programs_run_unmodified() {
     let dir = built_dir();
     let _permit = acquire_permit().await;
     check_programs(&dir, &[("python", "python", 3), ("javascript", "javascript", 3)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rust_c_and_preview_1_programs_run_as_services() {
+    let _permit = acquire_permit().await;
+    check_programs_as_services(&checked_in_dir(), &[("rust", "rust"), ("c", "c"), ("preview1", "c")]).await;
+}
+
+#[requires("toolchains")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_and_javascript_programs_run_as_services() {
+    let dir = built_dir();
+    let _permit = acquire_permit().await;
+    check_programs_as_services(&dir, &[("python", "python"), ("javascript", "javascript")]).await;
 }
 
 #[requires("toolchains")]

@@ -71,6 +71,9 @@ pub mod limit {
     pub const SOCKETS_MAX: usize = 256;
     /// Maximum number of sockets that one call may hold.
     pub const SOCKETS_PER_CALL_MAX: usize = 64;
+    /// Maximum number of recent senders to which a listening UDP socket may reply.
+    #[doc(hidden)]
+    pub const UDP_SENDERS_MAX: usize = 1_024;
     /// Maximum total size of the values that one instance holds for pending compare-and-swap operations.
     pub const SWAPS_BYTES_MAX: usize = 16 * 1024 * 1024;
     /// Maximum number of bytes that one instance may write to `wasi:blobstore` outgoing values before

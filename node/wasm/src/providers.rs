@@ -31,7 +31,7 @@ pub struct Providers {
     pub config: Option<Arc<dyn Config>>,
     /// The client for outgoing HTTP requests.
     pub http: Option<Arc<dyn HttpClient>>,
-    /// The policy for outgoing TCP connections.
+    /// The policy for sockets.
     pub network: Option<Arc<dyn Network>>,
     /// The workload's key-value stores.
     pub stores: Option<Arc<dyn Stores>>,

@@ -10,7 +10,9 @@ use orbweave_core::WorkloadSpec;
 use orbweave_core::interface::Output;
 use orbweave_core::io::Write;
 use orbweave_core::messages::custody::CustodyMessage;
-use orbweave_core::messages::{Delivery, MessageId, Topic, Topics};
+use orbweave_core::messages::queue::{QUEUE_ENTRIES, QueueId, QueueMessage};
+use orbweave_core::messages::session::SessionMessage;
+use orbweave_core::messages::{Delivery, MessageId, StoredMessage, Topic, Topics};
 use orbweave_core::peer_message::PeerMessage;
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_model::{Hash, Mono, WorkloadName};
@@ -27,12 +29,13 @@ const SUBSCRIPTION_PROPAGATION_TIME: Duration = Duration::from_secs(30);
 pub struct Messages {
     /// The history of each workload's topic settings, with their submission times.
     topic_history: BTreeMap<WorkloadName, Vec<(Mono, Topics)>>,
-    /// The hosts that have stored each message, indexed by the prefix of the message's disk key.
-    custodians_by_message_key: BTreeMap<Vec<u8>, BTreeSet<usize>>,
+    /// The hosts that have stored each message, each with the key of its entry.
+    entries_by_message: BTreeMap<MessageId, BTreeSet<(usize, Vec<u8>)>>,
     /// Hosts that lost data from their disks.
     hosts_with_data_loss: BTreeSet<usize>,
-    /// Disk key prefixes of the messages that were offered to malicious hosts.
-    messages_offered_to_malicious_hosts: BTreeSet<Vec<u8>>,
+    /// The messages, and the whole queues, that were offered to malicious hosts.
+    offered_messages: BTreeSet<MessageId>,
+    offered_queue_keys: BTreeSet<Vec<u8>>,
 }
 
 impl Messages {
@@ -69,34 +72,40 @@ impl Messages {
             Ok(PeerMessage::Custody(CustodyMessage::Offer(offers), _)) => {
                 offers.iter().map(|offer| offer.message).collect()
             }
+            Ok(PeerMessage::Session(_, SessionMessage::Open(open))) => {
+                self.offered_queue_keys.insert(queue_key(open.descriptor.id));
+                return;
+            }
+            Ok(PeerMessage::Queue(QueueMessage::Copy(request))) => {
+                self.offered_queue_keys.insert(queue_key(request.queue));
+                return;
+            }
             _ => return,
         };
-        self.messages_offered_to_malicious_hosts.extend(messages.into_iter().map(message_key));
+        self.offered_messages.extend(messages);
     }
 
     /// Returns whether a message is exempt from the delivery check, for example because it was on a lost disk
     /// or is waiting for a satellite's next pass.
-    fn is_exempt_from_delivery_check(&self, cluster: &Cluster, key: &[u8]) -> bool {
+    fn is_exempt_from_delivery_check(&self, cluster: &Cluster, message: MessageId) -> bool {
         let is_gone = |host: &usize| {
             self.hosts_with_data_loss.contains(host)
                 || cluster.is_controlled(*host)
                 || !cluster.hosts[*host].is_up()
         };
-        let waits = |host: &usize| cluster.is_satellite(*host) && cluster.hosts[*host].disk.has_entry(key);
-        self.messages_offered_to_malicious_hosts.contains(key)
-            || self
-                .custodians_by_message_key
-                .get(key)
-                .is_none_or(|hosts| hosts.iter().any(|host| is_gone(host) || waits(host)))
+        let is_exempt = |(host, key): &(usize, Vec<u8>)| {
+            is_gone(host)
+                || (cluster.is_satellite(*host) && cluster.hosts[*host].disk.has_entry(key))
+                || self.offered_queue_keys.iter().any(|queue| key.starts_with(queue))
+        };
+        self.offered_messages.contains(&message)
+            || self.entries_by_message.get(&message).is_none_or(|entries| entries.iter().any(is_exempt))
     }
 }
 
-/// Prefix of the disk keys of messages.
-const MESSAGE_KEY_PREFIX: &[u8] = b"message/";
-const MESSAGE_KEY_BYTES: usize = MESSAGE_KEY_PREFIX.len() + 64;
-
-fn message_key(message: MessageId) -> Vec<u8> {
-    [MESSAGE_KEY_PREFIX, message.to_string().as_bytes()].concat()
+/// Returns the prefix of the disk keys of a queue.
+fn queue_key(queue: QueueId) -> Vec<u8> {
+    format!("{QUEUE_ENTRIES}{:016x}", queue.0).into_bytes()
 }
 
 impl Checker for Messages {
@@ -136,11 +145,12 @@ impl Checker for Messages {
             }
             Observed::Output(Output::Persist { writes, .. }) => {
                 for write in writes {
-                    if let Write::PutEntry { key, .. } = write
-                        && key.starts_with(MESSAGE_KEY_PREFIX)
-                        && let Some(key) = key.get(..MESSAGE_KEY_BYTES)
+                    if let Write::PutEntry { key, value } = write
+                        && key.starts_with(QUEUE_ENTRIES.as_bytes())
                     {
-                        self.custodians_by_message_key.entry(key.to_vec()).or_default().insert(host);
+                        for stored in StoredMessage::read_all(cluster.world.mesh, value, 0) {
+                            self.entries_by_message.entry(stored.id).or_default().insert((host, key.clone()));
+                        }
                     }
                 }
             }
@@ -165,9 +175,7 @@ impl Checker for Messages {
         for (message, PublishedMessage { published_at: at, publication, publisher_host: host }) in
             cluster.message_log.acknowledged_messages()
         {
-            if *at + publication.lifetime <= now
-                || self.is_exempt_from_delivery_check(cluster, &message_key(message))
-            {
+            if *at + publication.lifetime <= now || self.is_exempt_from_delivery_check(cluster, message) {
                 continue;
             }
             let Ok(topic) = publication.topic.parse::<Topic>() else { continue };

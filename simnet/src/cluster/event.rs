@@ -4,7 +4,7 @@ use orbweave_core::contacts::Transfer;
 use orbweave_core::copies::SpareFetch;
 use orbweave_core::durability::{FetchOutcome, StoreError};
 use orbweave_core::io::{LotOutput, SyncId};
-use orbweave_core::messages::{DeliveryId, MessageId};
+use orbweave_core::messages::Delivery;
 use orbweave_core::register::{Content, StoreOutcome};
 use orbweave_core::{ExecutorEvent, StoredValue};
 use orbweave_model::{Hash, InstanceId, Mono, WorkloadName};
@@ -18,6 +18,10 @@ pub(crate) enum HostEvent {
     ValueReadDue(u64, Vec<StoredValue>),
     /// Its result reaches the node.
     ValuesRead(u64, Option<Vec<Option<Content>>>),
+    /// A read of entries, up to this many bytes, reaches the disk.
+    EntryReadDue(u64, Vec<Vec<u8>>, usize),
+    /// Its result reaches the node.
+    EntriesRead(u64, Option<Vec<Option<Vec<u8>>>>),
     /// The replacement of the database lacks these values.
     ValuesLost(Vec<StoredValue>),
     BlobFetched(Hash, Result<(), String>),
@@ -34,7 +38,7 @@ pub(crate) enum HostEvent {
     /// A scheduled step of the host's simulated storage client.
     DataClientStep(Box<StorageClientStep>),
     /// An instance has finished handling a message.
-    MessageHandled(Box<PendingDelivery>),
+    MessageHandled(Box<Delivery>),
     /// A batch of a job has finished.
     BatchFinished((WorkloadName, u32), Result<LotOutput, String>),
     HandshakeFinished {
@@ -98,12 +102,3 @@ pub(crate) enum StorageClientStep {
 }
 
 pub(crate) type StoreResult = Result<StoreOutcome, StoreError>;
-
-/// A message delivery that an instance is currently handling.
-#[derive(Debug)]
-pub(crate) struct PendingDelivery {
-    pub id: DeliveryId,
-    pub instance: InstanceId,
-    pub message: MessageId,
-    pub workload: WorkloadName,
-}

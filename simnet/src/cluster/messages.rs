@@ -2,7 +2,7 @@
 //! after a short delay. Deliveries are recorded independently of the nodes.
 
 use super::Cluster;
-use super::event::{HostEvent, PendingDelivery};
+use super::event::HostEvent;
 use orbweave_core::interface::Input;
 use orbweave_core::io::CommandId;
 use orbweave_core::messages::{Delivery, MessageId, Publication};
@@ -22,6 +22,9 @@ pub(crate) struct MessageLog {
     published_by_command: BTreeMap<u64, PublishedMessage>,
     /// The command id of each acknowledged message.
     command_by_acknowledged_message: BTreeMap<MessageId, u64>,
+    acknowledged_at_by_command: BTreeMap<u64, Mono>,
+    /// If set, collects the deliveries that instances have accepted, each with its host.
+    pub handled: Option<Vec<(usize, Delivery)>>,
     /// When each workload first accepted each message.
     delivered_at: BTreeMap<(MessageId, WorkloadName), Mono>,
     /// Bytes of workload traffic that each host sent over ground links.
@@ -42,6 +45,10 @@ impl MessageLog {
         self.command_by_acknowledged_message
             .iter()
             .filter_map(|(id, command)| Some((*id, self.published_by_command.get(command)?)))
+    }
+
+    pub fn acknowledged_at(&self, command: u64) -> Option<Mono> {
+        self.acknowledged_at_by_command.get(&command).copied()
     }
 
     /// Returns the published message with this body.
@@ -78,10 +85,12 @@ impl Cluster {
         let sent =
             PublishedMessage { publisher_host: i, published_at: self.time, publication: publication.clone() };
         self.message_log.published_by_command.insert(self.last_command_id, sent);
-        self.send_input(
-            i,
-            Input::Publish { id: CommandId(self.last_command_id), publication: Box::new(publication) },
-        );
+        let id = CommandId(self.last_command_id);
+        let input = match publication.replica {
+            Some(_) => Input::PublishAll { id, publications: vec![publication] },
+            None => Input::Publish { id, publication: Box::new(publication) },
+        };
+        self.send_input(i, input);
         self.last_command_id
     }
 
@@ -111,32 +120,31 @@ impl Cluster {
 
     pub(super) fn on_message_published(&mut self, id: CommandId, message: MessageId) {
         self.message_log.command_by_acknowledged_message.insert(message, id.0);
+        self.message_log.acknowledged_at_by_command.insert(id.0, self.time);
     }
 
     /// Passes a message to an instance, and schedules the end of its handling.
     pub(super) fn start_delivery(&mut self, i: usize, delivery: Delivery) {
-        let Delivery { id, instance, message, workload, .. } = delivery;
         let after = self.hosts[i].rng.duration(HANDLING_TIME_RANGE);
-        self.schedule_host_event(
-            i,
-            after,
-            HostEvent::MessageHandled(Box::new(PendingDelivery { id, instance, message, workload })),
-        );
+        self.schedule_host_event(i, after, HostEvent::MessageHandled(Box::new(delivery)));
     }
 
     /// Decides whether the instance accepts a message, and reports the outcome to the node.
-    pub(crate) fn finish_delivery(&mut self, i: usize, delivery: PendingDelivery) {
-        let PendingDelivery { id, instance, message, workload } = delivery;
-        let runs = self.hosts[i].instances.get(&instance).is_some_and(|instance| instance.running);
-        let outcome = if !runs {
-            Err("the instance ended".to_owned())
-        } else if self.hosts[i].rng.chance(REJECTED_DELIVERIES_PPM) {
-            Err("not now".to_owned())
-        } else {
-            let at = self.time;
-            self.message_log.delivered_at.entry((message, workload)).or_insert(at);
-            Ok(())
-        };
-        self.send_input(i, Input::Delivered { id, outcome });
+    pub(crate) fn finish_delivery(&mut self, i: usize, delivery: Delivery) {
+        let id = delivery.id;
+        let input =
+            if !self.hosts[i].instances.get(&delivery.instance).is_some_and(|instance| instance.running) {
+                Input::DeliveryPostponed { id }
+            } else if self.hosts[i].rng.chance(REJECTED_DELIVERIES_PPM) {
+                Input::Delivered { id, outcome: Err("not now".to_owned()) }
+            } else {
+                let log = &mut self.message_log;
+                log.delivered_at.entry((delivery.message, delivery.workload.clone())).or_insert(self.time);
+                if let Some(handled) = &mut log.handled {
+                    handled.push((i, delivery));
+                }
+                Input::Delivered { id, outcome: Ok(()) }
+            };
+        self.send_input(i, input);
     }
 }

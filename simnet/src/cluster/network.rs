@@ -98,7 +98,12 @@ impl Cluster {
     pub(crate) fn send_stream_message(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_peer(from, &to) else { return };
         let is_workload_traffic = match PeerMessage::decode(&bytes) {
-            Ok(PeerMessage::Custody(_, _) | PeerMessage::Registers(_, _)) => true,
+            Ok(
+                PeerMessage::Custody(..)
+                | PeerMessage::Queue(_)
+                | PeerMessage::Session(..)
+                | PeerMessage::Registers(..),
+            ) => true,
             // Several counters on a few hosts exceed the limit for a node's own traffic.
             Ok(PeerMessage::SlotStore(_, _)) => self.storage_clients.is_some(),
             _ => false,

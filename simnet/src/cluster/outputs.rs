@@ -92,6 +92,10 @@ impl Cluster {
                 let took = self.hosts[i].rng.duration((Duration::ZERO, self.faults.disk.latency.1));
                 self.schedule_host_event(i, took, HostEvent::ValueReadDue(id, values));
             }
+            Output::ReadEntries { id, keys, bytes_max } => {
+                let took = self.hosts[i].rng.duration((Duration::ZERO, self.faults.disk.latency.1));
+                self.schedule_host_event(i, took, HostEvent::EntryReadDue(id, keys, bytes_max));
+            }
             Output::FetchSpare(fetch) => self.fetch_spare(i, fetch),
             Output::Audit(record) => {
                 self.hosts[i].disk.ledger_entries.insert((Ledger::Audit, Hash::of(record.bytes())));

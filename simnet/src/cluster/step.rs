@@ -119,6 +119,14 @@ impl Cluster {
                 self.schedule_host_event(i, took, HostEvent::ValuesRead(id, contents));
             }
             HostEvent::ValuesRead(id, contents) => self.send_input(i, Input::ValuesRead { id, contents }),
+            HostEvent::EntryReadDue(id, keys, bytes_max) => {
+                let host = &mut self.hosts[i];
+                let is_closed = host.disk.refuses() && host.rng.chance(100_000);
+                let entries = (!is_closed).then(|| host.disk.read_entries(&keys, bytes_max));
+                let took = host.rng.duration((Duration::ZERO, self.faults.disk.latency.0));
+                self.schedule_host_event(i, took, HostEvent::EntriesRead(id, entries));
+            }
+            HostEvent::EntriesRead(id, entries) => self.send_input(i, Input::EntriesRead { id, entries }),
             HostEvent::ValuesLost(values) => self.send_input(i, Input::ValuesLost { values }),
             HostEvent::BlobFetched(hash, outcome) => {
                 if outcome.is_ok() {

@@ -7,6 +7,7 @@
 mod clients;
 mod episodes;
 mod fleet;
+pub mod messages;
 pub mod traffic;
 
 use crate::dice::Dice;

@@ -5,7 +5,11 @@ use std::path::Path;
 use strum::VariantNames;
 
 /// The inputs that the simulator never produces, each with the tests that cover it instead.
-const NOT_SIMULATED: [(&str, &str); 2] = [
+const NOT_SIMULATED: [(&str, &str); 3] = [
+    (
+        "QueueCommand",
+        "operators and telemetry are not simulated: the core's tests of `messages`, and those of real nodes",
+    ),
     ("Discovered", "mDNS is not simulated: the core's tests of `links`"),
     ("FailingPlugins", "plugins are not simulated: the core's tests of `agent`, and those of real nodes"),
 ];

@@ -44,11 +44,19 @@ fn messages_survive_repeated_crashes() {
             let Some(sender) = holder(&cluster, "sender") else {
                 panic!("seed {seed}: no node runs the sender")
             };
+            let wanted = cluster.acknowledged_messages() + MESSAGES_PER_ROUND;
             publish(&mut cluster, sender, MESSAGES_PER_ROUND);
             // At the crash, some messages are at the publisher, some in transit, and some at the subscriber.
             cluster.run(Duration::from_millis(seed * 7 + round as u64 * 11));
             let victim = [Some(sender), holder(&cluster, "reader")][round % 2].unwrap_or(sender);
             cluster.restart(victim, secs(2));
+            if victim != sender {
+                // The victim may have been about to store the second copy.
+                cluster.expect(secs(10), |c| match c.acknowledged_messages() {
+                    count if count >= wanted => Ok(()),
+                    count => Err(format!("{count} of {wanted} messages are acknowledged")),
+                });
+            }
             cluster.expect(secs(90), |c| check::placed(c, "sender", 1));
         }
         cluster.expect(secs(180), check::messages_arrived);
@@ -78,4 +86,13 @@ fn message_is_delivered_after_a_partition_heals() {
         delivered => Err(format!("{delivered} messages were delivered")),
     });
     assert_no_violations(&cluster);
+}
+
+#[test]
+fn readings_arrive_in_order_and_commands_at_every_site() {
+    for seed in 0..2 {
+        let outcome = orbweave_simnet::sites::messages::run(seed);
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        assert!(outcome.counts["readings"] > 500 && outcome.counts["commands"] > 50, "{:?}", outcome.counts);
+    }
 }

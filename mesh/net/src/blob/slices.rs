@@ -2,10 +2,8 @@
 //! continues the stored prefix of the blob, so any peer with a longer prefix can provide the next one.
 
 use super::error::BlobStoreError;
-use super::{BlobStore, RecvAdapter, SendAdapter, to_iroh_hash};
-use crate::StreamKind;
-use crate::limit::BLOB_SERVE_DEADLINE;
-use crate::link::{Link, open_stream};
+use super::{BlobStore, RecvAdapter, SendAdapter, open_blob_stream, to_iroh_hash};
+use crate::link::Link;
 use futures::StreamExt;
 use iroh_blobs::api::blobs::{Bitfield, ImportBaoHandle};
 use iroh_blobs::get::StreamPair;
@@ -15,7 +13,6 @@ use iroh_blobs::store::fs::FsStore;
 use orbweave_model::Hash;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use tokio::time::timeout;
 
 /// Size of the blocks in which a blob is verified and stored.
 const BLOCK_BYTES: u64 = 16 << 10;
@@ -47,8 +44,6 @@ enum SliceError {
     LinkClosed(String),
     #[error("the peer did not send the requested part of the blob: {0}")]
     Peer(String),
-    #[error("the transfer took more than {} s", BLOB_SERVE_DEADLINE.as_secs())]
-    TimedOut,
     /// The blob was deleted, so the next slice starts at its beginning.
     #[error("the blob was damaged on this node's disk")]
     Damaged,
@@ -145,12 +140,11 @@ impl BlobStore {
         let size = NonZeroU64::new(size).ok_or(SliceError::WrongSize(size))?;
         let import = store.blobs().import_bao(to_iroh_hash(hash), size, QUEUED_ITEMS_MAX).await;
         let mut import = import.map_err(BlobStoreError::other)?;
-        let received =
-            timeout(BLOB_SERVE_DEADLINE, receive(link, hash, size.get(), range, &mut import)).await;
+        let received = receive(link, hash, size.get(), range, &mut import).await;
         let ImportBaoHandle { tx: items, rx: written } = import;
         drop(items);
         written.await.map_err(BlobStoreError::other)?.map_err(BlobStoreError::other)?;
-        received.unwrap_or(Err(SliceError::TimedOut)).map_err(|error| match link.connection.close_reason() {
+        received.map_err(|error| match link.connection.close_reason() {
             Some(reason) => SliceError::LinkClosed(reason.to_string()),
             None => error,
         })
@@ -165,7 +159,7 @@ async fn receive(
     range: Range<u64>,
     import: &mut ImportBaoHandle,
 ) -> Result<(), SliceError> {
-    let (send, recv) = open_stream(link, StreamKind::Blob).await.map_err(SliceError::peer)?;
+    let (send, recv) = open_blob_stream(link).await.map_err(SliceError::peer)?;
     let request =
         GetRequest::new(to_iroh_hash(hash), ChunkRangesSeq::from_ranges([ChunkRanges::bytes(range)]));
     let pair = StreamPair::new(0, RecvAdapter(recv), SendAdapter::new(send));

@@ -10,7 +10,6 @@ use crate::stream::{GOSSIP_PUSH_STREAM_KIND, RELAYED_JOIN_STREAM_KIND};
 use crate::{IncomingStream, NetEvent, RecvStream, SendStream, StreamKind};
 use futures::FutureExt;
 use std::sync::Arc;
-use tokio::time::timeout;
 use tracing::debug;
 
 pub(crate) async fn accept_streams(shared: Arc<SharedNetState>, link: Arc<Link>) {
@@ -21,7 +20,7 @@ pub(crate) async fn accept_streams(shared: Arc<SharedNetState>, link: Arc<Link>)
             None => {
                 let (shared, link) = (Arc::clone(&shared), Arc::clone(&link));
                 tokio::spawn(async move {
-                    let read = timeout(STREAM_KIND_DEADLINE, recv.read_chunk(1, true)).await;
+                    let read = link.progress().step(STREAM_KIND_DEADLINE, recv.read_chunk(1, true)).await;
                     dispatch_stream(&shared, &link, read.ok().and_then(parse_kind_byte), send, recv).await;
                 });
             }
@@ -43,10 +42,10 @@ async fn dispatch_stream(
     if let Some(kind @ (RELAYED_JOIN_STREAM_KIND | GOSSIP_PUSH_STREAM_KIND)) = kind
         && let Ok(permit) = Arc::clone(&link.gossip_and_join_stream_permits).try_acquire_owned()
     {
-        let task = Arc::clone(shared);
+        let (task, progress) = (Arc::clone(shared), link.progress());
         return shared.spawn(async move {
             if kind == GOSSIP_PUSH_STREAM_KIND {
-                receive_pushed_gossip(&task, recv).await;
+                receive_pushed_gossip(&task, RecvStream::new(recv, progress)).await;
             } else if let Err(error) = introduction::accept_relayed_join(&task, send, recv).await {
                 debug!(%error, "failed to serve a join request relayed by a member");
             }
@@ -69,7 +68,8 @@ async fn dispatch_stream(
         let _ = recv.stop(close::PROTOCOL_VIOLATION.into());
         return;
     };
-    let (send, recv) = (SendStream::new_incoming(send), RecvStream::new(recv));
+    let (send, recv) =
+        (SendStream::new_incoming(send, link.progress()), RecvStream::new(recv, link.progress()));
     if kind == StreamKind::Blob {
         let (shared, link) = (Arc::clone(shared), Arc::clone(link));
         tokio::spawn(async move { shared.blobs.serve(&link, &*shared.authorizer, send, recv).await });
@@ -82,9 +82,8 @@ async fn dispatch_stream(
 }
 
 /// Receives a gossip message pushed by a peer that has no libp2p connection to this node.
-async fn receive_pushed_gossip(shared: &SharedNetState, mut recv: quinn::RecvStream) {
-    let bytes =
-        timeout(GOSSIP_PUSH_TIMEOUT, recv.read_to_end(GOSSIP_BYTES_MAX)).await.ok().and_then(Result::ok);
+async fn receive_pushed_gossip(shared: &SharedNetState, mut recv: RecvStream) {
+    let bytes = recv.unless_stalled(GOSSIP_PUSH_TIMEOUT).read_all(GOSSIP_BYTES_MAX).await.ok();
     if bytes.is_none_or(|bytes| shared.events.try_send(NetEvent::Gossip { bytes: bytes.into() }).is_err()) {
         increment(&shared.counters.gossip_dropped);
     }

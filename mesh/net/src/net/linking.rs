@@ -7,8 +7,8 @@ use crate::counters::increment;
 use crate::hello::{self, AcceptOutcome, AdmittedPeerInfo, PendingAdmissionReply, close, peer_udp_address};
 use crate::ip::canonical_address;
 use crate::limit::{
-    HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, PATH_LINGER_AFTER_LINK_CLOSE, SUPERSEDED_GRACE,
-    SUPERSEDED_LINGER,
+    HANDSHAKES_BEFORE_RETRY, HANDSHAKES_MAX, HELLO_DEADLINE, PATH_LINGER_AFTER_LINK_CLOSE,
+    SLOW_HANDSHAKE_EXTENSION, SUPERSEDED_GRACE, SUPERSEDED_LINGER,
 };
 use crate::link::{self, Link, LinkInstallOutcome};
 use crate::{NetError, NetEvent, tls};
@@ -19,6 +19,7 @@ use orbweave_paths::{FrameSessionInfo, LinkInfo};
 use quinn::ConnectionError;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::debug;
@@ -40,17 +41,20 @@ pub(crate) async fn accept_connections(shared: Arc<SharedNetState>) {
             let _ = incoming.retry();
             continue;
         }
+        // Only a few handshakes get the longer time, so that a flood cannot hold all permits for it.
+        let deadline =
+            HELLO_DEADLINE + SLOW_HANDSHAKE_EXTENSION * u32::from(in_progress <= HANDSHAKES_BEFORE_RETRY);
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
-            handle_incoming(&shared, incoming).await;
+            handle_incoming(&shared, incoming, deadline).await;
             drop(permit);
         });
     }
 }
 
-async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming) {
+async fn handle_incoming(shared: &Arc<SharedNetState>, incoming: quinn::Incoming, deadline: Duration) {
     let remote = incoming.remote_address();
-    let connection = match timeout(HELLO_DEADLINE, incoming.into_future()).await {
+    let connection = match timeout(deadline, incoming.into_future()).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return debug!(%remote, %error, "a handshake failed"),
         Err(_) => return debug!(%remote, "a handshake timed out"),

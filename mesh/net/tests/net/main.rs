@@ -8,3 +8,4 @@ mod links;
 mod paths;
 mod reach;
 mod slices;
+mod thin;

@@ -4,6 +4,7 @@ use super::backup::{BackupArgs, RestoreArgs};
 use super::contacts::{ContactsArgs, RouteArgs};
 use super::convert::ConvertArgs;
 use super::develop::{DevArgs, InspectArgs};
+use super::messages::MessagesArgs;
 use super::part::PartCommand;
 use super::plugin::PluginCommand;
 use super::project::{BuildArgs, NewArgs};
@@ -66,8 +67,8 @@ pub(crate) enum Command {
     Zones(ListArgs),
     /// List sites with their last contact, their versions and the age of their mirrors
     Sites(ListArgs),
-    /// List the messages queued on this node, and their destinations
-    Messages(ListArgs),
+    /// List the messages queued on this node, or handle those that were set aside
+    Messages(MessagesArgs),
     /// Show the details of a workload or a node
     Describe(DescribeArgs),
     /// Explain a replica's placement, or what a job is waiting for

@@ -11,6 +11,7 @@ use clap::Args;
 use orbweave_ingress::proxies::IpRange;
 use orbweave_input::address::HostPort;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, QuantityError, Span};
+use orbweave_model::uses::ListenPort;
 use orbweave_model::{Label, NodeId, limit};
 use std::fmt;
 use std::net::IpAddr;
@@ -88,6 +89,10 @@ pub struct NodeArgs {
     /// manifests; may be repeated [default: public addresses, and private addresses that a manifest lists by IP]
     #[arg(long = "allow-network", value_name = "CIDR")]
     pub allowed_networks: Vec<IpRange>,
+    /// Allow programs to listen on a port that their manifests list, such as 5005/udp or 9000/tcp; may be repeated
+    /// [default: none]
+    #[arg(long = "allow-listen", value_name = "PORT/PROTO")]
+    pub allowed_ports: Vec<ListenPort>,
     /// Allow workloads to store objects in a local directory, which manifests refer to by NAME, such as
     /// photos=/srv/photos; may be repeated [default: none]
     #[arg(long = "allow-folder", value_name = "NAME=PATH")]
@@ -96,6 +101,10 @@ pub struct NodeArgs {
     /// here [default: the available disk space]
     #[arg(long, value_name = "SIZE", value_parser = Memory::any)]
     pub scratch: Option<Memory>,
+    /// Total size limit for the messages queued on this node, such as 10Gi [default: a tenth of the disk, between 64Mi
+    /// and 64Gi]
+    #[arg(long, value_name = "SIZE", value_parser = Memory::any)]
+    pub message_storage: Option<Memory>,
     /// Also serve the admin API on loopback at PORT + 2, with token authentication
     #[arg(long)]
     pub admin_tcp: bool,

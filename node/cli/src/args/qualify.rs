@@ -88,6 +88,7 @@ fn names(command: &mut Command) -> Vec<&mut WorkloadName> {
         Command::Part(PartCommand::Update(args)) => args.only.iter_mut().chain(&mut args.except).collect(),
         Command::Schedule(ScheduleCommand::Set(args)) => vec![&mut args.change.name],
         Command::Schedule(ScheduleCommand::Rm(args)) => vec![&mut args.name],
+        Command::Messages(args) => args.command.iter_mut().map(|command| command.workload_mut()).collect(),
         Command::Top(args) => args.workload.iter_mut().collect(),
         _ => Vec::new(),
     }

@@ -14,6 +14,7 @@ use orbweave_input::address::AdvertisedAddress;
 use orbweave_input::manifest::field::{self, parsed_list, parsed_option};
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power};
 use orbweave_model::Label;
+use orbweave_model::uses::ListenPort;
 use orbweave_telemetry::{Endpoint, SampleRatio};
 use serde::{Deserialize, Deserializer};
 use std::ffi::OsString;
@@ -92,10 +93,14 @@ saved_flags! {
         trusted_proxies: Vec<IpRange> = list(&args.trusted_proxies), "parsed_list";
     "allow-network", "Allowed address ranges",
         allowed_networks: Vec<IpRange> = list(&args.allowed_networks), "parsed_list";
+    "allow-listen", "Ports on which programs may listen",
+        allowed_ports: Vec<ListenPort> = list(&args.allowed_ports), "parsed_list";
     "allow-folder", "Allowed directories",
         allowed_folders: Vec<FolderArg> = list(&Vec::from_iter(args.allowed_folders.iter().map(|folder| folder.at(to_absolute_path)))), "parsed_list";
     "scratch", "Size limit for scratch directories",
         scratch: Memory = args.scratch, "deserialize_memory";
+    "message-storage", "Size limit for queued messages",
+        message_storage: Memory = args.message_storage, "deserialize_memory";
     "admin-tcp", "Admin API on loopback",
         admin_tcp: bool = args.admin_tcp.then_some(true);
     "advertise", "Advertised addresses",
@@ -246,8 +251,8 @@ to_value! {
     Label => |label| Value::Text(format!("{}={}", label.key, label.value).into());
     PeerArg => |peer| Value::Text(format!("{}@{}", peer.node, peer.address).into());
     AdvertisedAddress | CompileMemory | CompileTime | Cpu | DelayArg | Endpoint | FolderArg | InterfaceArg | IpAddr
-        | IpRange | ListenAddress | Memory | PluginArg | Power | RelayRateLimit | SampleRatio | SniCertificate
-        | ZoneArg => |value| Value::Text(value.to_string().into());
+        | IpRange | ListenAddress | ListenPort | Memory | PluginArg | Power | RelayRateLimit | SampleRatio
+        | SniCertificate | ZoneArg => |value| Value::Text(value.to_string().into());
 }
 
 impl<T: ToValue> ToValue for Vec<T> {

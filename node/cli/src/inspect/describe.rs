@@ -14,14 +14,14 @@ use crate::client::workloads::{
 use crate::logs::follow::{NodeNames, fetch_node_names, format_event};
 use crate::output::{self, Format, TextColour, cell, format_table, name_or_fallback, sanitise_for_terminal};
 use crate::store::listing::{self, is_used_by_workload};
-use crate::workload::{provider, rollout, uses};
+use crate::workload::{changes, messaging, provider, rollout, uses};
 use orbweave_api::Client;
 use orbweave_api::activity::{Degraded, Load};
 use orbweave_api::paths::PathView;
 use orbweave_api::types::{InstanceView, NodeView, ReleaseView, WorkloadDetails};
 use orbweave_api::uses::OutageView;
 use orbweave_api::voters::GroupView;
-use orbweave_core::workload::WorkloadSpec;
+use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
 use orbweave_host::doctor::mesh::conflict_text;
 use orbweave_input::manifest::quantity::{Cpu, Memory, Power, Span};
@@ -29,6 +29,7 @@ use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{NodeId, Resources};
 use orbweave_scheduler::contract::Replace;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Runs `orbweave describe`, which shows the shared store or workload with the given name. If there is none,
@@ -60,18 +61,19 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         let activity = top::fetch_activity(client).await?.unwrap_or_default();
         let activity = activity.workload(&name);
         let (load, degraded) = (activity.map(|a| &a.load), activity.and_then(|a| a.degraded.as_ref()));
-        let autoscale = match &spec {
-            Some(spec) => fetch_workload_options(client, &name).await?.uses.and_then(|uses| {
-                let (autoscale, min) =
-                    (uses.autoscale?, uses.per_site.map_or(spec.replicas, |of| of.replicas));
-                Some(ReplicaRange {
-                    min,
-                    max: autoscale.replicas_max,
-                    target_load: autoscale.target_load_percent,
-                })
-            }),
-            None => None,
+        let options = match &spec {
+            Some(_) => fetch_workload_options(client, &name).await?,
+            None => WorkloadOptions::default(),
         };
+        let autoscale = spec.as_ref().zip(options.uses.as_ref()).and_then(|(spec, uses)| {
+            let (autoscale, min) =
+                (uses.autoscale?, uses.per_site.as_ref().map_or(spec.replicas, |of| of.replicas));
+            Some(ReplicaRange {
+                min,
+                max: autoscale.replicas_max,
+                target_load: autoscale.target_load_percent,
+            })
+        });
         let described = WorkloadDescription {
             known: &details,
             wishes,
@@ -81,6 +83,8 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
             load,
             degraded,
             autoscale,
+            settings: settings_by_field(&options),
+            options: &options,
         };
         return match args.output.format {
             Format::Json => output::print_json(&described),
@@ -133,6 +137,22 @@ struct WorkloadDescription<'a> {
     degraded: Option<&'a Degraded>,
     #[serde(skip_serializing_if = "Option::is_none")]
     autoscale: Option<ReplicaRange>,
+    /// The settings of messages, sockets and a bridge, by their path in the manifest.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    settings: BTreeMap<String, String>,
+    #[serde(skip)]
+    options: &'a WorkloadOptions,
+}
+
+fn settings_by_field(options: &WorkloadOptions) -> BTreeMap<String, String> {
+    const SHOWN: [&str; 4] = ["spec.messages.", "spec.mqtt.", "spec.uses.udp", "spec.uses.listen"];
+    // The topics themselves are in `messages`.
+    const OMITTED: [&str; 2] = ["spec.messages.publish", "spec.messages.subscribe"];
+    let none = WorkloadOptions::default();
+    let all = changes::of_topics(&none, options).into_iter().chain(uses::changed_fields(&none, options));
+    let is_shown =
+        |field: &str| SHOWN.iter().any(|prefix| field.starts_with(prefix)) && !OMITTED.contains(&field);
+    all.filter(|of| is_shown(&of.field)).filter_map(|of| Some((of.field, of.to?))).collect()
 }
 
 #[derive(Serialize)]
@@ -234,7 +254,11 @@ fn format_workload(
             page.push_line(what, topics.join(", "));
         }
     }
-    for line in d.uses.iter().flat_map(uses::format_uses_lines) {
+    for (what, text) in messaging::format_rows(described.options) {
+        page.push_line(what, sanitise_for_terminal(&text));
+    }
+    let sockets = described.options.uses.iter().flat_map(uses::format_socket_lines);
+    for line in d.uses.iter().flat_map(uses::format_uses_lines).chain(sockets) {
         page.push_line("May use", line);
     }
     let mut failing = described.failing.clone();

@@ -5,12 +5,16 @@ use crate::args::settings::Settings;
 use orbweave_api::types::Ports;
 use orbweave_failure::Failure;
 use orbweave_host::driver::network::{NetworkOptions, listen_tcp};
+use orbweave_model::uses::{LISTEN_PORTS_MAX, ListenPort};
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
 /// Maximum number of `--advertise` addresses. A node record can hold twice as many, which leaves space for
 /// automatically discovered addresses.
 const ADVERTISED_ADDRESSES_MAX: usize = 8;
+/// The port of discovery on the local network.
+const MDNS_PORT: u16 = 5353;
 
 /// Builds the driver's network options from the settings, and checks that the fallback port can be opened.
 pub fn build_network_options(
@@ -44,6 +48,44 @@ pub fn build_network_options(
         check_fallback_port(port, ports)?;
     }
     Ok(options)
+}
+
+/// Returns the ports of `--allow-listen`, none of which may be one of the node's own. Each needs one of
+/// `free_labels`.
+pub fn collect_listen_ports(
+    settings: &Settings,
+    ports: &Ports,
+    free_labels: usize,
+) -> Result<Vec<ListenPort>, Failure> {
+    let allowed: BTreeSet<ListenPort> = settings.allowed_ports.iter().flatten().copied().collect();
+    let own = [
+        (Some(ports.http.port()), "HTTP ingress"),
+        (ports.https.map(|at| at.port()), "HTTPS ingress"),
+        (Some(ports.mesh.port()), "links"),
+        (Some(ports.admin.map_or(ports.mesh.port().saturating_add(1), |at| at.port())), "dashboard"),
+        (settings.fallback_port, "fallback for links"),
+        (settings.mdns.unwrap_or(true).then_some(MDNS_PORT), "discovery"),
+    ];
+    for port in &allowed {
+        if let Some((_, user)) = own.iter().find(|(own, _)| *own == Some(port.number)) {
+            return Err(Failure::new(format!(
+                "--allow-listen {port}: this node uses the port for its {user}"
+            ))
+            .fix("allow another port, or remove the saved ports with --forget allow-listen"));
+        }
+    }
+    if allowed.len() > LISTEN_PORTS_MAX {
+        let given = allowed.len();
+        return Err(Failure::new(format!(
+            "too many allowed ports: {given}, the limit is {LISTEN_PORTS_MAX}"
+        ))
+        .fix("remove an --allow-listen"));
+    }
+    if allowed.len() > free_labels {
+        return Err(Failure::new("too many labels, allowed ports, allowed folders and plugins together")
+            .fix("remove a --label, --allow-listen, --allow-folder or --plugin"));
+    }
+    Ok(allowed.into_iter().collect())
 }
 
 /// Checks that no two of the node's listeners need the same port.
@@ -99,4 +141,25 @@ fn check_fallback_port(port: u16, ports: &Ports) -> Result<(), Failure> {
         _ => OTHER_PORT_HINT,
     };
     Err(Failure::new(format!("cannot listen on {address} (--fallback-port): {error}")).fix(fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workloads_cannot_be_allowed_the_nodes_own_ports() {
+        let at = |port| SocketAddr::from(([0; 4], port));
+        let ports = Ports { http: at(8080), mesh: at(8081), admin: None, https: None };
+        let collect = |texts: &[&str], free_labels| {
+            let allowed_ports = Some(texts.iter().map(|text| text.parse().unwrap()).collect());
+            let settings = Settings { allowed_ports, fallback_port: Some(443), ..Settings::default() };
+            collect_listen_ports(&settings, &ports, free_labels).map(|ports| ports.len()).ok()
+        };
+        for own in ["8080/tcp", "8081/udp", "8082/tcp", "443/tcp", "5353/udp"] {
+            assert_eq!(collect(&[own], 9), None, "{own}");
+        }
+        assert_eq!(collect(&["5005/udp", "5005/tcp", "5005/udp"], 2), Some(2));
+        assert_eq!(collect(&["5005/udp", "5005/tcp"], 1), None);
+    }
 }

@@ -27,6 +27,8 @@ const SNI_CERTIFICATES_MAX: usize = 256;
 const NODE_PLUGINS_MAX: usize = 16;
 /// Maximum number of labels that a node adds to advertise its features.
 const FEATURE_LABELS_MAX: usize = 6;
+/// Minimum value of `--message-storage`.
+const MESSAGE_STORAGE_BYTES_MIN: u64 = 1 << 20;
 /// Default value of `--port`, the first of the node's four consecutive ports.
 const DEFAULT_PORT: u16 = 8080;
 /// Default for the maximum number of replicas on a node.
@@ -145,6 +147,7 @@ pub(super) fn build_setup(
     let folders = settings.allowed_folders.iter().flatten();
     setup.folders = folders.map(|folder| (folder.name.clone(), folder.path.clone())).collect();
     setup.plugins = collect_plugins(settings, options.labels.len() + setup.folders.len())?;
+    setup.message_storage_bytes = message_storage_bytes(settings)?;
     setup.telemetry = build_telemetry_config(settings)?;
     setup.scratch_bytes = settings.scratch.map(|size| size.0);
     setup.voter_replacement_delay = settings.replace_voters_after.map(|delay| delay.0.0);
@@ -155,7 +158,20 @@ pub(super) fn build_setup(
     let ports = setup.listeners.listen_addresses(options);
     network::check_distinct_addresses(&ports)?;
     setup.network = network::build_network_options(settings, &configured_peers(dir, settings), &ports)?;
+    let other_labels = options.labels.len() + setup.folders.len() + setup.plugins.len();
+    let free_labels = (limit::LABELS_MAX - FEATURE_LABELS_MAX).saturating_sub(other_labels);
+    setup.listen_ports = network::collect_listen_ports(settings, &ports, free_labels)?;
     Ok(setup)
+}
+
+fn message_storage_bytes(settings: &Settings) -> Result<Option<u64>, Failure> {
+    match settings.message_storage {
+        Some(size) if size.0 < MESSAGE_STORAGE_BYTES_MIN => {
+            Err(Failure::new(format!("--message-storage {size} is too small"))
+                .fix("specify at least 1Mi, or restore the default with --forget message-storage"))
+        }
+        size => Ok(size.map(|size| size.0)),
+    }
 }
 
 fn build_telemetry_config(settings: &Settings) -> Result<orbweave_telemetry::Config, Failure> {

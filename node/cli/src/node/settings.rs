@@ -104,6 +104,7 @@ mod tests {
                        sniCerts: ['/etc/a.pem', '/etc/it''s.pem=/etc/b.key']\nredirectToHttps: true\n\
                        plugins: ['a:b/c=/run/it''s.sock']\n\
                        otlpEndpoint: http://localhost:4318\ntraceSample: 0.5\ntelemetryBuffer: 1Mi\naccessLog: '-'\n\
+                       allowedPorts: [5005/udp, 9000/tcp]\nmessageStorage: 2Gi\n\
                        scratch: 10Gi\nadminTcp: true\nreplaceVotersAfter: 90s\nreclaimAfter: 2h\n";
 
     #[test]

@@ -1,6 +1,6 @@
 //! Computes the manifest fields that differ between a deployed workload and its new specification.
 
-use orbweave_core::messages::TopicFilter;
+use super::messaging;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_input::manifest::EACH_NODE;
 use orbweave_input::manifest::program::ARGUMENTS_VARIABLE;
@@ -50,19 +50,17 @@ pub fn between(current: Option<&WorkloadSpec>, desired: &WorkloadSpec) -> Vec<Ch
     differs.map(change).collect()
 }
 
-/// Returns the changes to the topics that a workload publishes and subscribes to.
+/// Returns the changes to the topics that a workload publishes and subscribes to, and to their settings.
 pub fn of_topics(current: &WorkloadOptions, desired: &WorkloadOptions) -> Vec<Change> {
-    let [current, desired] = [current, desired].map(|options| options.topics.clone().unwrap_or_default());
-    let text = |topics: &[TopicFilter]| {
-        let topics: Vec<&str> = topics.iter().map(TopicFilter::as_str).collect();
-        (!topics.is_empty()).then(|| topics.join(", "))
+    let [current, desired] = [current, desired]
+        .map(|options| options.topics.as_ref().map(messaging::topic_fields).unwrap_or_default());
+    let names: BTreeSet<&String> = current.keys().chain(desired.keys()).collect();
+    let change = |field: &String| Change {
+        field: field.clone(),
+        from: current.get(field).cloned(),
+        to: desired.get(field).cloned(),
     };
-    let fields = [
-        ("spec.messages.publish", text(&current.publishes), text(&desired.publishes)),
-        ("spec.messages.subscribe", text(&current.subscribes), text(&desired.subscribes)),
-    ];
-    let differs = fields.into_iter().filter(|(_, from, to)| from != to);
-    differs.map(|(field, from, to)| Change { field: field.to_owned(), from, to }).collect()
+    names.into_iter().map(change).filter(|change| change.from != change.to).collect()
 }
 
 /// Flattens a specification into a map from manifest field paths to formatted values.

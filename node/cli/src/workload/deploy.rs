@@ -9,7 +9,7 @@ pub mod shared;
 
 pub use delete::delete;
 
-use super::{manifests, plan, provider, rollout, secret, sites, uses, wait};
+use super::{manifests, messaging, plan, provider, rollout, secret, sites, uses, wait};
 use crate::args::{DeployArgs, SourceArgs};
 use crate::client::naming::fetch_application_workloads;
 use crate::client::upload_blob;
@@ -24,7 +24,6 @@ use bytes::Bytes;
 use orbweave_api::Client;
 use orbweave_api::types::{RolloutState, Status};
 use orbweave_core::lineage::ChangeIntent;
-use orbweave_core::messages::TopicFilter;
 use orbweave_core::workload::{PartOf, Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
@@ -230,7 +229,7 @@ async fn prepare_workload(
         }
     }
     let interfaces = &component.interfaces;
-    file.is_program = interfaces.is_command() && interfaces.exports.len() == 1;
+    file.is_program = interfaces.is_program();
     file.has_newer_imports = unmet::has_newer_imports(interfaces);
     let name = &file.manifest.metadata.name;
     let (current, current_options) =
@@ -326,7 +325,12 @@ async fn prepare_workload(
     sites::check_change(client, name, (current.as_ref(), &current_options), &options).await?;
     sites::warn_of_unmatched(client, name, Some(&spec.requires), &options).await?;
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
-    secret::check(client, name, &file.manifest.spec.uses).await?;
+    let wanted = &file.manifest.spec;
+    secret::check(client, name, &wanted.uses).await?;
+    let login = wanted.mqtt.as_ref().and_then(|mqtt| mqtt.secret.as_ref());
+    if let Some(login) = login.filter(|login| !wanted.uses.secrets.contains_key(*login)) {
+        secret::check_field(client, name, "mqtt.secret", login).await?;
+    }
     provider::preserve_provider_overrides(name, &current_options, &mut options)?;
     options.stores = voters::choose_store_voters(client, name, &spec, (&current_options, &options)).await?;
     Ok(PreparedWorkload {
@@ -468,7 +472,7 @@ async fn deploy_workload<'a>(
             Some(generation) => format!("{name} is unchanged, generation {generation}\n"),
             None => {
                 let (topics, uses) = (
-                    format_topics(&prepared.desired_options),
+                    messaging::format_summary(&prepared.desired_options),
                     uses::format_uses_summary(&prepared.desired_options),
                 );
                 format!(
@@ -510,16 +514,6 @@ fn format_replicas(spec: &WorkloadSpec, options: &WorkloadOptions) -> String {
         format_replica_count(count)
     };
     replicas + place
-}
-
-fn format_topics(options: &WorkloadOptions) -> String {
-    let Some(topics) = &options.topics else { return String::new() };
-    let named = [("publishes", &topics.publishes), ("subscribes to", &topics.subscribes)];
-    let named = named.iter().filter(|(_, topics)| !topics.is_empty());
-    let text = |(what, topics): &(&str, &Vec<TopicFilter>)| {
-        format!("; {what} {}", topics.iter().map(TopicFilter::as_str).collect::<Vec<_>>().join(", "))
-    };
-    named.map(text).collect()
 }
 
 /// Formats a number of replicas, such as "1 replica" or "3 replicas".

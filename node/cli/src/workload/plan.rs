@@ -123,7 +123,9 @@ async fn plan_manifest(client: &Client, dir: &StateDir, args: &PlanArgs) -> Resu
             .as_ref()
             .map(|current| rollout::running_spec(current, prepared.rollout_state));
         let mut fields = changes::between(running_spec.as_ref(), &prepared.spec);
-        if prepared.current_spec.as_ref().is_some_and(|current| !current.deleted) {
+        let topics = prepared.desired_options.topics.as_ref();
+        let has_settings = topics.is_some_and(|of| !of.settings.is_empty() || of.delivery.is_some());
+        if has_settings || prepared.current_spec.as_ref().is_some_and(|current| !current.deleted) {
             fields.extend(changes::of_topics(&prepared.current_options, &prepared.desired_options));
         }
         // Granted resources are listed for a new workload too.

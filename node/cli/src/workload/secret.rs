@@ -63,15 +63,26 @@ pub async fn check(client: &Client, user: &WorkloadName, uses: &Uses) -> Result<
             output::note(&format!("each site needs its own secret: `orbweave secret set {name}-at-ZONE`"));
             continue;
         }
-        let own = isolated_namespace_of(client, user.as_str()).await?;
-        let name = &full_name(own.unwrap_or(DEFAULT), name);
-        // The secrets of other namespaces are not listed.
-        if isolated_namespace_of(client, name).await? == own && !is_secret_set(client, name).await? {
-            return Err(Failure::new(format!(
-                "the secret {name} is not set, but the manifest lists it in `uses.secrets`"
-            ))
-            .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
-        }
+        check_field(client, user, "uses.secrets", name).await?;
+    }
+    Ok(())
+}
+
+/// Fails if the secret that one field of a manifest names is not set.
+pub async fn check_field(
+    client: &Client,
+    user: &WorkloadName,
+    field: &str,
+    name: &str,
+) -> Result<(), Failure> {
+    let own = isolated_namespace_of(client, user.as_str()).await?;
+    let name = &full_name(own.unwrap_or(DEFAULT), name);
+    // The secrets of other namespaces are not listed.
+    if isolated_namespace_of(client, name).await? == own && !is_secret_set(client, name).await? {
+        return Err(Failure::new(format!(
+            "the secret {name} is not set, but the manifest lists it in `{field}`"
+        ))
+        .fix(format!("run `orbweave secret set {name}`, which prompts for the value")));
     }
     Ok(())
 }

@@ -190,8 +190,9 @@ pub async fn outside_dependencies(
     }
     hosts
         .into_iter()
-        .chain(uses.tcp.iter().map(ToString::to_string))
+        .chain(uses.tcp.iter().chain(&uses.udp).map(ToString::to_string))
         .for_each(|to| add(format!("the host {to}"), FAILS));
+    uses.mqtt.iter().for_each(|bridge| add(format!("the broker {}", bridge.url()), FAILS));
     let stores = uses.stores.values().filter(|of| of.shared_store_name().is_none()).flat_map(|of| &of.url);
     let buckets =
         uses.containers.values().filter(|of| of.shared_store_name().is_none()).flat_map(|of| &of.s3);
@@ -204,8 +205,11 @@ pub async fn outside_dependencies(
             false => add(format!("the store {}", used.name), "fails, except in the store's home"),
         }
     }
+    let login =
+        uses.mqtt.iter().flat_map(|bridge| &bridge.secret).filter(|name| !uses.secrets.contains_key(*name));
     uses.secrets
         .keys()
+        .chain(login)
         .for_each(|name| add(format!("the secret {name}"), "works on nodes that have fetched it"));
     let topics =
         prepared.desired_options.topics.iter().flat_map(|of| of.publishes.iter().chain(&of.subscribes));

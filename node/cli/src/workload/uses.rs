@@ -20,6 +20,8 @@ pub fn format_uses_summary(options: &WorkloadOptions) -> String {
         ("config", uses.config.keys().cloned().collect::<Vec<_>>()),
         ("http", format_destinations(&uses.http)),
         ("tcp", format_destinations(&uses.tcp)),
+        ("udp", format_destinations(&uses.udp)),
+        ("listening ports", format_ports(uses)),
         ("keyvalue", uses.stores.keys().cloned().collect()),
         ("blobstore", uses.containers.keys().cloned().collect()),
         ("files", uses.files.keys().cloned().collect()),
@@ -85,10 +87,20 @@ pub fn format_uses_lines(view: &UsesView) -> Vec<String> {
     lines
 }
 
+/// Formats the grants that [`UsesView`] lacks, like [`format_uses_lines`].
+pub fn format_socket_lines(uses: &Uses) -> Vec<String> {
+    let udp = uses.udp.iter().map(|to| format!("udp {to}"));
+    udp.chain(uses.listen.iter().map(|port| format!("listening port {port}"))).collect()
+}
+
+fn format_ports(uses: &Uses) -> Vec<String> {
+    uses.listen.iter().map(ToString::to_string).collect()
+}
+
 fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
     let mut fields: BTreeMap<_, _> =
         uses.config.iter().map(|(name, value)| (format!("{CONFIG_PREFIX}{name}"), value.clone())).collect();
-    for (name, destinations) in [("http", &uses.http), ("tcp", &uses.tcp)] {
+    for (name, destinations) in [("http", &uses.http), ("tcp", &uses.tcp), ("udp", &uses.udp)] {
         if !destinations.is_empty() {
             fields.insert(format!("spec.uses.{name}"), format_destinations(destinations).join(", "));
         }
@@ -105,6 +117,7 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
         ("spec.autoscale.maxReplicas", uses.autoscale.map(|of| of.replicas_max.to_string())),
         ("spec.autoscale.targetLoad", uses.autoscale.map(|of| of.target_load_percent.to_string())),
         ("spec.autoscale.downAfter", uses.autoscale.map(|of| format!("{}s", of.down_after_ms / 1_000))),
+        ("spec.uses.listen", Some(format_ports(uses).join(", ")).filter(|ports| !ports.is_empty())),
         ("spec.uses.plugins", Some(uses.plugins.join(", ")).filter(|names| !names.is_empty())),
         ("spec.stubUnknownImports", switch(uses.stubs_unknown_imports)),
         ("spec.route.stripPrefix", uses.stripped_prefix.clone()),
@@ -118,6 +131,7 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
         );
     }
     fields.extend(others.into_iter().filter_map(|(field, value)| Some((field.to_owned(), value?))));
+    fields.extend(uses.mqtt.iter().flat_map(|bridge| super::messaging::bridge_fields(bridge)));
     for permission in &uses.permissions {
         let field = format!("spec.allow.{}.{}", permission.field, permission.resource);
         let callers =

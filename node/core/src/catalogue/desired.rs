@@ -107,7 +107,7 @@ impl DesiredWorkload {
         max.saturating_sub(self.spec.replicas)
     }
 
-    pub(super) fn requested_extra_replicas(&self) -> u32 {
+    pub fn requested_extra_replicas(&self) -> u32 {
         self.extra_replicas.min(self.extra_replicas_max())
     }
 

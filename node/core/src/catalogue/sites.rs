@@ -212,6 +212,11 @@ impl Catalogue {
         if uses.config.len() < orbweave_model::uses::CONFIG_MAX {
             uses.config.insert(SITE_CONFIG_KEY.to_owned(), site.zone.clone());
         }
+        if let Some(name) = uses.mqtt.as_mut().and_then(|bridge| bridge.secret.as_mut())
+            && uses.secrets.get(name).is_some_and(|of| of.is_per_site == Some(true))
+        {
+            *name = name_at_site(name, &site.zone);
+        }
         let secrets = std::mem::take(&mut uses.secrets).into_iter();
         uses.secrets = secrets
             .map(|(name, of)| {

@@ -1,8 +1,9 @@
 //! Tracks which workloads subscribe to which topics.
 
 use super::Catalogue;
+use crate::messaging::queue::digest;
 use crate::messaging::{Topic, Topics};
-use orbweave_model::WorkloadName;
+use orbweave_model::{WorkloadName, wire};
 
 impl Catalogue {
     /// Returns the topics of a workload, or `None` if it is deleted, unknown or a template.
@@ -17,6 +18,15 @@ impl Catalogue {
     pub fn subscribers(&self, publisher: &WorkloadName, topic: &Topic) -> Vec<WorkloadName> {
         let subscribes = |name: &&WorkloadName| self.receives(name, publisher, topic);
         self.subscribing_workloads.iter().filter(subscribes).cloned().collect()
+    }
+
+    /// Returns a number that changes with the subscriptions of any workload.
+    pub fn subscriptions_digest(&self) -> u64 {
+        let all = self
+            .subscribing_workloads
+            .iter()
+            .filter_map(|name| Some((name, &self.topics_of(name)?.subscribes)));
+        digest(&wire::encode(&all.collect::<Vec<_>>()))
     }
 
     /// Returns whether a workload subscribes to a publisher's topic, and both may use that topic.

@@ -2,7 +2,7 @@
 
 use crate::durability::FetchOutcome;
 use crate::io::{BatchId, CommandId, ExecutorEvent, LotOutput, SyncId};
-use crate::messaging::{DeliveryId, Publication};
+use crate::messaging::{DeliveryId, Publication, QueueCommand};
 use crate::protocol::contact_profile::ContactProfile;
 use crate::protocol::register::{Content, StoreRequest};
 use crate::protocol::reports::{ServingReport, TransferOutcome};
@@ -142,6 +142,19 @@ pub enum Input {
         /// `Ok` if the message was handled, or the reason why it must be redelivered.
         outcome: Result<(), String>,
     },
+    /// Like [`Input::Publish`], for several messages of one instance. All are published, or none.
+    #[doc(hidden)]
+    PublishAll { id: CommandId, publications: Vec<Publication> },
+    /// A delivery failed through no fault of the message. It is repeated, and does not count as an attempt.
+    #[doc(hidden)]
+    DeliveryPostponed { id: DeliveryId },
+    /// An [`Output::ReadEntries`](super::Output::ReadEntries) finished: with the value of each key that was read, or
+    /// with `None` if the database could not be read.
+    #[doc(hidden)]
+    EntriesRead { id: u64, entries: Option<Vec<Option<Vec<u8>>>> },
+    /// A command to the queues of messages. The response is an [`Output::Reply`](super::Output::Reply).
+    #[doc(hidden)]
+    QueueCommand { id: CommandId, command: QueueCommand },
     /// Another node with a certificate of this mesh reported its wall-clock time. The time may be reported
     /// even if the link to that node is rejected.
     PeerTime {

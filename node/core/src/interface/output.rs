@@ -165,7 +165,8 @@ pub enum Output {
     FullState {
         /// The batch that can replace the database, together with the earlier ones that are not durable yet.
         batch: BatchId,
-        /// The values that are not in memory. The new database must take them from the damaged one.
+        /// The values that are not in memory. The new database must take them from the damaged one. With a limited
+        /// value cache, it must also take the intact entries of queues.
         kept_values: Vec<StoredValue>,
     },
     /// Read values from the database, then report [`Input::ValuesRead`](super::Input::ValuesRead). Only a node with a
@@ -176,6 +177,10 @@ pub enum Output {
         /// The values to read.
         values: Vec<StoredValue>,
     },
+    /// Read entries from the database in this order, until they exceed `bytes_max`, then report
+    /// [`Input::EntriesRead`](super::Input::EntriesRead). Only a node with a limited value cache emits this.
+    #[doc(hidden)]
+    ReadEntries { id: u64, keys: Vec<Vec<u8>>, bytes_max: usize },
     /// Report an event to users and tests.
     Notify(Box<Event>),
     /// The routes or the running replicas changed.

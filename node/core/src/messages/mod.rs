@@ -1,20 +1,19 @@
-//! Delay-tolerant publish/subscribe. A workload publishes a message to a topic, and one replica of each
-//! subscribing workload receives it at least once.
+//! Delay-tolerant publish/subscribe. A workload publishes a message to a topic, and each subscribing workload
+//! receives it at least once.
 //!
 //! # Contract
 //!
 //! | input | output |
 //! |---|---|
-//! | [`Input::Publish`] | [`Output::Published`], once the message is durable on this node, or immediately with a typed error |
+//! | [`Input::Publish`] | [`Output::Published`], once the message is durable, or immediately with a typed error |
 //! | [`Input::Delivered`] | none; the message is removed, or redelivered after a delay |
-//! | [`Input::Message`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`Output::Deliver`], and custody messages to the next hops |
+//! | [`Input::Message`], [`Input::LinkUp`], [`Input::LinkDown`], [`Input::Persisted`], the timer | [`Output::Deliver`], and messages to other nodes |
 //!
 //! - **Deliver** passes one message to one local instance. The driver responds with one [`Input::Delivered`]
 //!   under the same [`DeliveryId`]: `Ok` if the guest accepted the message, or an error if it rejected it,
 //!   trapped or exited first. A delivery with no response within the call timeout is considered lost and is
 //!   retried.
-//! - A message may be delivered more than once, on this or another node, with the same [`MessageId`]. Order
-//!   is not guaranteed.
+//! - A message may be delivered more than once, on this or another node, with the same [`MessageId`].
 //! - A workload can publish and receive only the [`Topics`] in its specification
 //!   ([`WorkloadOptions`](crate::workload::WorkloadOptions)).
 //! - A requester passes an [`inbox`] as `reply_to`. The reply is a [`Delivery`] whose `topic` is that inbox.
@@ -23,9 +22,11 @@
 //!
 //! # Implementation
 //!
-//! A [queued](waiting) message has one or more [targets](target), each handled independently: either a local
-//! instance receives it ([delivering]), or the next node on its [route](routing) takes custody ([sending],
-//! [receiving]). `docs/develop/MESSAGES.md` explains the guarantees and why they hold.
+//! A message is appended to one queue for each target (`publishing`, `storing`). The queue's owner follows its
+//! route (`dispatching`, `routing`), and feeds a *stream*: on this node, or on another one through a session
+//! (`sending`, `receiving`). A stream passes each message to a local instance (`delivering`), to another queue
+//! (`storing`), or to a node of an earlier release (`bundles`). Only then does the owner delete the message.
+//! `docs/develop/MESSAGES.md` explains the guarantees.
 //!
 //! [`Input::Publish`]: crate::interface::Input::Publish
 //! [`Input::Delivered`]: crate::interface::Input::Delivered
@@ -33,18 +34,20 @@
 //! [`Input::LinkUp`]: crate::interface::Input::LinkUp
 //! [`Input::LinkDown`]: crate::interface::Input::LinkDown
 //! [`Input::Persisted`]: crate::interface::Input::Persisted
+//! [`Output::Published`]: crate::interface::Output::Published
+//! [`Output::Deliver`]: crate::interface::Output::Deliver
 
+mod bundles;
+mod commands;
 mod delivering;
+mod dispatching;
 mod publishing;
 mod receiving;
 mod reporting;
 mod restoring;
 mod routing;
-mod seen;
 mod sending;
-mod target;
-pub(crate) mod view;
-mod waiting;
+mod storing;
 
 #[allow(deprecated)]
 pub use crate::compat::io::MessageOutput;
@@ -53,32 +56,40 @@ pub use crate::messaging::{
     Publication, PublishError, Quota, TOPIC_BYTES_MAX, Topic, TopicError, TopicFilter, Topics, Urgency,
     custody, inbox,
 };
+#[doc(hidden)]
+pub use crate::messaging::{QueueCommand, Sequence, queue, session, settings};
+#[doc(hidden)]
+pub use crate::queues::losses::LossCounts;
+#[doc(hidden)]
+pub use commands::{Spooled, StoredMessage};
+#[doc(hidden)]
+pub use reporting::MessageStorage;
 pub use reporting::{Queue, Way};
 
-use crate::context::Context;
-use crate::interface::Output;
-use crate::io::{BatchId, CommandId};
-use delivering::ActiveDelivery;
-use orbweave_model::{Mono, NodeId};
-use routing::RoutingTable;
-use seen::DuplicateFilter;
-use sending::{PeerFlowControl, PendingTransfer};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use target::DeliveryTarget;
-use view::MessagingView;
-use waiting::{DeliveryStage, MessageQueue, QueuedMessage};
+pub(crate) use delivering::Outcome;
 
-/// Interval at which the routes of queued messages are recomputed. Link changes also trigger this.
-const ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a node on scheduled links recomputes message routes while it is out of contact.
-const OUT_OF_CONTACT_ROUTE_REFRESH_INTERVAL: Duration = Duration::from_secs(15);
+use crate::context::Context;
+use crate::io::BatchId;
+use crate::messaging::queue::{QueueId, QueueMessage};
+use crate::queues::{Queues, losses};
+use crate::recipients::{targets, view::MessagingView};
+use crate::streams::{seen, stream, turns::Turns};
+use orbweave_model::{Mono, NodeId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval of timeouts, retries and new routes while messages wait. Link changes also cause new routes.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for a node on scheduled links that is out of contact, and has nothing to deliver.
+const OUT_OF_CONTACT_TICK_INTERVAL: Duration = Duration::from_secs(15);
+/// The interval at which idle queues and sessions are removed.
+const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Configurable limits on a node's message handling. Construct with [`Default`], then set fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MessageOptions {
-    /// Maximum total size of the messages queued on this node, in memory and on disk. Defaults to 64 MiB.
+    /// Maximum total size of the messages queued on this node, including copies. Defaults to 64 MiB.
     pub waiting_bytes_max: u64,
     /// Maximum bytes sent in one contact over a scheduled link, most urgent messages first. Defaults to
     /// 64 MiB.
@@ -95,168 +106,176 @@ impl Default for MessageOptions {
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     options: MessageOptions,
-    queue: MessageQueue,
-    /// Messages that the next write batch will persist. They move to `messages_being_persisted` while the
-    /// batch is being written.
-    messages_awaiting_write_batch: Vec<StagedMessage>,
-    messages_being_persisted: BTreeMap<BatchId, Vec<StagedMessage>>,
-    timers: BTreeSet<(Mono, MessageTimer)>,
-    /// Custody transfers and offers that await a peer's response, by request ID.
-    pending_transfers: BTreeMap<u64, PendingTransfer>,
-    flow_control_by_peer: BTreeMap<NodeId, PeerFlowControl>,
-    /// Deliveries that local instances are processing.
-    active_deliveries: BTreeMap<DeliveryId, ActiveDelivery>,
-    /// Number of active deliveries per target.
-    active_delivery_count_by_target: BTreeMap<DeliveryTarget, usize>,
-    started_delivery_count: u64,
-    /// Number of messages that expired or were dropped since startup before all targets received them.
-    dropped_message_count: u64,
-    duplicate_filter: DuplicateFilter,
-    routing_table: RoutingTable,
-}
-
-/// A queued message that is waiting for some of its targets (recipients) to be written to disk.
-#[derive(Debug)]
-struct StagedMessage {
-    message_number: u64,
-    targets: Vec<DeliveryTarget>,
-    /// The publish request to acknowledge once the message is persisted.
-    publish_command: Option<(CommandId, MessageId)>,
-    /// Whether `targets` resulted from expanding the placeholder `DeliveryTarget::UnresolvedSubscribers` into the actual
-    /// subscribers.
-    has_resolved_subscribers: bool,
-}
-
-/// A scheduled messaging event. A stale timer has no effect.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum MessageTimer {
-    /// The retry delay has elapsed for the message with this queue number and the given target.
-    RetryDelayElapsed(u64, DeliveryTarget),
-    /// A peer did not respond in time to the custody transfer or offer with this request ID.
-    TransferTimeout(u64),
-    /// An instance did not complete a delivery in time.
-    DeliveryTimeout(DeliveryId),
+    queues: Queues,
+    /// The state of each queue that this node is responsible for.
+    outgoing: BTreeMap<QueueId, dispatching::Outgoing>,
+    streams: BTreeMap<QueueId, stream::Stream>,
+    /// The queues and streams that may have something to do.
+    due_queues: Turns,
+    due_streams: Turns,
+    /// `None` while there is no state at all.
+    tick_at: Option<Mono>,
+    /// When the cached routes, targets and peers must be computed again.
+    refresh_at: Mono,
+    last_message_number: Option<u64>,
+    postponed: Vec<publishing::Prepared>,
+    routing: routing::RoutingTable,
+    fan_out: targets::FanOut,
+    completions: storing::Completions,
+    senders: sending::Senders,
+    receivers: receiving::Receivers,
+    deliveries: delivering::Deliveries,
+    bundles: bundles::Bundles,
+    commands: commands::Commands,
+    losses: losses::Losses,
+    duplicate_filter: seen::DuplicateFilter,
 }
 
 impl Messages {
-    pub fn set_options(&mut self, options: MessageOptions) {
-        self.options = options;
+    /// Creates the state of a node. If its driver cannot read the database, all messages stay in memory too.
+    pub fn new(can_read_database: bool, is_on_scheduled_links: bool) -> Self {
+        let mut messages = Self::default();
+        messages.set_options(MessageOptions::default());
+        messages.queues.set_keeps_unresolved(is_on_scheduled_links);
+        if !can_read_database {
+            messages.queues.keep_in_memory();
+        }
+        messages
     }
 
-    /// Returns how many messages expired or were dropped since startup before all targets received them.
-    pub fn dropped_message_count(&self) -> u64 {
-        self.dropped_message_count
+    pub fn set_options(&mut self, options: MessageOptions) {
+        self.options = options;
+        self.queues.set_limit(options.waiting_bytes_max);
     }
 
     /// Returns when `advance` must next be called, or `None` if nothing is pending.
     pub fn next_timeout(&self) -> Option<Mono> {
-        let refresh =
-            (!self.queue.ready_messages_by_target().is_empty()).then_some(self.routing_table.refresh_at());
-        let timer = self.timers.first().map(|(at, _)| *at);
-        let expiry = self.queue.next_expiry().map(|(at, _)| at);
-        timer.into_iter().chain(expiry).chain(refresh).min()
+        self.tick_at
     }
 
-    /// Handles expiries and due timers, then delivers or forwards queued messages where possible.
-    pub fn advance(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        self.remove_expired_messages(ctx);
-        while let Some((_, timer)) = self.timers.first().filter(|(at, _)| *at <= ctx.now.mono).cloned() {
-            self.timers.pop_first();
-            match timer {
-                MessageTimer::RetryDelayElapsed(number, target) => self.end_delivery_backoff(number, &target),
-                MessageTimer::TransferTimeout(ticket) => self.on_transfer_timeout(ctx, ticket),
-                MessageTimer::DeliveryTimeout(id) => self.on_delivered(
-                    ctx,
-                    id,
-                    Err("the replica that subscribes to the topic did not respond to the message in time"
-                        .to_owned()),
-                ),
-            }
-        }
-        if self.queue.ready_messages_by_target().is_empty() {
-            return;
-        }
-        if self.routing_table.refresh_at() <= ctx.now.mono {
-            self.refresh_routes(ctx, view);
-        }
-        self.find_missing_routes(ctx, view);
-        self.deliver_locally(ctx, view);
-        self.forward_ready_messages(ctx, view);
-    }
-
-    /// Associates the staged messages with the write batch that persists them.
-    pub fn on_write_batch_started(&mut self, batch: BatchId) {
-        if !self.messages_awaiting_write_batch.is_empty() {
-            self.messages_being_persisted
-                .insert(batch, std::mem::take(&mut self.messages_awaiting_write_batch));
-        }
-    }
-
-    /// Releases the messages persisted by `batch` for delivery. Returns whether there were any.
-    pub fn on_write_batch_persisted(&mut self, ctx: &mut Context, batch: BatchId) -> bool {
-        let Some(durable) = self.messages_being_persisted.remove(&batch) else { return false };
-        for StagedMessage {
-            message_number: number,
-            targets,
-            publish_command: command,
-            has_resolved_subscribers: is_resolved,
-        } in durable
-        {
-            if is_resolved {
-                self.on_subscribers_resolved(number, &targets);
-            }
-            targets.iter().for_each(|target| self.on_target_persisted(ctx, number, target));
-            if let Some((id, message)) = command {
-                ctx.emit(Output::Published { id, result: Ok(message) });
-            }
-        }
-        true
-    }
-
-    /// Adds a message to the queue for `targets`, with the given hop count, and starts to persist it. The
-    /// message can be delivered or forwarded once it is durable.
-    fn stage_message(
+    pub fn handle_queue_message(
         &mut self,
         ctx: &mut Context,
-        queued: QueuedMessage,
-        (targets, hops): (Vec<DeliveryTarget>, u32),
-        command: Option<CommandId>,
+        view: &MessagingView<'_>,
+        from: NodeId,
+        message: QueueMessage,
     ) {
-        let id = queued.message.id;
-        let number = self.queue.insert(queued);
-        targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
-        self.queue.persist(ctx, number);
-        let command = command.map(|command| (command, id));
-        self.messages_awaiting_write_batch.push(StagedMessage {
-            message_number: number,
-            targets,
-            publish_command: command,
-            has_resolved_subscribers: false,
-        });
-    }
-
-    /// Makes a message ready for a target after `delay`, or immediately if `delay` is zero.
-    fn schedule_delivery_attempt(
-        &mut self,
-        ctx: &Context,
-        number: u64,
-        target: &DeliveryTarget,
-        delay: Duration,
-    ) {
-        if delay.is_zero() {
-            return self.queue.set_stage(number, target, DeliveryStage::ReadyToSend);
+        // A survey of an idle node leaves it idle.
+        if !matches!(message, QueueMessage::Survey(..)) {
+            self.wake(ctx, view);
         }
-        self.queue.set_stage(number, target, DeliveryStage::BackingOff);
-        self.timers.insert((ctx.now.mono + delay, MessageTimer::RetryDelayElapsed(number, target.clone())));
+        self.queues.handle_message(ctx, from, message);
     }
 
-    fn end_delivery_backoff(&mut self, number: u64, target: &DeliveryTarget) {
-        if self
-            .queue
-            .target_state_mut(number, target)
-            .is_some_and(|leg| leg.stage == DeliveryStage::BackingOff)
-        {
-            self.queue.set_stage(number, target, DeliveryStage::ReadyToSend);
+    /// Handles a durable batch of writes. Returns whether [`Self::advance`] has work to do.
+    pub fn on_persisted(&mut self, batch: BatchId) -> bool {
+        self.queues.on_persisted(batch)
+    }
+
+    pub fn on_entries_read(&mut self, id: u64, entries: Option<Vec<Option<Vec<u8>>>>) {
+        self.queues.on_entries_read(id, entries);
+    }
+
+    pub fn on_link_up(&mut self, ctx: &Context, peer: NodeId) {
+        // The link may replace one to a process that has ended.
+        self.queues.on_link_down(peer);
+        self.bundles.on_link_up(peer);
+        self.reopen_sessions(ctx.now.mono, None);
+        self.tick_now(ctx);
+    }
+
+    pub fn on_link_down(&mut self, ctx: &mut Context, peer: NodeId) {
+        self.queues.on_link_down(peer);
+        self.abandon_bundles(ctx, peer);
+        self.reopen_sessions(ctx.now.mono, Some(peer));
+        self.receivers.on_link_down(ctx, peer);
+        self.tick_now(ctx);
+    }
+
+    /// Makes the next [`Self::advance`] review all routes, and record all progress.
+    pub fn tick_now(&mut self, ctx: &Context) {
+        (self.tick_at, self.refresh_at) = (self.tick_at.map(|_| ctx.now.mono), Mono(0));
+    }
+
+    /// Prepares for an input that may create work.
+    fn wake(&mut self, ctx: &Context, view: &MessagingView<'_>) {
+        let soon = ctx.now.mono + TICK_INTERVAL;
+        self.tick_at = Some(self.tick_at.map_or(soon, |at| at.min(soon)));
+        self.refresh_if_due(ctx, view);
+    }
+
+    fn refresh_if_due(&mut self, ctx: &Context, view: &MessagingView<'_>) {
+        if self.refresh_at <= ctx.now.mono {
+            self.refresh_at = ctx.now.mono + TICK_INTERVAL;
+            self.routing.clear(ctx.now.mono);
+            self.fan_out.clear(view);
+            let (peers, unlinked_count) = view.node_queries.zone_peers();
+            self.queues.set_peers(ctx.me, peers, unlinked_count);
+        }
+    }
+
+    /// Handles due timers, then stores, delivers and forwards messages where possible.
+    pub fn advance(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        let Some(tick_at) = self.tick_at else { return };
+        if tick_at <= ctx.now.mono {
+            self.tick(ctx, view);
+        }
+        loop {
+            self.queues.advance(ctx);
+            while let Some(receipt) = self.queues.poll_secured() {
+                self.on_secured(ctx, receipt);
+            }
+            while let Some((key, count)) = self.queues.poll_damaged() {
+                self.losses.record(&key, losses::Loss::Damaged, count);
+            }
+            let mut may_resume = false;
+            while let Some(id) = self.queues.poll_changed() {
+                may_resume |=
+                    !self.postponed.is_empty() && self.queues.get(id).is_none_or(|queue| queue.is_empty());
+                self.schedule_queue(id);
+            }
+            if may_resume {
+                self.resume_publications(ctx, view);
+                continue;
+            }
+            if let Some(id) = self.due_streams.pop() {
+                self.step_stream(ctx, view, id);
+            } else if let Some(id) = self.due_queues.pop() {
+                self.step_queue(ctx, view, id);
+            } else {
+                return self.losses.report_if_due(ctx);
+            }
+        }
+    }
+
+    fn tick(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        self.refresh_at = Mono(0);
+        self.refresh_if_due(ctx, view);
+        let has_queued = self.queues.tick(ctx);
+        self.expire_deliveries(ctx, view);
+        self.expire_bundles(ctx);
+        let is_streaming = self.tick_streams(ctx, view);
+        self.tick_queues(ctx, view);
+        self.resume_publications(ctx, view);
+        self.senders.tick(ctx.now.mono);
+        let is_dark = view.is_on_scheduled_links && view.node_queries.attached_ground_nodes().is_empty();
+        let has_state =
+            self.queues.iter().next().is_some() || !self.streams.is_empty() || !self.receivers.is_empty();
+        let interval = match is_streaming || self.losses.has_unreported() || !self.postponed.is_empty() {
+            false if has_queued && is_dark => Some(OUT_OF_CONTACT_TICK_INTERVAL),
+            is_busy if is_busy || has_queued => Some(TICK_INTERVAL),
+            _ => has_state.then_some(IDLE_TICK_INTERVAL),
+        };
+        self.tick_at = interval.map(|interval| ctx.now.mono + interval);
+    }
+
+    fn schedule_queue(&mut self, id: QueueId) {
+        self.due_queues.push(id, self.queues.get(id).map_or(0, |queue| queue.key().urgency));
+    }
+
+    fn schedule_stream(&mut self, id: QueueId) {
+        if let Some(stream) = self.streams.get(&id) {
+            self.due_streams.push(id, stream.key().urgency);
         }
     }
 }

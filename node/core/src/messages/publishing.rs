@@ -1,28 +1,40 @@
 //! Publishing by local workloads. A message is accepted if the workload's specification allows the topic and
-//! the queue has capacity, and is acknowledged once it is durable.
+//! its queues have room, and is acknowledged once it is durable.
 
-use super::view::{MessagingView, WorkloadStatus};
-use super::waiting::{MessageSource, QueueUsage, QueuedMessage};
-use super::{DeliveryTarget, Messages};
+use super::Messages;
+use super::storing::Completion;
 use crate::context::Context;
-use crate::interface::{Event, EventKind, Output};
+use crate::interface::Output;
 use crate::io::CommandId;
-use crate::messaging::{
-    BODY_BYTES_MAX, LIFETIME_MAX, Message, MessageAddress, Publication, PublishError, Quota,
-};
-use orbweave_model::{Branch, Namespace, WorkloadName};
+use crate::messaging::envelope::Envelope;
+use crate::messaging::queue::{QueueKey, Target};
+use crate::messaging::settings::TOPIC_LIFETIME_MAX;
+use crate::messaging::{BODY_BYTES_MAX, LIFETIME, MessageAddress, Publication, PublishError, Quota, Urgency};
+use crate::queues::{Account, Source};
+use crate::recipients::view::{MessagingView, WorkloadStatus};
+use orbweave_model::{InstanceId, Namespace, Wall, WorkloadName};
 use rand::RngExt;
+use std::time::Duration;
+
+/// The messages of one command, each with the keys of its queues.
+pub(super) type Prepared = (CommandId, Vec<(Envelope, Vec<QueueKey>)>);
+
+/// Returns the run of an instance's messages. Its upper bits are the instance's.
+pub(super) fn run_of(instance: InstanceId, turn: u16) -> u64 {
+    instance.0.rotate_left(u16::BITS) ^ u64::from(turn)
+}
 
 impl Messages {
-    /// Publishes a message from a local instance. The result is reported as a `Output::Published`.
+    /// Publishes all of one instance's messages, or none. The result is one [`Output::Published`].
     pub fn publish(
         &mut self,
         ctx: &mut Context,
         view: &MessagingView<'_>,
         id: CommandId,
-        publication: &Publication,
+        publications: Vec<Publication>,
     ) {
-        if let Err(why) = self.try_publish(ctx, view, id, publication) {
+        self.wake(ctx, view);
+        if let Err(why) = self.try_publish(ctx, view, id, publications) {
             ctx.emit(Output::Published { id, result: Err(why) });
         }
     }
@@ -32,147 +44,141 @@ impl Messages {
         ctx: &mut Context,
         view: &MessagingView<'_>,
         id: CommandId,
-        publication: &Publication,
+        publications: Vec<Publication>,
     ) -> Result<(), PublishError> {
-        let Publication { workload, topic, body, reply_to, lifetime, .. } = publication;
-        let to = MessageAddress::parse(topic)?;
-        if let Some(reply_to) = reply_to {
-            MessageAddress::parse(reply_to)?;
-        }
-        let is_allowed = match (view.node_queries.workload_status(workload), &to) {
-            (WorkloadStatus::Deployed(topics), MessageAddress::Topic(topic)) => {
-                topics.may_publish(topic) && topic.is_open_to(view.node_queries.isolation(), workload)
-            }
-            // Any workload that receives messages may reply to them.
-            (WorkloadStatus::Deployed(topics), MessageAddress::Inbox { .. }) => !topics.subscribes.is_empty(),
-            _ => false,
-        };
-        if !is_allowed {
-            return Err(PublishError::Denied { workload: workload.clone(), topic: topic.clone() });
-        }
-        if body.len() > BODY_BYTES_MAX {
-            return Err(PublishError::TooLong { len: body.len() });
-        }
-        ctx.disk.check_writable().map_err(PublishError::Unwritable)?;
-        let targets = view.resolve_targets(workload, &to, &[]);
-        let at = (ctx.wall_time(), ctx.rng.random());
-        let message = Message::from_publication((ctx.mesh, ctx.me), publication, to, at)
-            .map_err(|why| PublishError::Unwritable(why.to_string()))?;
-        let source = MessageSource::Workload(workload.clone());
-        self.make_queue_space(ctx, view, &source, message.len())?;
-        let mut queued = QueuedMessage::new(ctx.now.mono, message, source, (*lifetime).min(LIFETIME_MAX));
-        queued.excluded_workloads = targets.iter().filter_map(DeliveryTarget::workload).cloned().collect();
-        self.stage_message(ctx, queued, (targets, 0), Some(id));
-        Ok(())
+        let prepared = publications.into_iter().map(|publication| self.prepare(ctx, view, publication));
+        let messages: Vec<(Envelope, Vec<QueueKey>)> = prepared.collect::<Result<_, _>>()?;
+        self.admit(ctx, view, (id, messages))
     }
 
-    fn check_queue_space(
-        &self,
-        view: &MessagingView<'_>,
-        source: &MessageSource,
-        added: u64,
-    ) -> Result<(), PublishError> {
-        if let Some((namespace, bytes_max)) = view.quota_of(source) {
-            let bytes = self.queue.bytes_of_sources(|other| view.is_limited_by(&namespace, other));
-            if bytes.saturating_add(added) > bytes_max {
-                return Err(PublishError::NamespaceFull { namespace, bytes, bytes_max });
+    /// Continues the publications that wait for a new queue.
+    pub(super) fn resume_publications(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
+        for (id, messages) in std::mem::take(&mut self.postponed) {
+            if let Err(why) = self.admit(ctx, view, (id, messages)) {
+                ctx.emit(Output::Published { id, result: Err(why) });
             }
         }
-        let full = |(whose, used): (Quota, QueueUsage)| PublishError::Full {
-            messages: used.message_count,
-            bytes: used.total_bytes,
-            whose,
-        };
-        self.queue.check_capacity(source, added, self.options.waiting_bytes_max).map_err(full)
     }
 
-    /// Frees queue space for a message of `bytes` bytes by dropping messages that have no subscribers, oldest
-    /// first.
-    fn make_queue_space(
+    fn admit(
         &mut self,
         ctx: &mut Context,
         view: &MessagingView<'_>,
-        source: &MessageSource,
-        bytes: u64,
+        (id, messages): Prepared,
     ) -> Result<(), PublishError> {
-        while let Err(error) = self.check_queue_space(view, source, bytes) {
-            let counts = |queued: &QueuedMessage| match &error {
-                PublishError::NamespaceFull { bytes_max, .. } if bytes > *bytes_max => false,
-                PublishError::NamespaceFull { namespace, .. } => {
-                    view.is_limited_by(namespace, &queued.source)
-                }
-                PublishError::Full { whose: Quota::Node, .. } => true,
-                _ => queued.source == *source,
-            };
-            // Until this node has caught up with its zone, it does not know the subscribers.
-            let is_unwanted = |queued: &QueuedMessage| {
-                view.has_discovered_all_members
-                    && !view.is_on_scheduled_links
-                    && queued.targets.keys().all(|to| *to == DeliveryTarget::UnresolvedSubscribers)
-                    && view.resolve_targets(
-                        &queued.message.workload,
-                        queued.message.destination(),
-                        &queued.excluded_workloads,
-                    ) == [DeliveryTarget::UnresolvedSubscribers]
-            };
-            let unwanted = self.queue.iter().find(|(_, queued)| counts(queued) && is_unwanted(queued));
-            let Some(number) = unwanted.map(|(number, _)| number) else { return Err(error) };
-            if let Some(queued) = self.queue.remove(ctx, number) {
-                Branch::MessageEvicted.mark();
-                self.dropped_message_count += 1;
-                let text = format!(
-                    "dropped a message to {} to free queue space: it has no subscribers",
-                    queued.message.destination()
-                );
-                ctx.emit_event(Event::new(EventKind::MessageDropped, text).of(&queued.message.workload));
+        ctx.disk.check_writable().map_err(PublishError::Unwritable)?;
+        let (last, _) =
+            messages.last().ok_or_else(|| PublishError::Unwritable("there are no messages".to_owned()))?;
+        let additions = || {
+            messages.iter().flat_map(|(envelope, keys)| keys.iter().map(|key| (key, envelope.size_bytes())))
+        };
+        if let Some((namespace, bytes_max)) = view.node_queries.message_quota(last.publisher()) {
+            let bytes = self.namespace_bytes(view, &namespace, |account| !account.is_droppable);
+            if bytes.saturating_add(additions().map(|(_, bytes)| bytes).sum()) > bytes_max {
+                return Err(PublishError::NamespaceFull { namespace, bytes, bytes_max });
             }
         }
+        self.queues.check_room(additions(), false).map_err(|shortage| {
+            let (messages, bytes) = self.queues.contents(&shortage);
+            let whose = if shortage.0.is_some() { Quota::Workload } else { Quota::Node };
+            PublishError::Full { messages: usize::try_from(messages).unwrap_or(usize::MAX), bytes, whose }
+        })?;
+        if additions().filter(|(key, _)| !self.queues.prepare_to_append(ctx, key)).count() > 0 {
+            self.postponed.push((id, messages));
+            return Ok(());
+        }
+        let completion = Completion::Published(id, last.id(ctx.mesh));
+        self.store(ctx, messages, None, completion);
         Ok(())
     }
-}
 
-impl MessagingView<'_> {
-    fn quota_of(&self, source: &MessageSource) -> Option<(Namespace, u64)> {
-        match source {
-            MessageSource::Workload(workload) => self.node_queries.message_quota(workload),
-            MessageSource::Peer(_) => None,
-        }
-    }
-
-    fn is_limited_by(&self, namespace: &Namespace, source: &MessageSource) -> bool {
-        self.quota_of(source).is_some_and(|(own, _)| own == *namespace)
-    }
-
-    /// Returns the known targets of a message addressed to `to`, excluding the workloads in `all_but`. If no
-    /// subscriber is known, returns `DeliveryTarget::UnresolvedSubscribers`, so that the message waits for the first
-    /// subscriber.
-    pub(super) fn resolve_targets(
-        &self,
-        publisher: &WorkloadName,
-        to: &MessageAddress,
-        all_but: &[WorkloadName],
-    ) -> Vec<DeliveryTarget> {
-        let topic = match to {
-            MessageAddress::Inbox { node, workload, .. } => {
-                return vec![DeliveryTarget::Inbox(*node, workload.clone())];
+    /// Checks a publication, and returns the message with the keys of its queues.
+    fn prepare(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        mut publication: Publication,
+    ) -> Result<(Envelope, Vec<QueueKey>), PublishError> {
+        let (workload, to) = (publication.workload.clone(), MessageAddress::parse(&publication.topic)?);
+        publication.reply_to.as_deref().map(MessageAddress::parse).transpose()?;
+        let rule = match (view.node_queries.workload_status(&workload), &to) {
+            (WorkloadStatus::Deployed(topics), MessageAddress::Topic(topic)) => topics
+                .publishing_rule(topic)
+                .filter(|_| topic.is_open_to(view.node_queries.isolation(), &workload))
+                .map(|(filter, settings)| (filter.as_str(), settings, view.partition_max + LIFETIME)),
+            // Any workload that receives messages may reply to them.
+            (WorkloadStatus::Deployed(topics), MessageAddress::Inbox { .. }) => {
+                (!topics.subscribes.is_empty()).then_some(("", None, LIFETIME))
             }
-            MessageAddress::Topic(topic) => topic,
+            _ => None,
         };
-        let subscribers = self
-            .node_queries
-            .subscribers(publisher, topic)
-            .into_iter()
-            .filter(|name| !all_but.contains(name));
-        if self.is_on_scheduled_links {
-            // A node on scheduled links knows only the workloads that run or ran on it.
-            let here = subscribers.filter(|name| !self.node_queries.local_instances(name).is_empty());
-            return here
-                .map(DeliveryTarget::Workload)
-                .chain([DeliveryTarget::UnresolvedSubscribers])
-                .collect();
+        let Some((filter, settings, default_lifetime)) = rule else {
+            return Err(PublishError::Denied { workload, topic: publication.topic });
+        };
+        if publication.body.len() > BODY_BYTES_MAX {
+            return Err(PublishError::TooLong { len: publication.body.len() });
         }
-        let known: Vec<DeliveryTarget> =
-            subscribers.filter(|_| self.has_discovered_all_members).map(DeliveryTarget::Workload).collect();
-        if known.is_empty() { vec![DeliveryTarget::UnresolvedSubscribers] } else { known }
+        if publication.has_topic_lifetime {
+            publication.lifetime =
+                settings.and_then(|of| of.lifetime_ms).map_or(default_lifetime, Duration::from_millis);
+        }
+        publication.lifetime = publication.lifetime.min(TOPIC_LIFETIME_MAX);
+        if publication.urgency == Urgency::Normal {
+            publication.urgency = settings.and_then(|of| of.priority).map_or(Urgency::Normal, Urgency::from);
+        }
+        let unresolved = Target::Unresolved(Vec::new());
+        let targets = self.fan_out.expand(ctx.now.mono, view, (&workload, &to), &unresolved);
+        let key = QueueKey {
+            slot: publication.replica.map(|(slot, _)| slot),
+            filter: filter.to_owned(),
+            drops_oldest: settings.is_some_and(|of| of.drops_oldest),
+            run: publication.replica.map_or(0, |(_, instance)| run_of(instance, publication.turn)),
+            ..QueueKey::unordered(workload, publication.urgency, unresolved, None)
+        };
+        // Earlier messages to this topic may have had no subscriber, and must go first.
+        let has_subscribers = targets.iter().any(|target| target.workload().is_some());
+        if let Some(waiting) = self.queues.open_queue(&key).filter(|_| has_subscribers) {
+            self.has_new_subscribers(ctx.now.mono, view, waiting);
+        }
+        let keys = targets.into_iter().map(|target| QueueKey { target, ..key.clone() }).collect();
+        Ok((self.new_envelope(ctx, publication, to), keys))
+    }
+
+    pub(super) fn new_envelope(
+        &mut self,
+        ctx: &mut Context,
+        publication: Publication,
+        to: MessageAddress,
+    ) -> Envelope {
+        let number = self.last_message_number.get_or_insert_with(|| ctx.rng.random::<u32>().into());
+        *number += 1;
+        let at: (Wall, u64) = (ctx.wall_time(), *number);
+        let mut envelope = Envelope::new(ctx.me, publication, to, at);
+        envelope.expires_ms = self.queues.now_ms(ctx.now.mono).saturating_add_unsigned(envelope.lifetime_ms);
+        envelope
+    }
+
+    /// Returns the bytes of those accounts of a namespace's workloads that `counts` selects.
+    fn namespace_bytes(
+        &self,
+        view: &MessagingView<'_>,
+        namespace: &Namespace,
+        counts: fn(&Account) -> bool,
+    ) -> u64 {
+        let is_inside = |name: &WorkloadName| {
+            view.node_queries.message_quota(name).is_some_and(|(own, _)| own == *namespace)
+        };
+        let accounts = self.queues.accounts().filter(|(account, _)| counts(account));
+        let inside = accounts
+            .filter(|(account, _)| matches!(&account.source, Source::Workload(name) if is_inside(name)));
+        inside.map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the bytes by which the namespace of a queue's publisher exceeds its quota.
+    pub(super) fn bytes_over_quota(&self, view: &MessagingView<'_>, key: &QueueKey) -> u64 {
+        let quota = view.node_queries.message_quota(&key.publisher).filter(|_| key.from.is_none());
+        quota.map_or(0, |(namespace, bytes_max)| {
+            self.namespace_bytes(view, &namespace, |_| true).saturating_sub(bytes_max)
+        })
     }
 }

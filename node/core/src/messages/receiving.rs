@@ -1,251 +1,394 @@
-//! Accepts custody of messages from peers. Each message is persisted before it is acknowledged.
+//! Relays the [sessions](crate::messaging::session) of other nodes, or ends them in a stream on this node.
 //!
-//! Peers are not trusted: their input is size-limited, each peer has a quota, and responses without a
-//! matching request are ignored.
+//! Peers are not trusted: the number of their sessions and the memory of their streams are limited.
 
-use super::view::MessagingView;
-use super::waiting::{DeliveryStage, MessageSource, QUOTA_BYTES_PER_EXTRA_TARGET, QueuedMessage};
-use super::{DeliveryTarget, Messages, StagedMessage, seen};
-use crate::common::Backoff;
+use super::Messages;
+use super::routing::{Route, choose_hop};
 use crate::context::Context;
-use crate::messaging::custody::{
-    Answer, CustodyMessage, OFFERS_MAX, Offered, Reply, SUBSCRIBERS_MAX, Share, Transfer,
-};
-use crate::messaging::{LIFETIME_MAX, Message};
-use orbweave_model::{NodeId, WorkloadName};
+use crate::messaging::queue::{QueueId, QueueKey, Stage, Target};
+use crate::messaging::session::{Ack, Open, SessionMessage};
+use crate::messaging::settings::TOPIC_LIFETIME_MAX;
+use crate::peer_message::PeerMessage;
+use crate::queues::losses::Loss;
+use crate::recipients::view::MessagingView;
+use crate::streams::pipe::PROMPT_ACK_BYTES;
+use crate::streams::remote::Remote;
+use crate::streams::stream::{Sink, Stream};
+use orbweave_model::{Mono, NodeId};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Hop count above which a message is assumed to be in a routing loop, and is delayed at each further hop.
-/// Loops occur when nodes disagree on where the receiving workload runs.
-const ROUTING_LOOP_HOP_THRESHOLD: u32 = 8;
-/// Maximum number of targets for which one message is queued on this node.
-const TARGETS_PER_MESSAGE_MAX: usize = 1_024;
-/// Delay applied at each further hop of a looping message.
-const ROUTING_LOOP_BACKOFF: Backoff =
-    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
+/// Maximum number of relays on a session's path. More indicate a loop.
+const RELAYS_MAX: u8 = 4;
+/// Maximum number of sessions and streams, for one peer and for all.
+const SESSIONS_MAX: (usize, usize) = (16_384, 65_536);
+/// Time after which an idle session or stream is forgotten.
+const IDLE_TIME: Duration = Duration::from_secs(600);
+/// The credit of all streams together, and the lowest and highest of one.
+const ALL_CREDIT_BYTES: u64 = 32 << 20;
+const CREDIT_BYTES: (u64, u64) = (16 << 10, 1 << 20);
+/// The memory above which data is ignored: of a stream's messages, and of all streams.
+const STREAM_BYTES_MAX: u64 = 2 * CREDIT_BYTES.1;
+const ALL_BYTES_MAX: u64 = 3 * ALL_CREDIT_BYTES;
 
-impl Messages {
-    /// Handles a message of the custody protocol, by which a peer hands over responsibility for undelivered
-    /// messages.
-    pub fn handle_message(
-        &mut self,
-        ctx: &mut Context,
-        view: &MessagingView<'_>,
-        from: NodeId,
-        message: CustodyMessage,
-    ) {
-        match message {
-            CustodyMessage::Transfer(transfer) => {
-                if let Some(reply) = self.accept_transfer(ctx, view, from, &transfer) {
-                    ctx.send(from, CustodyMessage::Answer(vec![Answer { ticket: transfer.ticket, reply }]));
-                }
-            }
-            CustodyMessage::Offer(offers) => {
-                let mut responses = Vec::new();
-                for offer in offers.iter().take(OFFERS_MAX) {
-                    let reply = self.evaluate_offer(ctx, from, offer);
-                    responses.extend(reply.map(|reply| Answer { ticket: offer.ticket, reply }));
-                }
-                if !responses.is_empty() {
-                    ctx.send(from, CustodyMessage::Answer(responses));
-                }
-            }
-            CustodyMessage::Answer(responses) => self.on_responses(ctx, from, &responses),
-        }
+#[derive(Debug, Default)]
+pub(super) struct Receivers {
+    hops: BTreeMap<u64, Hop>,
+    /// The counts and the bytes as of the last tick, plus those added since.
+    count_by_peer: BTreeMap<NodeId, usize>,
+    all_bytes: u64,
+    busy_count: u64,
+}
+
+/// This node's place on the path of a session.
+#[derive(Debug, Clone, Copy)]
+struct Hop {
+    previous: NodeId,
+    next: Next,
+    active_at: Mono,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Node(NodeId),
+    Stream(QueueId),
+}
+
+impl Receivers {
+    pub fn is_empty(&self) -> bool {
+        self.hops.is_empty()
     }
 
-    /// Returns the reply to a custody offer, or `None` if the message is still being persisted.
-    fn evaluate_offer(&mut self, ctx: &Context, from: NodeId, offer: &Offered) -> Option<Reply> {
-        let (number, ttl) = (self.queue.queue_number_of(offer.message), Duration::from_millis(offer.left_ms));
-        self.extend_expiry(ctx, number, ttl);
-        let queued = number.and_then(|number| self.queue.get(number));
-        let targets = match queued {
-            Some(queued) => DeliveryTarget::from_wire_subscribers(&queued.message, &offer.share),
-            None => offer.share.subscribers.iter().cloned().map(DeliveryTarget::Workload).collect(),
-        };
-        let others = offer.share.all_but.iter().map(|_| DeliveryTarget::UnresolvedSubscribers);
-        for target in targets
-            .into_iter()
-            .filter(|target| *target != DeliveryTarget::UnresolvedSubscribers)
-            .chain(others)
-        {
-            let leg = queued
-                .and_then(|queued| queued.targets.get(&target))
-                .filter(|leg| offer.hops <= leg.hop_count);
-            match leg {
-                Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
-                Some(_) => {}
-                None if self.duplicate_filter.is_duplicate(
-                    ctx.now.mono,
-                    offer.message,
-                    &target,
-                    offer.hops,
-                    ttl,
-                ) => {}
-                None => {
-                    let has_capacity = queued.is_some() || self.has_queue_space_for_peer(from, offer.bytes);
-                    return Some(if has_capacity && ctx.disk.is_writable() {
-                        Reply::Wanted
-                    } else {
-                        Reply::Full
-                    });
-                }
+    pub fn on_link_down(&mut self, ctx: &mut Context, peer: NodeId) {
+        self.hops.retain(|session, hop| {
+            if hop.next == Next::Node(peer) {
+                ctx.send(hop.previous, PeerMessage::Session(*session, SessionMessage::Unreachable));
             }
-        }
-        Some(Reply::Taken)
-    }
-
-    /// Extends a queued message's expiry if a newly received copy has a longer remaining lifetime, because
-    /// the sender of the first copy may have understated the lifetime.
-    fn extend_expiry(&mut self, ctx: &Context, number: Option<u64>, ttl: Duration) {
-        let Some((number, queued)) = number.and_then(|number| Some((number, self.queue.get(number)?))) else {
-            return;
-        };
-        let lifetime = queued.message.lifetime;
-        let expires_at = (ctx.now.mono + ttl.min(lifetime)).min(queued.queued_at + lifetime);
-        if expires_at > queued.expires_at {
-            self.queue.set_expiry(number, expires_at);
-        }
-    }
-
-    fn has_queue_space_for_peer(&self, peer: NodeId, bytes: u64) -> bool {
-        self.queue.check_capacity(&MessageSource::Peer(peer), bytes, self.options.waiting_bytes_max).is_ok()
-    }
-
-    /// Takes custody of a transferred message. Returns the reply, or `None` if it must wait until the message
-    /// is persisted.
-    fn accept_transfer(
-        &mut self,
-        ctx: &mut Context,
-        view: &MessagingView<'_>,
-        from: NodeId,
-        transfer: &Transfer,
-    ) -> Option<Reply> {
-        let Transfer { ticket, bundle, share, left_ms, hops } = transfer;
-        let hops = &(*hops).min(seen::DELIVERED_HOP_COUNT - 1);
-        let Ok(message) = Message::read(bundle) else { return Some(Reply::Refused) };
-        if !share.is_valid() {
-            return Some(Reply::Refused);
-        }
-        // A message never outlives its published lifetime, regardless of the value that the peer sends.
-        let ttl = Duration::from_millis(*left_ms).min(message.lifetime).min(LIFETIME_MAX);
-        if ttl.is_zero() {
-            return Some(Reply::Taken);
-        }
-        self.extend_expiry(ctx, self.queue.queue_number_of(message.id), ttl);
-        let all_but = share.all_but.as_deref().unwrap_or_default();
-        let others = share
-            .all_but
-            .iter()
-            .flat_map(|all_but| view.resolve_targets(&message.workload, message.destination(), all_but));
-        let named = DeliveryTarget::from_wire_subscribers(&message, share)
-            .into_iter()
-            .filter(|target| *target != DeliveryTarget::UnresolvedSubscribers);
-        let number = self.queue.queue_number_of(message.id);
-        let mut new_targets = Vec::new();
-        for target in named.chain(others) {
-            let queued = number.and_then(|number| self.queue.get(number));
-            match queued.and_then(|queued| queued.targets.get(&target)).filter(|leg| *hops <= leg.hop_count) {
-                Some(leg) if leg.stage == DeliveryStage::AwaitingPersist => return None,
-                Some(_) => {}
-                None if self.duplicate_filter.is_duplicate(ctx.now.mono, message.id, &target, *hops, ttl) => {
-                }
-                None => new_targets.push(target),
-            }
-        }
-        if new_targets.is_empty() {
-            return Some(Reply::Taken);
-        }
-        let queued = number.and_then(|number| self.queue.get(number));
-        let legs = queued.map_or(0, |queued| queued.targets.len()) + new_targets.len();
-        let bytes =
-            queued.map_or(message.len(), |_| 0) + new_targets.len() as u64 * QUOTA_BYTES_PER_EXTRA_TARGET;
-        let has_capacity = legs <= TARGETS_PER_MESSAGE_MAX && self.has_queue_space_for_peer(from, bytes);
-        if !has_capacity || !ctx.disk.is_writable() {
-            return Some(Reply::Full);
-        }
-        let resolved =
-            share.all_but.is_some() && !new_targets.contains(&DeliveryTarget::UnresolvedSubscribers);
-        match number {
-            Some(number) => self.merge_message_copy(ctx, number, (*hops, all_but), new_targets),
-            None => {
-                let mut queued = QueuedMessage::new(ctx.now.mono, message, MessageSource::Peer(from), ttl);
-                queued.excluded_workloads = all_but.to_vec();
-                self.stage_message(ctx, queued, (new_targets, *hops), None);
-            }
-        }
-        if let Some(staged) = self.messages_awaiting_write_batch.last_mut() {
-            staged.has_resolved_subscribers = resolved;
-        }
-        ctx.send_after_commit(
-            from,
-            CustodyMessage::Answer(vec![Answer { ticket: *ticket, reply: Reply::Taken }]),
-        );
-        None
-    }
-
-    /// Merges a newly received copy of a message into the queued one. The new copy either has further targets
-    /// or has looped back to this node. Pending requests to other peers refer to the older copy, so their
-    /// responses are ignored.
-    fn merge_message_copy(
-        &mut self,
-        ctx: &mut Context,
-        number: u64,
-        (hops, all_but): (u32, &[WorkloadName]),
-        targets: Vec<DeliveryTarget>,
-    ) {
-        let Some(queued) = self.queue.get_mut(number) else { return };
-        if queued.targets.contains_key(&DeliveryTarget::UnresolvedSubscribers) {
-            queued.excluded_workloads.retain(|name| all_but.contains(name));
-        } else {
-            queued.excluded_workloads = all_but.to_vec();
-        }
-        targets.iter().for_each(|target| self.queue.add_target(number, target, hops));
-        self.queue.persist_custody(ctx, number);
-        self.messages_awaiting_write_batch.push(StagedMessage {
-            message_number: number,
-            targets,
-            publish_command: None,
-            has_resolved_subscribers: false,
+            hop.previous != peer && hop.next != Next::Node(peer)
         });
-    }
-
-    /// Makes a persisted message ready for a target, after a delay if the message appears to be looping.
-    pub(super) fn on_target_persisted(&mut self, ctx: &Context, number: u64, target: &DeliveryTarget) {
-        if let Some(leg) = self
-            .queue
-            .target_state_mut(number, target)
-            .filter(|leg| leg.stage == DeliveryStage::AwaitingPersist)
-        {
-            let excess_hops = leg.hop_count.checked_sub(ROUTING_LOOP_HOP_THRESHOLD).filter(|more| *more > 0);
-            self.schedule_delivery_attempt(
-                ctx,
-                number,
-                target,
-                excess_hops.map_or(Duration::ZERO, |more| ROUTING_LOOP_BACKOFF.delay_after_failures(more)),
-            );
-        }
-    }
-
-    /// Records that this node expanded a message's `DeliveryTarget::UnresolvedSubscribers` into `targets`, so that
-    /// duplicates of the message are recognized.
-    pub(super) fn on_subscribers_resolved(&mut self, number: u64, targets: &[DeliveryTarget]) {
-        let Some(queued) = self.queue.get(number) else { return };
-        let hops =
-            targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hop_count).max();
-        self.duplicate_filter.record_handled_copy(
-            queued.message.id,
-            &DeliveryTarget::UnresolvedSubscribers,
-            hops.unwrap_or(0),
-            queued.expires_at,
-        );
     }
 }
 
-impl Share {
-    fn is_valid(&self) -> bool {
-        let all_but = self.all_but.as_ref().map_or(0, Vec::len);
-        let has_targets = !self.subscribers.is_empty() || self.all_but.is_some();
-        has_targets && self.subscribers.len().max(all_but) <= SUBSCRIBERS_MAX
+impl Messages {
+    pub fn handle_session_message(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        from: NodeId,
+        session: u64,
+        message: SessionMessage,
+    ) {
+        self.wake(ctx, view);
+        let hop = self.receivers.hops.get_mut(&session);
+        let (to, message) = match message {
+            SessionMessage::Open(open) => match self.on_open(ctx, view, from, session, *open) {
+                Some(forwarded) => forwarded,
+                None => return,
+            },
+            SessionMessage::Data(offset, bytes) => match hop.filter(|hop| hop.previous == from) {
+                Some(Hop { next: Next::Node(next), active_at, .. }) if view.node_queries.is_linked(*next) => {
+                    *active_at = ctx.now.mono;
+                    (*next, SessionMessage::Data(offset, bytes))
+                }
+                Some(&mut Hop { next: Next::Stream(id), ref mut active_at, .. }) => {
+                    *active_at = ctx.now.mono;
+                    if self.on_data(ctx, id, session, offset, bytes.into()) {
+                        return;
+                    }
+                    (from, SessionMessage::Unreachable)
+                }
+                _ => (from, SessionMessage::Unreachable),
+            },
+            response if self.senders.owns(session) => {
+                return self.on_session_response(ctx, from, session, &response);
+            }
+            response => {
+                let Some(Hop { previous, .. }) = hop.filter(|hop| hop.next == Next::Node(from)).copied()
+                else {
+                    return;
+                };
+                if !matches!(response, SessionMessage::Ack(_)) {
+                    self.receivers.hops.remove(&session);
+                }
+                (previous, response)
+            }
+        };
+        ctx.send(to, PeerMessage::Session(session, message));
+    }
+
+    /// Returns the message to send, unless this node has become the receiver.
+    fn on_open(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        from: NodeId,
+        session: u64,
+        open: Open,
+    ) -> Option<(NodeId, SessionMessage)> {
+        let (id, now, refusal) =
+            (open.descriptor.id, ctx.now.mono, Some((from, SessionMessage::Unreachable)));
+        let count = self.receivers.count_by_peer.entry(from).or_default();
+        let is_full =
+            *count >= SESSIONS_MAX.0 || self.receivers.hops.len().max(self.streams.len()) >= SESSIONS_MAX.1;
+        if !self.receivers.hops.contains_key(&session) || !self.streams.contains_key(&id) {
+            *count += 1;
+            if is_full && !self.receivers.hops.contains_key(&session) {
+                return refusal;
+            }
+        }
+        if !open.descriptor.key.is_valid() || open.hops > RELAYS_MAX || self.senders.owns(session) {
+            return refusal;
+        }
+        let sink = match self.choose_next(ctx, view, from, &open) {
+            None => return refusal,
+            Some(Ok(sink)) => sink,
+            Some(Err(next)) => {
+                self.receivers
+                    .hops
+                    .insert(session, Hop { previous: from, next: Next::Node(next), active_at: now });
+                return Some((next, SessionMessage::Open(Box::new(Open { hops: open.hops + 1, ..open }))));
+            }
+        };
+        if is_full && !self.streams.contains_key(&id) {
+            return refusal;
+        }
+        let stream =
+            self.streams.entry(id).or_insert_with(|| Stream::new(now, open.descriptor.clone(), sink));
+        if *stream.descriptor() != open.descriptor {
+            return refusal;
+        }
+        if stream.sink() != sink {
+            stream.reset(sink);
+        }
+        match stream.remote.as_mut().filter(|remote| remote.session == session) {
+            Some(remote) => remote.peer = from,
+            None if open.receiver.is_some() => return Some((from, SessionMessage::Lost)),
+            None => stream.remote = Some(Remote::new(from, session)),
+        }
+        stream.skip_until(open.head);
+        self.receivers.hops.insert(session, Hop { previous: from, next: Next::Stream(id), active_at: now });
+        self.on_data(ctx, id, session, 0, open.data.into());
+        self.acknowledge(ctx, id, Some(ctx.me));
+        None
+    }
+
+    /// Returns where this node puts the messages, or else the node to which it relays them.
+    fn choose_next(
+        &mut self,
+        ctx: &Context,
+        view: &MessagingView<'_>,
+        from: NodeId,
+        open: &Open,
+    ) -> Option<Result<Sink, NodeId>> {
+        let (key, queries) = (&open.descriptor.key, view.node_queries);
+        if open.hands_over || view.is_on_scheduled_links || key.stage == Stage::SetAside {
+            return Some(Ok(Sink::Queues));
+        }
+        let (workload, slot, is_in_zone) = match &key.target {
+            Target::Site(name, zone) => (name, None, zone == view.zone),
+            Target::Replica(name, slot) => (name, Some(*slot), true),
+            target => (target.workload()?, None, true),
+        };
+        let is_divided = matches!(key.target, Target::Site(..))
+            && is_in_zone
+            && view.delivery_settings(workload).to_each_replica;
+        // The node that has the earlier bytes keeps the session, for as long as it can deliver.
+        let receiver = open.receiver.filter(|node| *node != from && is_in_zone && queries.is_linked(*node));
+        if let Some(receiver) =
+            receiver.filter(|node| queries.other_nodes_running(workload, slot).contains(node))
+        {
+            return Some(Err(receiver));
+        }
+        match self.route(ctx, view, &key.target) {
+            _ if is_divided && key.stage == Stage::Waiting => Some(Ok(Sink::Queues)),
+            Route::Deliver(_) => Some(Ok(view.sink_of_instances(key))),
+            Route::Forward(mut nodes) => {
+                nodes.retain(|node| *node != from);
+                let needs_custody = !nodes.is_empty();
+                nodes.retain(|node| queries.has_queues(*node) && !queries.is_on_scheduled_links(*node));
+                choose_hop(&nodes, open.receiver, open.detour)
+                    .map(Err)
+                    .or(needs_custody.then_some(Ok(Sink::Queues)))
+            }
+            Route::Wait(None) => None,
+            _ => Some(Ok(Sink::Queues)),
+        }
+    }
+
+    /// Returns whether the stream still has this session.
+    fn on_data(&mut self, ctx: &Context, id: QueueId, session: u64, offset: u64, bytes: Vec<u8>) -> bool {
+        let Some(stream) = self.streams.get_mut(&id) else { return false };
+        let Some(remote) = stream.remote.as_mut().filter(|remote| remote.session == session) else {
+            return false;
+        };
+        if self.receivers.all_bytes < ALL_BYTES_MAX {
+            self.receivers.all_bytes += bytes.len() as u64;
+            remote.add(offset, bytes);
+        }
+        stream.active_at = ctx.now.mono;
+        self.schedule_stream(id);
+        true
+    }
+
+    pub(super) fn step_stream(&mut self, ctx: &mut Context, view: &MessagingView<'_>, id: QueueId) {
+        self.unpack_parcels(ctx, id);
+        match self.streams.get(&id).map(Stream::sink) {
+            Some(Sink::Instances { .. }) => self.deliver_ready(ctx, view, id),
+            Some(Sink::Queues) => self.store_ready(ctx, view, id),
+            Some(Sink::Bundles) => self.send_bundles(ctx, view, id),
+            None => {}
+        }
+        let Some(stream) = self.streams.get(&id) else { return };
+        let (done, credit_bytes) = (stream.done(), self.credit_bytes());
+        match &stream.remote {
+            Some(remote) => {
+                let has_progress =
+                    done > remote.acked.1 && (stream.is_empty() || remote.finished_bytes >= credit_bytes / 4);
+                if has_progress || remote.is_ack_due || remote.received >= remote.acked.0 + PROMPT_ACK_BYTES {
+                    self.acknowledge(ctx, id, None);
+                }
+            }
+            None if self
+                .queues
+                .get(id)
+                .is_some_and(|queue| queue.is_owner() && done > queue.released_until()) =>
+            {
+                // Messages that move to another queue may have waited for this room.
+                let is_moving = stream.sink() == Sink::Queues;
+                self.queues.release(id, done);
+                self.schedule_queue(id);
+                if is_moving {
+                    self.schedule_stream(id);
+                }
+            }
+            None => {}
+        }
+    }
+
+    fn unpack_parcels(&mut self, ctx: &Context, id: QueueId) {
+        let (Some(stream), now_ms) = (self.streams.get_mut(&id), self.queues.now_ms(ctx.now.mono)) else {
+            return;
+        };
+        let latest_ms = now_ms.saturating_add(TOPIC_LIFETIME_MAX.as_millis() as i64);
+        while stream.size_bytes() < STREAM_BYTES_MAX
+            && self.receivers.all_bytes < ALL_BYTES_MAX
+            && let Some(parcel) = stream.remote.as_mut().and_then(Remote::take_parcel)
+        {
+            let unpacked =
+                parcel.and_then(|of| Some((of.first, of.packed.unpack(now_ms.saturating_sub(of.clock_ms))?)));
+            let Some((first @ ..0x1000_0000_0000_0000, envelopes)) = unpacked else {
+                return stream.remote = None;
+            };
+            let before = stream.size_bytes();
+            for (offset, mut envelope) in (first..).zip(envelopes) {
+                envelope.expires_ms = envelope.expires_ms.min(latest_ms);
+                stream.push(offset, envelope);
+            }
+            self.receivers.all_bytes += stream.size_bytes() - before;
+        }
+    }
+
+    pub(super) fn credit_bytes(&self) -> u64 {
+        (ALL_CREDIT_BYTES / self.receivers.busy_count.max(1)).clamp(CREDIT_BYTES.0, CREDIT_BYTES.1)
+    }
+
+    fn acknowledge(&mut self, ctx: &mut Context, id: QueueId, receiver: Option<NodeId>) {
+        let credit_kib = (self.credit_bytes() >> 10) as u32;
+        let Some((done, Some(remote))) =
+            self.streams.get_mut(&id).map(|stream| (stream.done(), stream.remote.as_mut()))
+        else {
+            return;
+        };
+        (remote.acked, remote.finished_bytes, remote.is_ack_due) = ((remote.received, done), 0, false);
+        let ack = Ack { received: remote.received, done, credit_kib, receiver };
+        ctx.send(remote.peer, PeerMessage::Session(remote.session, SessionMessage::Ack(ack)));
+    }
+
+    /// Marks a stream's message as handled.
+    pub(super) fn finish_item(&mut self, id: QueueId, offset: u64) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let bytes = stream.item(offset).map_or(0, |item| item.envelope.size_bytes());
+        stream.finish(offset);
+        if let Some(remote) = &mut stream.remote {
+            remote.finished_bytes += bytes;
+            self.receivers.all_bytes = self.receivers.all_bytes.saturating_sub(bytes);
+        }
+        self.schedule_stream(id);
+    }
+
+    /// Ends retry delays, removes expired messages and idle state, and returns whether any stream has messages.
+    pub(super) fn tick_streams(&mut self, ctx: &mut Context, view: &MessagingView<'_>) -> bool {
+        let now = ctx.now.mono;
+        self.streams.retain(|_, stream| stream.active_at + IDLE_TIME > now);
+        self.receivers.hops.retain(|_, hop| hop.active_at + IDLE_TIME > now);
+        let memory_bytes = |stream: &Stream| {
+            stream.remote.as_ref().map_or(0, |of| of.memory_bytes() as u64 + stream.size_bytes())
+        };
+        self.receivers.all_bytes = self.streams.values().map(memory_bytes).sum();
+        if self.receivers.all_bytes >= ALL_BYTES_MAX {
+            self.streams
+                .values_mut()
+                .max_by_key(|stream| memory_bytes(stream))
+                .into_iter()
+                .for_each(|of| of.reset(of.sink()));
+        }
+        self.receivers.busy_count =
+            self.streams.values().filter(|stream| memory_bytes(stream) > 0).count() as u64;
+        self.receivers.count_by_peer.clear();
+        let peers = self
+            .receivers
+            .hops
+            .values()
+            .filter(|hop| matches!(hop.next, Next::Node(_)))
+            .map(|hop| hop.previous);
+        for peer in peers.chain(self.streams.values().filter_map(Stream::peer)).collect::<Vec<_>>() {
+            *self.receivers.count_by_peer.entry(peer).or_default() += 1;
+        }
+        let has_work = |stream: &Stream| {
+            !stream.is_empty()
+                || stream.remote.as_ref().is_some_and(|of| of.acked != (of.received, stream.done()))
+        };
+        let busy: Vec<QueueId> =
+            self.streams.iter().filter(|(_, stream)| has_work(stream)).map(|(id, _)| *id).collect();
+        for id in &busy {
+            self.tick_stream(ctx, view, *id);
+        }
+        !busy.is_empty()
+    }
+
+    fn tick_stream(&mut self, ctx: &mut Context, view: &MessagingView<'_>, id: QueueId) {
+        let Some(key) = self.streams.get(&id).map(|stream| stream.key().clone()) else { return };
+        let can_deliver = matches!(self.route(ctx, view, &key.target), Route::Deliver(_));
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        if matches!(stream.sink(), Sink::Instances { .. })
+            && (!can_deliver || stream.sink() != view.sink_of_instances(&key))
+            && let Some(session) = stream.remote.as_ref().map(|remote| (remote.peer, remote.session))
+        {
+            self.acknowledge(ctx, id, None);
+            self.streams.get_mut(&id).into_iter().for_each(|stream| stream.reset(stream.sink()));
+            return ctx.send(session.0, PeerMessage::Session(session.1, SessionMessage::Lost));
+        }
+        stream.end_delays(ctx.now.mono);
+        while let Some((offset, item)) = stream.first_waiting()
+            && self.queues.has_expired(ctx.now.mono, item.envelope.expires_ms)
+        {
+            stream.finish(offset);
+            self.losses.record(&key, Loss::Expired, 1);
+        }
+        let done = stream.done();
+        stream
+            .remote
+            .iter_mut()
+            .for_each(|remote| remote.is_ack_due |= remote.acked != (remote.received, done));
+        self.schedule_stream(id);
+    }
+}
+
+impl MessagingView<'_> {
+    pub(super) fn sink_of_instances(&self, key: &QueueKey) -> Sink {
+        let is_reply = matches!(key.target, Target::Inbox(..));
+        let is_ordered =
+            !is_reply && key.target.workload().is_some_and(|name| self.delivery_settings(name).is_ordered);
+        Sink::Instances { is_ordered }
     }
 }

@@ -1,101 +1,55 @@
-//! Restores messages from disk, and expires messages.
+//! Restores queues from the disk, and moves the messages of releases up to 0.3.0 into queues.
 
-use super::waiting::{DeliveryStage, MessageSource, QueuedMessage};
-use super::{DeliveryTarget, Messages};
+use super::{Messages, bundles};
 use crate::context::Context;
-use crate::interface::{Event, EventKind};
+use crate::io::Write;
 use crate::messaging::custody::{Custody, CustodyEntry};
-use crate::messaging::{LIFETIME_MAX, Message, MessageId};
-use orbweave_model::WorkloadName;
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// Delay before a possibly expired message is rechecked while the wall clock is not trusted.
-const UNTRUSTED_CLOCK_EXPIRY_RECHECK_DELAY: Duration = Duration::from_secs(10);
+use crate::messaging::envelope::Envelope;
+use crate::messaging::queue::{QueueEntry, QueueKey};
+use crate::messaging::{Message, MessageId};
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Messages {
-    /// Queues writes for all entries that [`Messages::restore`] reads.
+    /// Queues writes for all entries that are in memory.
     pub fn rewrite(&mut self, ctx: &mut Context) {
-        self.queue.persist_all(ctx);
+        self.queues.rewrite(ctx);
+        self.tick_now(ctx);
     }
 
-    /// Restores the messages that an earlier incarnation persisted. Incomplete or corrupt entries are
-    /// skipped.
-    pub fn restore(&mut self, ctx: &mut Context, entries: Vec<CustodyEntry>) {
-        let (mut bundles, mut custodies) = (BTreeMap::<MessageId, Message>::new(), Vec::new());
+    pub fn restore_queue_entry(&mut self, ctx: &Context, entry: QueueEntry) {
+        self.queues.restore(ctx.now.mono, entry);
+    }
+
+    /// Ends restoring. The entries of the earlier format are replaced in one batch of writes; incomplete or corrupt
+    /// ones are skipped.
+    pub fn finish_restoring(&mut self, ctx: &mut Context, entries: Vec<CustodyEntry>) {
+        self.queues.finish_restoring(ctx, !entries.is_empty());
+        let (mut messages, mut custodies) = (BTreeMap::<MessageId, Message>::new(), Vec::new());
         for entry in entries {
             match entry {
                 CustodyEntry::Bundle(bytes) => {
-                    bundles.extend(Message::read(&bytes).ok().map(|message| (message.id, message)));
+                    messages.extend(Message::read(&bytes).ok().map(|message| (message.id, message)))
                 }
                 CustodyEntry::Custody(custody) => custodies.push(custody),
             }
         }
-        // Restore in order of publication.
-        custodies.sort_by_key(|custody| bundles.get(&custody.message).map(|message| message.published));
+        let ids: BTreeSet<MessageId> =
+            messages.keys().copied().chain(custodies.iter().map(|custody| custody.message)).collect();
+        for key in ids.iter().flat_map(|id| [format!("message/{id}"), format!("message/{id}/custody")]) {
+            ctx.queue_write(Write::DropEntry { key: key.into_bytes() });
+        }
+        custodies.sort_by_key(|custody| messages.get(&custody.message).map(|message| message.published));
         for Custody { message, share, expires, left_ms, hops, from } in custodies {
-            let Some(message) = bundles.remove(&message) else { continue };
-            let ttl = Duration::from_millis(expires.0.saturating_sub(ctx.wall_time().0).min(left_ms))
-                .min(LIFETIME_MAX);
-            let source =
-                from.map_or_else(|| MessageSource::Workload(message.workload.clone()), MessageSource::Peer);
-            let targets = DeliveryTarget::from_wire_subscribers(&message, &share);
-            let mut queued = QueuedMessage::new(ctx.now.mono, message, source, ttl);
-            (queued.excluded_workloads, queued.wall_clock_expiry) =
-                (share.all_but.unwrap_or_default(), Some(expires));
-            let number = self.queue.insert(queued);
-            for target in targets {
-                self.queue.add_target(number, &target, hops);
-                self.queue.set_stage(number, &target, DeliveryStage::ReadyToSend);
+            let Some(message) = messages.remove(&message) else { continue };
+            let left_ms = (expires.0 as i64).saturating_sub(ctx.wall_time().0 as i64).min(left_ms as i64);
+            let expires_ms = self.queues.now_ms(ctx.now.mono).saturating_add(left_ms);
+            let envelope = Envelope { hops, expires_ms, ..Envelope::from_bundle(ctx.mesh, &message) };
+            for target in bundles::targets_of(&share, Some(&envelope.to)) {
+                let key = QueueKey::unordered(message.workload.clone(), message.urgency, target, from);
+                self.queues.append(ctx, (&key, None), envelope.clone(), None);
             }
         }
-    }
-
-    /// Removes expired messages.
-    pub(super) fn remove_expired_messages(&mut self, ctx: &mut Context) {
-        let mut expired = Vec::new();
-        while let Some((_, number)) = self.queue.next_expiry().filter(|(at, _)| *at <= ctx.now.mono) {
-            match self.recheck_expiry(ctx, number) {
-                Some(ttl) => self.queue.set_expiry(number, ctx.now.mono + ttl),
-                None => expired.extend(self.queue.remove(ctx, number)),
-            }
-        }
-        self.dropped_message_count += expired.len() as u64;
-        Self::report_expired_messages(ctx, &expired);
-    }
-
-    /// Checks again whether a message that appears to have expired really has. Returns its remaining
-    /// lifetime, or `None` if it has expired. A message restored from disk expires by the wall clock, and
-    /// only once that clock is trusted.
-    fn recheck_expiry(&mut self, ctx: &Context, number: u64) -> Option<Duration> {
-        let queued = self.queue.get_mut(number)?;
-        let expires = queued.wall_clock_expiry?;
-        if !ctx.may_expire_records() {
-            return Some(UNTRUSTED_CLOCK_EXPIRY_RECHECK_DELAY);
-        }
-        queued.wall_clock_expiry = None;
-        let ttl =
-            Duration::from_millis(expires.0.saturating_sub(ctx.wall_time().0)).min(queued.message.lifetime);
-        Some(ttl).filter(|ttl| !ttl.is_zero())
-    }
-
-    /// Emits an event for messages that expired undelivered, one per publishing workload.
-    fn report_expired_messages(ctx: &mut Context, expired: &[QueuedMessage]) {
-        let mut by_workload: BTreeMap<&WorkloadName, Vec<&QueuedMessage>> = BTreeMap::new();
-        for queued in expired {
-            by_workload.entry(&queued.message.workload).or_default().push(queued);
-        }
-        for (workload, all) in by_workload {
-            let missing =
-                all.iter().flat_map(|queued| queued.targets.keys()).find_map(DeliveryTarget::workload);
-            let text = format!("{} messages published by {workload} expired", all.len());
-            let event = Event::new(EventKind::MessageExpired, text).of(workload);
-            ctx.emit_event(event.because(match missing {
-                Some(missing) => {
-                    format!("no replica of {missing} was reachable, or none accepted the messages")
-                }
-                None => "there were no subscribers".to_owned(),
-            }));
-        }
+        self.queues.write_tails(ctx);
+        self.tick_at = self.queues.iter().next().map(|_| ctx.now.mono);
     }
 }

@@ -1,369 +1,422 @@
-//! Transfers custody of messages to other nodes, most urgent first, with flow control per peer.
-//!
-//! A message is removed from this node once the peer confirms that it has persisted it. If the outcome is
-//! unknown (the link went down or the transfer timed out), the message is first offered, so that no contact
-//! time is wasted on bytes that already arrived. A peer that has not responded yet also gets only offers.
-//! Nodes of the first release never respond, and so are never sent a message.
+//! The owner's end of a [session](crate::messaging::session): packs a queue's messages, sends them in fragments,
+//! and resumes after a failure. A session times out only if it makes no progress.
 
-use super::view::MessagingView;
-use super::waiting::{DeliveryStage, QueuePosition};
-use super::{DeliveryTarget, MessageTimer, Messages, seen};
+use super::dispatching::Outgoing;
+use super::routing::choose_hop;
+use super::{Messages, Way};
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::messaging::custody::{
-    Answer, CustodyMessage, OFFERS_MAX, Offered, Reply, SUBSCRIBERS_MAX, Transfer,
-};
+use crate::messaging::envelope::Envelope;
+use crate::messaging::queue::{Packed, QueueId};
+use crate::messaging::session::{Ack, Open, Parcel, SessionMessage};
+use crate::peer_message::PeerMessage;
+use crate::recipients::view::MessagingView;
+use crate::streams::pipe::{FRAGMENT_BYTES, PROMPT_ACK_BYTES, Pipe};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Mono, NodeId, wire};
 use rand::RngExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Initial and maximum size, in bytes, of the send window for one peer. The window grows by the size of each
-/// acknowledged transfer.
-const SEND_WINDOW_INITIAL_AND_MAX_BYTES: (u64, u64) = (64 << 10, 4 << 20);
-/// Maximum number of messages in flight to one peer.
-const MESSAGES_IN_FLIGHT_MAX: usize = 64;
-/// Timeout for a peer's response, in addition to the transmission time over the slowest supported link.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-const SLOWEST_LINK_BYTES_PER_SEC: u64 = 32 << 10;
-/// Backoff before sending again to a peer that did not respond.
-const UNRESPONSIVE_PEER_BACKOFF: Backoff =
+/// The delays before a session is opened again: after no response, and after a refusal.
+const SILENCE_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_secs(3), max_delay: Duration::from_secs(15) };
+const REFUSAL_BACKOFF: Backoff =
+    Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(4) };
+/// The interval at which a receiver that has all bytes is asked for its progress.
+const PROBE_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_secs(5), max_delay: Duration::from_secs(60) };
-/// Delay before sending again to a peer whose queue is full.
-const PEER_QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Maximum number of offers sent in one custody message. This many fit into one message even if each lists
-/// the maximum number of subscribers.
-const CUSTODY_OFFER_BATCH_SIZE_MAX: usize = 16;
-/// Time to wait after a custody transfer with an unknown outcome before retrying, possibly with another peer.
-/// The delay lets the link to the first peer return.
-const UNCONFIRMED_TRANSFER_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Backoff between attempts to transfer a message that a peer rejected.
-const TRANSFER_RETRY_BACKOFF: Backoff =
-    Backoff { initial_delay: Duration::from_secs(1), max_delay: Duration::from_secs(60) };
+/// Time without a response after which the receiver is no longer trusted to check the expiry of messages.
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(90);
+/// Time for which an idle session is kept. The receiver keeps it longer.
+const SESSION_IDLE_TIME: Duration = Duration::from_secs(300);
+/// The size of the messages that are sent before the receiver has stated its credit.
+const INITIAL_CREDIT_BYTES: u64 = 16 << 10;
 /// Idle time after which the next transfer counts as part of a new contact.
-const CONTACT_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+const CONTACT_IDLE_TIME: Duration = Duration::from_secs(300);
 
-/// A request to a peer that awaits a response: either a transfer of a message's custody, or an offer to
-/// transfer it.
 #[derive(Debug)]
-pub(super) struct PendingTransfer {
-    receiving_peer: NodeId,
-    message_number: u64,
-    targets: Vec<DeliveryTarget>,
-    /// Size of the message in flight, in bytes. Zero for an offer.
-    in_flight_bytes: u64,
-    /// When the request times out.
+pub(super) struct Session {
+    id: u64,
+    urgency: u8,
+    hands_over: bool,
+    next_hop: Option<NodeId>,
+    receiver: Option<NodeId>,
+    /// Whether the path to the receiver is confirmed.
+    is_open: bool,
+    /// The consecutive attempts to open the session, and the probes since it last made progress.
+    attempt_count: u32,
+    probe_count: u32,
+    /// When the session is opened again, if it has made no progress by then.
     deadline: Mono,
+    responded_at: Option<Mono>,
+    /// The bytes from `acked` on.
+    unacked: Vec<u8>,
+    acked: u64,
+    sent: u64,
+    /// The part of `sent - acked` that the pipe counts.
+    counted_bytes: u64,
+    /// The end, size and time of the fragments whose round trip is measured.
+    fragments: VecDeque<(u64, u64, Mono)>,
+    /// The offsets before which the messages are handled, and packed.
+    done: u64,
+    next_message: u64,
+    credit_bytes: u64,
 }
 
-/// Flow-control state for a peer that this node transfers messages to.
-#[derive(Debug)]
-pub(super) struct PeerFlowControl {
-    /// Whether the peer has responded since its link came up or a request last timed out.
-    is_responsive: bool,
-    window_bytes: u64,
-    bytes_in_flight: u64,
-    messages_in_flight: usize,
-    timeout_count: u32,
-    paused_until: Mono,
-    /// Bytes sent in the current contact, and the time of the last send.
-    contact_bytes_and_last_send_time: (u64, Mono),
+#[derive(Debug, Default)]
+pub(super) struct Senders {
+    queue_by_session: BTreeMap<u64, QueueId>,
+    pipes: BTreeMap<NodeId, Pipe>,
+    /// The bytes sent to a peer in the current contact, and the time of the last.
+    contacts: BTreeMap<NodeId, (u64, Mono)>,
 }
 
-impl Default for PeerFlowControl {
-    fn default() -> Self {
-        let (answers, window, pass) = (false, SEND_WINDOW_INITIAL_AND_MAX_BYTES.0, (0, Mono(0)));
-        Self {
-            is_responsive: answers,
-            window_bytes: window,
-            bytes_in_flight: 0,
-            messages_in_flight: 0,
-            timeout_count: 0,
-            paused_until: Mono(0),
-            contact_bytes_and_last_send_time: pass,
+impl Session {
+    pub fn is_worth_keeping(&self, now: Mono) -> bool {
+        self.unacked.is_empty() && self.responded_at.is_some_and(|at| at + SESSION_IDLE_TIME > now)
+    }
+
+    /// Returns whether the receiver could not be reached repeatedly.
+    pub fn is_stalled(&self) -> bool {
+        self.attempt_count > 2
+    }
+
+    /// Returns the offset before which a responsive receiver has, or is getting, the messages.
+    pub fn handed_until(&self, now: Mono) -> Option<u64> {
+        self.responded_at.filter(|at| *at + RESPONSE_AGE_MAX > now).map(|_| self.next_message)
+    }
+
+    fn unsent(&self) -> &[u8] {
+        &self.unacked[(self.sent - self.acked) as usize..]
+    }
+}
+
+impl Senders {
+    pub fn owns(&self, session: u64) -> bool {
+        self.queue_by_session.contains_key(&session)
+    }
+
+    pub fn tick(&mut self, now: Mono) {
+        self.pipes.retain(|_, pipe| !pipe.is_idle(now));
+        self.contacts.retain(|_, (_, at)| *at + CONTACT_IDLE_TIME > now);
+    }
+
+    fn pipe(&mut self, now: Mono, session: &Session) -> Option<&mut Pipe> {
+        Some(self.pipes.entry(session.receiver?).or_insert_with(|| Pipe::new(now)))
+    }
+
+    /// Lets the pipe count a session's bytes in flight.
+    fn recount(&mut self, now: Mono, session: &mut Session) {
+        let bytes = if session.is_open { session.sent - session.acked } else { 0 };
+        if let Some(pipe) = self.pipe(now, session) {
+            pipe.change_in_flight(
+                session.urgency,
+                std::mem::replace(&mut session.counted_bytes, bytes),
+                bytes,
+            );
         }
-    }
-}
-
-impl PeerFlowControl {
-    /// Returns whether the last contact with the peer is ongoing or ended recently.
-    pub fn has_recent_contact(&self, now: Mono) -> bool {
-        self.contact_bytes_and_last_send_time.1 + CONTACT_IDLE_TIMEOUT > now
-    }
-
-    /// Returns whether the send window allows another message of this size.
-    fn can_send(&self, bytes: u64) -> bool {
-        let is_first = self.messages_in_flight == 0;
-        is_first
-            || (self.is_responsive
-                && self.messages_in_flight < MESSAGES_IN_FLIGHT_MAX
-                && self.bytes_in_flight + bytes <= self.window_bytes)
     }
 }
 
 impl Messages {
-    /// Forwards ready messages to their next hops.
-    pub(super) fn forward_ready_messages(&mut self, ctx: &mut Context, view: &MessagingView<'_>) {
-        let mut by_peer: BTreeMap<NodeId, Vec<DeliveryTarget>> = BTreeMap::new();
-        for (target, nodes) in self.routing_table.forwarded_targets() {
-            let is_available = |node: &&NodeId| {
-                let is_paused =
-                    self.flow_control_by_peer.get(node).is_some_and(|peer| peer.paused_until > ctx.now.mono);
-                !is_paused && view.node_queries.is_linked(**node)
-            };
-            if let Some(node) = nodes
-                .iter()
-                .find(is_available)
-                .filter(|_| self.queue.ready_messages_by_target().contains_key(target))
-            {
-                by_peer.entry(*node).or_default().push(target.clone());
-            }
+    /// Sends a queue's next fragment through one of `nodes`, or opens its session.
+    pub(super) fn drive_session(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        id: QueueId,
+        nodes: &[NodeId],
+        hands_over: bool,
+    ) {
+        if self
+            .outgoing
+            .get(&id)
+            .and_then(|of| of.session.as_ref())
+            .is_some_and(|of| of.hands_over != hands_over)
+        {
+            self.close_session(id);
         }
-        for (to, targets) in by_peer {
-            let mut offers = Vec::new();
-            while let Some(position) = self.next_sendable_message(ctx, view, to, &targets) {
-                offers.extend(self.transfer_or_offer_custody(ctx, view, to, &targets, position));
-                if offers.len() == CUSTODY_OFFER_BATCH_SIZE_MAX {
-                    ctx.send(to, CustodyMessage::Offer(std::mem::take(&mut offers)));
-                }
-            }
-            if !offers.is_empty() {
-                ctx.send(to, CustodyMessage::Offer(offers));
-            }
+        let (Some(queue), now) = (self.queues.get(id), ctx.now.mono) else { return };
+        let (urgency, head) = (queue.key().urgency, queue.head().message);
+        let mut session = self.outgoing.entry(id).or_default().session.take().unwrap_or_else(|| Session {
+            id: ctx.rng.random(),
+            urgency,
+            hands_over,
+            next_hop: None,
+            receiver: None,
+            is_open: false,
+            attempt_count: 0,
+            probe_count: 0,
+            deadline: now,
+            responded_at: None,
+            unacked: Vec::new(),
+            acked: 0,
+            sent: 0,
+            counted_bytes: 0,
+            fragments: VecDeque::new(),
+            done: head,
+            next_message: head,
+            credit_bytes: INITIAL_CREDIT_BYTES,
+        });
+        self.senders.queue_by_session.insert(session.id, id);
+        let is_awaiting = session.next_message > head || session.sent > session.acked;
+        if session.next_hop.is_some_and(|hop| !nodes.contains(&hop)) {
+            (session.is_open, session.deadline) = (false, now);
+        } else if session.is_open && is_awaiting && session.deadline <= now {
+            self.senders
+                .pipe(now, &session)
+                .filter(|_| session.sent > session.acked)
+                .into_iter()
+                .for_each(Pipe::on_stall);
+            (session.is_open, session.probe_count) = (false, session.probe_count.saturating_add(1));
         }
+        if session.is_open {
+            self.send_fragment(ctx, view, id, &mut session);
+        } else if session.deadline <= now {
+            self.open_session(ctx, view, id, &mut session, nodes);
+        }
+        self.senders.recount(now, &mut session);
+        if plant::on(Plant::CustodyEndsEarly) && session.unsent().is_empty() {
+            self.queues.release(id, session.next_message);
+        }
+        let outgoing = self.outgoing.entry(id).or_default();
+        (outgoing.way, outgoing.session) = (session.next_hop.map(Way::To).or(outgoing.way), Some(session));
     }
 
-    /// Returns the most urgent message for `targets`, if flow control and the contact budget allow sending it
-    /// to the peer now.
-    fn next_sendable_message(
+    fn open_session(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        id: QueueId,
+        session: &mut Session,
+        nodes: &[NodeId],
+    ) {
+        let detour = (session.attempt_count / 2) as u8;
+        let Some(hop) = choose_hop(nodes, session.receiver, detour) else { return };
+        let mut data = Vec::new();
+        if session.next_hop.replace(hop).is_none() {
+            self.pack_parcel(ctx, view, id, session, 1);
+            data = session.unacked.iter().copied().take(FRAGMENT_BYTES.0 as usize).collect();
+            session.sent = data.len() as u64;
+        }
+        let Some(queue) = self.queues.get(id) else { return };
+        let (descriptor, head) = (queue.descriptor().clone(), queue.head().message);
+        let Session { hands_over, receiver, .. } = *session;
+        let open = Open { descriptor, head, hands_over, hops: 0, detour, receiver, data: data.into() };
+        ctx.send(hop, PeerMessage::Session(session.id, SessionMessage::Open(Box::new(open))));
+        let timeout = SILENCE_BACKOFF.delay_after_failures(session.attempt_count)
+            + 4 * view.node_queries.round_trip_time(hop);
+        (session.deadline, session.attempt_count) =
+            (ctx.now.mono + timeout, session.attempt_count.wrapping_add(1));
+    }
+
+    fn send_fragment(
+        &mut self,
+        ctx: &mut Context,
+        view: &MessagingView<'_>,
+        id: QueueId,
+        session: &mut Session,
+    ) {
+        let now = ctx.now.mono;
+        let (Some(hop), Some(pipe)) = (session.next_hop, self.senders.pipe(now, session)) else { return };
+        let Some(bytes) = pipe.next_fragment_bytes(now, session.urgency) else {
+            return pipe.waiting.push(id, session.urgency);
+        };
+        let (level, deadline) = (pipe.compression_level(), now + pipe.stall_timeout());
+        if session.unsent().is_empty() {
+            self.pack_parcel(ctx, view, id, session, level);
+        }
+        let data = session.unsent()[..session.unsent().len().min(bytes as usize)].to_vec();
+        if data.is_empty() {
+            return;
+        }
+        let (offset, length) = (session.sent, data.len() as u64);
+        session.deadline = if offset > session.acked { session.deadline } else { deadline };
+        session.sent += length;
+        session.fragments.extend((length >= PROMPT_ACK_BYTES).then_some((session.sent, length, now)));
+        ctx.send(hop, PeerMessage::Session(session.id, SessionMessage::Data(offset, data.into())));
+        self.schedule_queue(id);
+    }
+
+    /// Appends the queue's next messages to the session's bytes, as far as the receiver and the contact allow.
+    fn pack_parcel(
         &mut self,
         ctx: &Context,
         view: &MessagingView<'_>,
-        to: NodeId,
-        targets: &[DeliveryTarget],
-    ) -> Option<QueuePosition> {
-        let first = |target| self.queue.ready_messages_by_target().get(target)?.first().copied();
-        let position = targets.iter().filter_map(first).min()?;
-        let bytes = self.queue.get(position.1)?.message.len();
-        let peer = self.flow_control_by_peer.entry(to).or_default();
-        if !peer.can_send(bytes) {
-            return None;
-        }
-        if view.is_on_scheduled_links || view.node_queries.is_on_scheduled_links(to) {
-            if !peer.has_recent_contact(ctx.now.mono) {
-                peer.contact_bytes_and_last_send_time.0 = 0;
-            }
-            let spent = peer.contact_bytes_and_last_send_time.0;
-            if spent > 0 && spent + bytes > self.options.pass_bytes_max {
-                return None;
-            }
-        }
-        Some(position)
-    }
-
-    /// Transfers custody of one message to the peer, for those of `targets` that still need it. If the peer
-    /// must first confirm that it needs the message, sends nothing and returns an offer for the caller to
-    /// send.
-    fn transfer_or_offer_custody(
-        &mut self,
-        ctx: &mut Context,
-        view: &MessagingView<'_>,
-        to: NodeId,
-        targets: &[DeliveryTarget],
-        (urgency, number): QueuePosition,
-    ) -> Option<Offered> {
-        let is_ready = |target: &&DeliveryTarget| {
-            self.queue
-                .ready_messages_by_target()
-                .get(*target)
-                .is_some_and(|places| places.contains(&(urgency, number)))
-        };
-        let targets: Vec<DeliveryTarget> =
-            targets.iter().filter(is_ready).take(SUBSCRIBERS_MAX).cloned().collect();
-        let (queued, peer) = (self.queue.get(number)?, self.flow_control_by_peer.entry(to).or_default());
-        let is_unconfirmed =
-            |target| queued.targets.get(target).is_some_and(|leg| leg.unconfirmed_custodian == Some(to));
-        let is_offer = !peer.is_responsive || targets.iter().any(is_unconfirmed);
-        let (message, left_ms) = (&queued.message, queued.remaining_ttl(ctx.now.mono).as_millis() as u64);
-        let hops =
-            targets.iter().filter_map(|target| queued.targets.get(target)).map(|leg| leg.hop_count).max();
-        let (ticket, hops) = (ctx.rng.random(), seen::increment_hops(hops.unwrap_or(0)));
-        let share = DeliveryTarget::to_wire_subscribers(&targets, &queued.excluded_workloads);
-        let bytes = if is_offer { 0 } else { message.len() };
-        let offered = is_offer.then(|| Offered {
-            ticket,
-            message: message.id,
-            share: share.clone(),
-            bytes: message.len(),
-            hops,
-            left_ms,
-        });
-        if !is_offer {
-            let bundle = message.bytes().to_vec().into();
-            ctx.send(to, CustodyMessage::Transfer(Transfer { ticket, bundle, share, left_ms, hops }));
-        }
-        peer.bytes_in_flight += bytes;
-        peer.messages_in_flight += 1;
-        peer.contact_bytes_and_last_send_time =
-            (peer.contact_bytes_and_last_send_time.0 + bytes, ctx.now.mono);
-        let transit_time = Duration::from_secs(peer.bytes_in_flight / SLOWEST_LINK_BYTES_PER_SEC)
-            + view.node_queries.round_trip_time(to) * 4;
-        let until = ctx.now.mono + RESPONSE_TIMEOUT + transit_time;
-        self.timers.insert((until, MessageTimer::TransferTimeout(ticket)));
-        targets
-            .iter()
-            .for_each(|target| self.queue.set_stage(number, target, DeliveryStage::SentToPeer(ticket)));
-        if plant::on(Plant::CustodyEndsEarly) && !is_offer {
-            targets.iter().for_each(|target| self.queue.remove_target(ctx, number, target));
-        }
-        self.pending_transfers.insert(
-            ticket,
-            PendingTransfer {
-                receiving_peer: to,
-                message_number: number,
-                targets,
-                in_flight_bytes: bytes,
-                deadline: until,
-            },
-        );
-        offered
-    }
-
-    /// Handles a peer's responses to transfers and offers. Responses that match no request to that peer are
-    /// ignored.
-    pub(super) fn on_responses(&mut self, ctx: &mut Context, from: NodeId, responses: &[Answer]) {
-        for Answer { ticket, reply } in responses.iter().take(OFFERS_MAX) {
-            if self.pending_transfers.get(ticket).is_some_and(|sent| sent.receiving_peer == from)
-                && let Some(sent) = self.pending_transfers.remove(ticket)
-            {
-                self.timers.remove(&(sent.deadline, MessageTimer::TransferTimeout(*ticket)));
-                self.on_response(ctx, from, *ticket, &sent, *reply);
-            }
-        }
-    }
-
-    fn on_response(
-        &mut self,
-        ctx: &mut Context,
-        from: NodeId,
-        ticket: u64,
-        sent: &PendingTransfer,
-        reply: Reply,
+        id: QueueId,
+        session: &mut Session,
+        level: i32,
     ) {
-        let peer = self.flow_control_by_peer.entry(from).or_default();
-        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.in_flight_bytes);
-        peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
-        peer.is_responsive = true;
-        match reply {
-            Reply::Taken => {
-                peer.timeout_count = 0;
-                peer.window_bytes =
-                    (peer.window_bytes + sent.in_flight_bytes).min(SEND_WINDOW_INITIAL_AND_MAX_BYTES.1);
+        self.queues.load(ctx.now.mono, id);
+        let (Some(queue), Some(hop)) = (self.queues.get(id), session.next_hop) else { return };
+        let Some((first, _)) = queue.loaded_from(session.next_message).next() else { return };
+        let Some(budget) = self.contact_budget(view, hop, session.urgency) else { return };
+        let (mut envelopes, mut bytes) = (Vec::<&Envelope>::new(), 0);
+        for (mark, envelope) in queue.loaded_from(first.message) {
+            let fits = mark.bytes.saturating_sub(queue.head().bytes) < session.credit_bytes
+                && mark.message == first.message + envelopes.len() as u64
+                && envelope.fits_pack(envelopes.len(), bytes)
+                && budget.allows(bytes, envelope.size_bytes());
+            if !fits {
+                break;
             }
-            Reply::Full => peer.paused_until = ctx.now.mono + PEER_QUEUE_FULL_RETRY_DELAY,
-            Reply::Wanted | Reply::Refused => {}
+            envelopes.push(envelope);
+            bytes += envelope.size_bytes();
         }
-        for target in &sent.targets {
-            // The message may have looped back with more hops, in which case this response refers to an older
-            // copy.
-            let Some(leg) = self
-                .queue
-                .target_state_mut(sent.message_number, target)
-                .filter(|leg| leg.stage == DeliveryStage::SentToPeer(ticket))
-            else {
-                continue;
-            };
-            match reply {
-                Reply::Taken => {
-                    let hops = leg.hop_count;
-                    if let Some(queued) = self.queue.get(sent.message_number) {
-                        self.duplicate_filter.record_handled_copy(
-                            queued.message.id,
-                            target,
-                            hops,
-                            queued.expires_at,
-                        );
-                    }
-                    self.queue.remove_target(ctx, sent.message_number, target);
+        if envelopes.is_empty() {
+            return;
+        }
+        let clock_ms = self.queues.clock_for_peers_ms(ctx.now.mono, &envelopes);
+        let parcel =
+            wire::encode(&Parcel { first: first.message, clock_ms, packed: Packed::of(&envelopes, level) });
+        session.next_message = first.message + envelopes.len() as u64;
+        session.unacked.extend((parcel.len() as u32).to_be_bytes());
+        session.unacked.extend_from_slice(&parcel);
+        self.spend_contact(ctx, view, hop, bytes);
+    }
+
+    /// Returns what a contact with a peer may still carry, or `None` while more urgent messages wait for it.
+    pub(super) fn contact_budget(
+        &self,
+        view: &MessagingView<'_>,
+        peer: NodeId,
+        urgency: u8,
+    ) -> Option<ContactBudget> {
+        if !view.is_on_scheduled_links && !view.node_queries.is_on_scheduled_links(peer) {
+            return Some(ContactBudget { spent: 0, max: u64::MAX });
+        }
+        let goes_first = |(id, outgoing): (&QueueId, &Outgoing)| {
+            let handed = outgoing
+                .session
+                .as_ref()
+                .map(|of| of.next_message)
+                .or(self.streams.get(id).map(|of| of.done()));
+            self.queues.get(*id).is_some_and(|queue| {
+                queue.key().urgency > urgency
+                    && outgoing.way == Some(Way::To(peer))
+                    && handed.unwrap_or(0).max(queue.head().message)
+                        < queue.head().message + queue.message_count()
+            })
+        };
+        let spent = self.senders.contacts.get(&peer).map_or(0, |(bytes, _)| *bytes);
+        (!self.outgoing.iter().any(goes_first))
+            .then_some(ContactBudget { spent, max: self.options.pass_bytes_max })
+    }
+
+    pub(super) fn spend_contact(
+        &mut self,
+        ctx: &Context,
+        view: &MessagingView<'_>,
+        peer: NodeId,
+        bytes: u64,
+    ) {
+        if view.is_on_scheduled_links || view.node_queries.is_on_scheduled_links(peer) {
+            let (spent, at) = self.senders.contacts.entry(peer).or_default();
+            (*spent, *at) = (*spent + bytes, ctx.now.mono);
+        }
+    }
+
+    /// Handles a response in one of this node's own sessions.
+    pub(super) fn on_session_response(
+        &mut self,
+        ctx: &Context,
+        from: NodeId,
+        number: u64,
+        message: &SessionMessage,
+    ) {
+        let (Some(id), now) = (self.senders.queue_by_session.get(&number).copied(), ctx.now.mono) else {
+            return;
+        };
+        let session = self.outgoing.get_mut(&id).and_then(|outgoing| outgoing.session.as_mut());
+        let Some(session) = session.filter(|session| session.next_hop == Some(from)) else { return };
+        match message {
+            SessionMessage::Ack(ack) => {
+                on_ack(now, session, ack, &mut self.senders);
+                self.queues.release(id, ack.done);
+                while let Some(waiting) = self.senders.pipe(now, session).and_then(|pipe| pipe.waiting.pop())
+                {
+                    self.due_queues
+                        .push(waiting, self.queues.get(waiting).map_or(0, |queue| queue.key().urgency));
                 }
-                Reply::Full => self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend),
-                Reply::Wanted if sent.in_flight_bytes == 0 => {
-                    leg.unconfirmed_custodian = None;
-                    self.queue.set_stage(sent.message_number, target, DeliveryStage::ReadyToSend);
-                }
-                Reply::Wanted | Reply::Refused => {
-                    leg.rejection_count = leg.rejection_count.saturating_add(1);
-                    let after = TRANSFER_RETRY_BACKOFF.delay_after_failures(leg.rejection_count - 1);
-                    self.schedule_delivery_attempt(ctx, sent.message_number, target, after);
-                }
+            }
+            SessionMessage::Unreachable => {
+                let failures = session.attempt_count.checked_sub(1).filter(|_| !session.is_open);
+                session.deadline = now
+                    + failures.map_or(Duration::ZERO, |count| REFUSAL_BACKOFF.delay_after_failures(count));
+                session.is_open = false;
+            }
+            SessionMessage::Lost if session.receiver.is_some() => self.close_session(id),
+            _ => return,
+        }
+        self.schedule_queue(id);
+    }
+
+    /// Opens sessions again without delay: those through a peer that is gone, or else those that are not open.
+    pub(super) fn reopen_sessions(&mut self, now: Mono, lost_peer: Option<NodeId>) {
+        for session in self.outgoing.values_mut().filter_map(|outgoing| outgoing.session.as_mut()) {
+            if lost_peer.map_or(session.is_stalled(), |peer| session.next_hop == Some(peer)) {
+                (session.is_open, session.deadline) = (false, now);
+                self.senders.recount(now, session);
             }
         }
     }
 
-    /// Handles a transfer or offer that timed out.
-    pub(super) fn on_transfer_timeout(&mut self, ctx: &mut Context, ticket: u64) {
-        let Some(sent) = self.pending_transfers.remove(&ticket) else { return };
-        let peer = self.flow_control_by_peer.entry(sent.receiving_peer).or_default();
-        peer.bytes_in_flight = peer.bytes_in_flight.saturating_sub(sent.in_flight_bytes);
-        peer.messages_in_flight = peer.messages_in_flight.saturating_sub(1);
-        peer.window_bytes = (peer.window_bytes / 2).max(SEND_WINDOW_INITIAL_AND_MAX_BYTES.0);
-        peer.is_responsive = false;
-        // Concurrent requests that time out together count as one failure.
-        if peer.paused_until <= ctx.now.mono {
-            peer.paused_until =
-                ctx.now.mono + UNRESPONSIVE_PEER_BACKOFF.delay_after_failures(peer.timeout_count);
-            peer.timeout_count = peer.timeout_count.saturating_add(1);
-        }
-        self.mark_transfer_unconfirmed(ctx, ticket, &sent);
-    }
-
-    /// Marks a transfer as having an unknown outcome, and schedules a retry.
-    fn mark_transfer_unconfirmed(&mut self, ctx: &Context, ticket: u64, sent: &PendingTransfer) {
-        for target in &sent.targets {
-            let leg = self
-                .queue
-                .target_state_mut(sent.message_number, target)
-                .filter(|leg| leg.stage == DeliveryStage::SentToPeer(ticket));
-            if let Some(leg) = leg {
-                leg.unconfirmed_custodian = Some(sent.receiving_peer);
-                self.schedule_delivery_attempt(
-                    ctx,
-                    sent.message_number,
-                    target,
-                    UNCONFIRMED_TRANSFER_RETRY_DELAY,
-                );
-            }
+    pub(super) fn close_session(&mut self, id: QueueId) {
+        if let Some(mut session) = self.outgoing.get_mut(&id).and_then(|outgoing| outgoing.session.take()) {
+            session.is_open = false;
+            self.senders.recount(Mono(0), &mut session);
+            self.senders.queue_by_session.remove(&session.id);
         }
     }
+}
 
-    /// Resets the backoff of a newly linked peer and invalidates the routes.
-    pub fn on_link_up(&mut self, peer: NodeId) {
-        if let Some(peer) = self.flow_control_by_peer.get_mut(&peer) {
-            (peer.paused_until, peer.timeout_count) = (Mono(0), 0);
-        }
-        self.routing_table.invalidate();
+fn on_ack(now: Mono, session: &mut Session, ack: &Ack, senders: &mut Senders) {
+    let has_delivered = ack.done > session.done;
+    (session.done, session.next_message) = (session.done.max(ack.done), session.next_message.max(ack.done));
+    session.receiver = session.receiver.or(ack.receiver);
+    if session.receiver.is_none() || ack.receiver.is_some_and(|node| Some(node) != session.receiver) {
+        return;
     }
+    let newly_acked = ack.received.saturating_sub(session.acked).min(session.unacked.len() as u64);
+    session.unacked.drain(..newly_acked as usize);
+    if session.unacked.is_empty() {
+        session.unacked = Vec::new();
+    }
+    session.acked += newly_acked;
+    session.sent = session.sent.max(session.acked);
+    (session.responded_at, session.credit_bytes) = (Some(now), u64::from(ack.credit_kib).max(1) << 10);
+    let is_reopened = ack.receiver.is_some() && !session.is_open;
+    if is_reopened {
+        (session.is_open, session.attempt_count, session.sent) = (true, 0, session.acked);
+        session.fragments.clear();
+    }
+    senders.recount(now, session);
+    let Some(pipe) = senders.pipe(now, session) else { return };
+    while let Some((_, bytes, sent_at)) = session.fragments.pop_front_if(|(end, ..)| *end <= session.acked) {
+        pipe.on_round_trip(now.since(sent_at), bytes);
+    }
+    if newly_acked > 0 || has_delivered {
+        session.probe_count = 0;
+    }
+    if session.is_open && (newly_acked > 0 || has_delivered || is_reopened) {
+        let probe_delay = PROBE_BACKOFF.delay_after_failures(session.probe_count);
+        session.deadline = now
+            + pipe.stall_timeout()
+            + if session.sent > session.acked { Duration::ZERO } else { probe_delay };
+    }
+}
 
-    /// Marks all transfers in flight to a disconnected peer as unconfirmed, and invalidates the routes.
-    pub fn on_link_down(&mut self, ctx: &Context, peer: NodeId) {
-        let lost: Vec<u64> = self
-            .pending_transfers
-            .iter()
-            .filter(|(_, sent)| sent.receiving_peer == peer)
-            .map(|(ticket, _)| *ticket)
-            .collect();
-        for ticket in lost {
-            if let Some(sent) = self.pending_transfers.remove(&ticket) {
-                self.mark_transfer_unconfirmed(ctx, ticket, &sent);
-            }
-        }
-        if let Some(peer) = self.flow_control_by_peer.get_mut(&peer) {
-            *peer = PeerFlowControl {
-                contact_bytes_and_last_send_time: peer.contact_bytes_and_last_send_time,
-                ..PeerFlowControl::default()
-            };
-        }
-        self.routing_table.invalidate();
+/// The bytes that a contact has carried, and those that it may carry.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ContactBudget {
+    spent: u64,
+    max: u64,
+}
+
+impl ContactBudget {
+    /// Returns whether a message fits after `earlier` further bytes. The first of a contact always does.
+    pub fn allows(self, earlier: u64, bytes: u64) -> bool {
+        self.spent + earlier == 0 || self.spent + earlier + bytes <= self.max
     }
 }

@@ -5,13 +5,15 @@ use super::topic::{INBOX_SCHEME, Topic};
 use orbweave_model::{NodeId, WorkloadName};
 use std::fmt;
 
+const INBOX_BYTES_WITHOUT_NAME: usize = 92;
+
 /// Returns the address at which an instance of `workload` on `node` receives replies. `number` must be unique
 /// among that workload's inboxes in use on that node.
 pub fn inbox(node: NodeId, workload: &WorkloadName, number: u64) -> String {
     MessageAddress::Inbox { node, workload: workload.clone(), inbox_number: number }.to_string()
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MessageAddress {
     Topic(Topic),
     Inbox { node: NodeId, workload: WorkloadName, inbox_number: u64 },
@@ -21,8 +23,16 @@ impl MessageAddress {
     /// Parses an address supplied by a guest.
     pub fn parse(text: &str) -> Result<Self, PublishError> {
         match text.strip_prefix(INBOX_SCHEME).and_then(Self::parse_inbox) {
-            Some(inbox) => Ok(inbox),
-            None => Ok(Self::Topic(text.parse()?)),
+            Some(inbox) if text.len() <= super::TOPIC_BYTES_MAX => Ok(inbox),
+            _ => Ok(Self::Topic(text.parse()?)),
+        }
+    }
+
+    /// Returns about the length of the address as text.
+    pub fn len(&self) -> usize {
+        match self {
+            Self::Topic(topic) => topic.as_str().len(),
+            Self::Inbox { workload, .. } => INBOX_BYTES_WITHOUT_NAME + workload.as_str().len(),
         }
     }
 

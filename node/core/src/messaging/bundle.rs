@@ -4,7 +4,8 @@
 //! [inbox](super::inbox). The payload is a [`BundlePayload`] map. Other blocks are dropped: recipients, age
 //! and hop count are [sent separately](super::custody), so the bytes stay as they were published.
 
-use super::{BODY_BYTES_MAX, LIFETIME_MAX, MessageAddress, MessageId, Publication, TOPIC_BYTES_MAX, Urgency};
+use super::envelope::Envelope;
+use super::{BODY_BYTES_MAX, LIFETIME_MAX, MessageAddress, MessageId, TOPIC_BYTES_MAX, Urgency};
 use hardy_bpv7::bpsec::key::KeySet;
 use hardy_bpv7::builder::Builder;
 use hardy_bpv7::bundle::{Flags, ParsedBundle};
@@ -70,41 +71,36 @@ pub struct Message {
     /// The priority of the message.
     pub urgency: Urgency,
     destination: MessageAddress,
+    number: u64,
+}
+
+/// Returns the bundle with the fields of an envelope. Its hash is the message's ID, so this must never change.
+pub(super) fn encode(mesh: MeshId, envelope: &Envelope) -> Vec<u8> {
+    let content = BundlePayload {
+        urgency: envelope.urgency as u8,
+        reply_to: envelope.reply_to.as_deref(),
+        body: &envelope.body,
+        traceparent: envelope.traceparent.as_deref(),
+    };
+    let destination = match &*envelope.to {
+        MessageAddress::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
+        MessageAddress::Inbox { node, workload, inbox_number: number } => {
+            dtn_endpoint(node, format!("{workload}/{number}"))
+        }
+    };
+    // `None` means that the clock has no usable time.
+    let time = envelope.published.0.checked_sub(DTN_EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
+    let built = Builder::new(dtn_endpoint(&envelope.source.0, envelope.source.1.to_string()), destination)
+        .with_flags(Flags { do_not_fragment: true, ..Flags::default() })
+        .with_report_to(Eid::Null)
+        .with_lifetime(envelope.lifetime().min(LIFETIME_MAX))
+        .with_payload(wire::encode(&content).into())
+        .build(CreationTimestamp::from_parts(time, envelope.number));
+    // Only security blocks can make the builder fail.
+    built.map(|(_, bytes)| bytes.into()).unwrap_or_default()
 }
 
 impl Message {
-    /// Builds the message for a local publication. `number` must be unique among the messages that this node
-    /// publishes in the same millisecond.
-    pub(crate) fn from_publication(
-        (mesh, node): (MeshId, NodeId),
-        publication: &Publication,
-        to: MessageAddress,
-        (at, number): (Wall, u64),
-    ) -> Result<Self, WireError> {
-        let workload = &publication.workload;
-        let content = BundlePayload {
-            urgency: publication.urgency as u8,
-            reply_to: publication.reply_to.as_deref(),
-            body: &publication.body,
-            traceparent: publication.traceparent.as_deref(),
-        };
-        let destination = match &to {
-            MessageAddress::Topic(topic) => dtn_endpoint(&mesh, format!("{GROUP_ENDPOINT_PREFIX}{topic}")),
-            MessageAddress::Inbox { node, workload, inbox_number: number } => {
-                dtn_endpoint(node, format!("{workload}/{number}"))
-            }
-        };
-        // `None` means that the clock has no usable time.
-        let time = at.0.checked_sub(DTN_EPOCH.0).filter(|ms| *ms > 0).map(DtnTime::new);
-        let built = Builder::new(dtn_endpoint(&node, workload.to_string()), destination)
-            .with_flags(Flags { do_not_fragment: true, ..Flags::default() })
-            .with_report_to(Eid::Null)
-            .with_lifetime(publication.lifetime.min(LIFETIME_MAX))
-            .with_payload(wire::encode(&content).into())
-            .build(CreationTimestamp::from_parts(time, number));
-        Self::read(&built.map_err(malformed_bundle_error)?.1)
-    }
-
     /// Decodes and validates a bundle from a peer or from disk.
     pub fn read(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > BUNDLE_BYTES_MAX {
@@ -146,6 +142,7 @@ impl Message {
             lifetime: bundle.lifetime,
             urgency: content.urgency.into(),
             destination: to,
+            number: bundle.id.timestamp.sequence_number(),
             payload_range: payload,
             bytes: bytes.into(),
         })
@@ -156,9 +153,8 @@ impl Message {
         &self.bytes
     }
 
-    /// Returns the size of the encoded bundle in bytes.
-    pub(crate) fn len(&self) -> u64 {
-        self.bytes.len() as u64
+    pub(crate) fn number(&self) -> u64 {
+        self.number
     }
 
     /// Returns the destination address.
@@ -240,6 +236,7 @@ fn strip_extension_blocks(bytes: &[u8]) -> Result<Cow<'_, [u8]>, minicbor::decod
 
 #[cfg(test)]
 mod tests {
+    use super::super::Publication;
     use super::*;
     use orbweave_golden::pinned;
     use proptest::prelude::*;
@@ -248,7 +245,8 @@ mod tests {
 
     fn message(publication: &Publication) -> Message {
         let to = MessageAddress::parse(&publication.topic).unwrap();
-        Message::from_publication((MeshId([1; 32]), NodeId([2; 32])), publication, to, (AT, 7)).unwrap()
+        let envelope = Envelope::new(NodeId([2; 32]), publication.clone(), to, (AT, 7));
+        Message::read(&envelope.bundle(MeshId([1; 32]))).unwrap()
     }
 
     fn publication(topic: &str, body: Vec<u8>) -> Publication {

@@ -1,6 +1,6 @@
-//! The custody transfer protocol, and the entries that custodians persist.
+//! The custody transfer protocol of releases up to 0.3.0, and the entries that their custodians persist.
 //!
-//! A message has one custodian for each workload that must receive it. The custodian forwards the message,
+//! There, a message has one custodian for each workload that must receive it. The custodian forwards the message,
 //! and deletes it once the next node confirms that it has persisted it. Version 7 of the Bundle Protocol has
 //! no custody transfer of its own.
 

@@ -4,7 +4,14 @@
 mod address;
 mod bundle;
 pub mod custody;
+pub(crate) mod envelope;
 mod namespaces;
+#[doc(hidden)]
+pub mod queue;
+#[doc(hidden)]
+pub mod session;
+#[doc(hidden)]
+pub mod settings;
 mod topic;
 
 pub(crate) use address::MessageAddress;
@@ -20,9 +27,9 @@ use std::time::Duration;
 /// Maximum size of a message body, in bytes. A body of this size, with its envelope, fits in one node-to-node
 /// message. Use a blob for larger data.
 pub const BODY_BYTES_MAX: usize = 1_000_000;
-/// Maximum lifetime of a message.
+/// Maximum lifetime of a message on a node of a release up to 0.3.0, and in its bundle.
 pub const LIFETIME_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// Default lifetime of a message.
+/// The lifetime of a [`Publication::new`], and of a reply.
 pub const LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 /// The globally unique ID of a message: the hash of its envelope.
@@ -72,20 +79,40 @@ pub struct Publication {
     pub body: Vec<u8>,
     /// The address for a reply: a topic or an [`inbox`].
     pub reply_to: Option<String>,
-    /// Time after which the message expires, at most [`LIFETIME_MAX`].
+    /// Time after which the message expires.
     pub lifetime: Duration,
     /// The priority of the message.
     pub urgency: Urgency,
     /// The W3C `traceparent` of the span that publishes the message.
     #[doc(hidden)]
     pub traceparent: Option<String>,
+    /// Whether the topic's lifetime applies instead of `lifetime`.
+    #[doc(hidden)]
+    pub has_topic_lifetime: bool,
+    /// The publishing slot and instance. Without them, the message is not ordered across restarts.
+    #[doc(hidden)]
+    pub replica: Option<(u32, InstanceId)>,
+    /// An instance increases this if another may have published since its last message, so that it follows that one.
+    #[doc(hidden)]
+    pub turn: u16,
 }
 
 impl Publication {
     /// Creates a publication with normal urgency, no reply address and a lifetime of one day.
     pub fn new(workload: WorkloadName, topic: impl Into<String>, body: Vec<u8>) -> Self {
         let (topic, urgency) = (topic.into(), Urgency::default());
-        Self { workload, topic, body, reply_to: None, lifetime: LIFETIME, urgency, traceparent: None }
+        Self {
+            workload,
+            topic,
+            body,
+            reply_to: None,
+            lifetime: LIFETIME,
+            urgency,
+            traceparent: None,
+            has_topic_lifetime: false,
+            replica: None,
+            turn: 0,
+        }
     }
 }
 
@@ -121,6 +148,32 @@ pub struct Delivery {
     /// The W3C `traceparent` of the span that published the message.
     #[doc(hidden)]
     pub traceparent: Option<String>,
+    /// `None` for a reply.
+    #[doc(hidden)]
+    pub sequence: Option<Sequence>,
+}
+
+/// The place of a message among those of its topic that one run of a publishing replica sent to one subscriber.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sequence {
+    pub stream: u64,
+    /// Counts from 1 for each stream and topic.
+    pub number: u64,
+}
+
+/// A driver's command to the queues of its node.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum QueueCommand {
+    /// Delivers a workload's messages that were set aside again: one, or all.
+    Retry { workload: WorkloadName, message: Option<MessageId> },
+    /// Deletes them.
+    Discard { workload: WorkloadName, message: Option<MessageId> },
+    /// Buffers records of one kind of telemetry. The oldest are dropped above `bytes_max`.
+    Spool { signal: u8, records: Vec<Vec<u8>>, bytes_max: u64 },
+    /// Removes buffered records that were exported.
+    RemoveSpooled { queue: queue::QueueId, until: u64 },
 }
 
 /// The reason a message was not published. No part of the message is stored.
@@ -174,13 +227,13 @@ pub enum PublishError {
 /// The message queue limit that was reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Quota {
-    /// The limit on the messages that one workload may queue on a node.
+    /// The limit on the messages that one workload may queue on a node, for one topic and subscriber or in all.
     #[error(
-        "this workload's message quota on this node is exhausted: try again when some of its queued \
-         messages have been delivered"
+        "this topic has used its share of the node's storage for messages: try again when some have been \
+         delivered, or start the node with a larger --message-storage"
     )]
     Workload,
     /// The limit on all messages queued on the node.
-    #[error("this node's message queue is full")]
+    #[error("this node's storage for messages is full: start the node with a larger --message-storage")]
     Node,
 }

@@ -1,5 +1,6 @@
 //! Topics, topic filters, and the topics that a workload's specification allows.
 
+use super::settings::{DeliverySettings, TopicSettings};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -172,6 +173,14 @@ pub struct Topics {
     /// The topics that the workload subscribes to. One of its replicas receives each message.
     #[n(1)]
     pub subscribes: Vec<TopicFilter>,
+    /// The settings of some of `publishes`.
+    #[doc(hidden)]
+    #[n(2)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub settings: Vec<TopicSettings>,
+    #[doc(hidden)]
+    #[n(3)]
+    pub delivery: Option<DeliverySettings>,
 }
 
 impl Topics {
@@ -193,7 +202,7 @@ impl Topics {
     /// Checks the number of topic filters. If there are too many, returns the limit's description and its
     /// value.
     pub fn beyond(&self) -> Option<(&'static str, u64)> {
-        let longest = self.publishes.len().max(self.subscribes.len());
+        let longest = self.publishes.len().max(self.subscribes.len()).max(self.settings.len());
         (longest > FILTERS_MAX)
             .then_some(("topics that a workload publishes or subscribes to", FILTERS_MAX as u64))
     }

@@ -17,6 +17,7 @@ use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Hash, NodeId, Selector, WorkloadName};
 use orbweave_scheduler::rank;
 use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_state::store::Store;
 use orbweave_trust::{Authority, Release};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +29,18 @@ const PLAN_PAUSE_PER_WORKLOAD: Duration = Duration::from_millis(10);
 const LEDGERS: &str = "ledgers";
 /// Maximum number of a node's keys that are reported.
 const HELD_KEYS_MAX: usize = 4;
+
+fn node_record_body(store: &Store, node: NodeId) -> Option<Arc<NodeRecordBody>> {
+    let id = RecordId { kind: RecordKind::NODE, key: node.to_string(), author: node.into() };
+    NodeRecordBody::from_record(store.get(&id)?).ok()
+}
+
+/// Returns whether a member or another zone's gateway runs a release that keeps spares, and queues of messages.
+pub(super) fn is_newer_than_0_3(store: &Store, node: NodeId) -> bool {
+    let id = RecordId { kind: RecordKind::SUMMARY, key: node.to_string(), author: node.into() };
+    let of_gateway = || SummaryFields::of_record_body(store.get(&id)?.body()).keeps_spares;
+    node_record_body(store, node).map(|body| body.keeps_spares).or_else(of_gateway) == Some(true)
+}
 
 impl Node {
     pub(super) fn tick_spares(&mut self) {
@@ -75,16 +88,8 @@ impl Node {
         self.service(node) == Service::Drained && !self.catalogue.is_drained_keeping_data(node)
     }
 
-    fn node_record_body(&self, node: NodeId) -> Option<Arc<NodeRecordBody>> {
-        let id = RecordId { kind: RecordKind::NODE, key: node.to_string(), author: node.into() };
-        NodeRecordBody::from_record(self.records.store().get(&id)?).ok()
-    }
-
-    /// Returns whether a member or another zone's gateway runs a release that keeps spares.
     fn keeps_spares(&self, node: NodeId) -> bool {
-        let id = RecordId { kind: RecordKind::SUMMARY, key: node.to_string(), author: node.into() };
-        let of_gateway = || SummaryFields::of_record_body(self.records.store().get(&id)?.body()).keeps_spares;
-        self.node_record_body(node).map(|body| body.keeps_spares).or_else(of_gateway) == Some(true)
+        is_newer_than_0_3(self.records.store(), node)
     }
 
     pub(super) fn can_take_copies(&self, node: NodeId) -> bool {

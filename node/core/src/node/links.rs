@@ -69,7 +69,7 @@ impl Node {
 
     pub(crate) fn on_link_up(&mut self, peer: NodeId, rtt: Duration) {
         let is_reconnect = self.links.on_link_up(self.ctx.now.mono, peer, rtt);
-        self.messages.on_link_up(peer);
+        self.messages.on_link_up(&self.ctx, peer);
         self.spares.on_link_changed(peer);
         self.remind_peer_of_progress(peer);
         self.push_displaced_versions_to([peer]);
@@ -162,7 +162,7 @@ impl Node {
             let event = Event::new(EventKind::LinkDown, format!("the link to {} is down", self.name(peer)));
             self.ctx.emit_event(event.about(peer));
         }
-        self.messages.on_link_down(&self.ctx, peer);
+        self.messages.on_link_down(&mut self.ctx, peer);
         for id in self.record_sync.on_link_down(peer) {
             self.on_record_exchange_finished(id, false);
         }

@@ -4,13 +4,20 @@ use crate::agent::Agent;
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::cordon::Service;
+use crate::io::CommandId;
 use crate::links::Links;
-use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
-use crate::messages::{MessageOptions, Messages, Queue, Topic};
+use crate::messages::{
+    DeliveryId, MessageOptions, MessageStorage, Messages, Outcome, Publication, Queue, Spooled, Topic,
+};
 use crate::node::Node;
+use crate::node::copies::is_newer_than_0_3;
+use crate::node::known_zones::KnownZones;
 use crate::node::links::node_display_name;
-use crate::node::zones::gateways_to_workload;
+use crate::node::zones::gateways_to_replicas;
 use crate::node_info::NodeInfo;
+use crate::queues::ZonePeer;
+use crate::recipients::view::{MessagingQueries, MessagingView, WorkloadStatus, ZoneState};
+use crate::summary::Office;
 use crate::workload::CALL_TIME_MAX;
 use crate::zones::Zones;
 use orbweave_contact::Contact;
@@ -18,8 +25,9 @@ use orbweave_model::isolation::Isolation;
 use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
 use orbweave_scheduler::rivals::Phase;
 use orbweave_state::membership::Membership;
-use orbweave_trust::Certificate;
-use std::collections::BTreeMap;
+use orbweave_state::store::Store;
+use orbweave_trust::{Authority, Certificate};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +37,7 @@ impl Node {
         &mut self,
         act: impl FnOnce(&mut Messages, &mut Context, &MessagingView<'_>) -> T,
     ) -> T {
+        let has_queues = self.supports_rosters();
         let refs = NodeStateForMessaging {
             me: self.ctx.me,
             zone: &self.own_node_info.zone,
@@ -39,14 +48,42 @@ impl Node {
             replica_agent: &self.replica_agent,
             links: &self.links,
             zones: &self.zones,
+            known_zones: &self.known_zones,
+            authority: &self.authority,
+            store: self.records.store(),
+            has_queues,
         };
         let view = MessagingView {
             is_on_scheduled_links: self.own_node_info.is_scheduled(),
             has_discovered_all_members: self.placer.is_ready_to_place(),
             is_drained: self.catalogue.cordon_state(self.ctx.me) == Service::Drained,
+            zone: &self.own_node_info.zone,
+            partition_max: self.authority.genesis().partition_max(),
             node_queries: &refs,
         };
         act(&mut self.messages, &mut self.ctx, &view)
+    }
+
+    /// Calls `act`, and then does the work that follows from it. Returns `false`, because no other part must run.
+    pub(crate) fn change_messages(
+        &mut self,
+        act: impl FnOnce(&mut Messages, &mut Context, &MessagingView<'_>),
+    ) -> bool {
+        self.with_messages(|messages, ctx, view| {
+            act(messages, ctx, view);
+            messages.advance(ctx, view);
+        });
+        self.subsystems_idle_until =
+            self.messages.next_timeout().into_iter().fold(self.subsystems_idle_until, Ord::min);
+        false
+    }
+
+    pub(super) fn publish_messages(&mut self, id: CommandId, publications: Vec<Publication>) -> bool {
+        self.change_messages(|messages, ctx, view| messages.publish(ctx, view, id, publications))
+    }
+
+    pub(super) fn on_delivered(&mut self, id: DeliveryId, outcome: Outcome) -> bool {
+        self.change_messages(|messages, ctx, view| messages.on_delivered(ctx, view, id, outcome))
     }
 
     /// Sets this node's messaging limits.
@@ -55,14 +92,31 @@ impl Node {
     }
 
     /// Returns the number of messages that this node has discarded since it started. A message is discarded
-    /// if it expires, if its workload is deleted, or if it has no subscribers and its queue space is needed.
+    /// if it expires, if its workload is deleted, if it must make room, or if it is lost to damage.
     pub fn messages_given_up(&self) -> u64 {
-        self.messages.dropped_message_count()
+        self.messages.storage().losses.total()
     }
 
     /// Returns a summary of the messages queued on this node, grouped by receiving workload.
     pub fn message_queues(&self) -> Vec<Queue> {
-        self.messages.queue_summaries(self.ctx.now.mono)
+        self.messages.queue_summaries(&self.ctx)
+    }
+
+    #[doc(hidden)]
+    pub fn message_storage(&self) -> MessageStorage {
+        self.messages.storage()
+    }
+
+    /// Returns the database keys of a workload's messages that were set aside here, each with its first valid offset.
+    #[doc(hidden)]
+    pub fn set_aside_entries(&self, workload: &WorkloadName, count_max: usize) -> Vec<(Vec<u8>, u64)> {
+        self.messages.set_aside_entries(workload, count_max)
+    }
+
+    /// Returns the buffer of one kind of telemetry, with its oldest records up to about `bytes_max`.
+    #[doc(hidden)]
+    pub fn spooled_telemetry(&self, signal: u8, bytes_max: u64) -> Spooled {
+        self.messages.spooled(signal, bytes_max)
     }
 }
 
@@ -76,6 +130,11 @@ struct NodeStateForMessaging<'a> {
     replica_agent: &'a Agent,
     links: &'a Links,
     zones: &'a Zones,
+    known_zones: &'a KnownZones,
+    authority: &'a Authority,
+    store: &'a Store,
+    /// `false` if this node acts like one of an earlier release.
+    has_queues: bool,
 }
 
 impl NodeStateForMessaging<'_> {
@@ -131,10 +190,17 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
         self.catalogue.workloads().get(workload).map_or(0, |desired| desired.spec.concurrency)
     }
 
-    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
+    fn subscriptions_digest(&self) -> u64 {
+        self.catalogue.subscriptions_digest()
+    }
+
+    fn other_nodes_running(&self, workload: &WorkloadName, slot: Option<u32>) -> Vec<NodeId> {
         let claims = self.catalogue.claims().get(workload).into_iter().flatten();
-        let running =
-            claims.filter(|(_, claim)| claim.ranges.iter().any(|range| range.phase == Phase::Running));
+        let running = claims.filter(|(_, claim)| {
+            claim.ranges.iter().any(|range| {
+                range.phase == Phase::Running && slot.is_none_or(|slot| range.slots.contains(slot))
+            })
+        });
         let others = running
             .map(|(holder, _)| *holder)
             .filter(|holder| *holder != self.me && self.has_effective_claims(*holder));
@@ -143,9 +209,73 @@ impl MessagingQueries for NodeStateForMessaging<'_> {
         others
     }
 
-    fn gateways_to_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let gateways = gateways_to_workload(workload, self.me, self.zone, self.zones, self.links);
+    fn gateways_to(&self, workload: &WorkloadName, zone: Option<&str>, slot: Option<u32>) -> Vec<NodeId> {
+        let gateways =
+            gateways_to_replicas(workload, (zone, slot), (self.me, self.zone), self.zones, self.links);
         gateways.into_iter().map(|(node, _)| node).collect()
+    }
+
+    fn slot_count(&self, workload: &WorkloadName) -> u32 {
+        let desired = self.catalogue.workloads().get(workload);
+        desired.map_or(0, |desired| desired.spec.replicas.saturating_add(desired.requested_extra_replicas()))
+    }
+
+    fn slots_in_zone(&self, workload: &WorkloadName) -> Vec<u32> {
+        let (claims, count) =
+            (self.catalogue.claims().get(workload).into_iter().flatten(), self.slot_count(workload));
+        let slots = claims
+            .flat_map(|(_, claim)| &claim.ranges)
+            .flat_map(|range| range.slots.start..range.slots.end.min(count));
+        slots.collect::<BTreeSet<u32>>().into_iter().collect()
+    }
+
+    fn zones_of(&self, workload: &WorkloadName) -> BTreeMap<String, ZoneState> {
+        let Some(desired) = self.catalogue.workloads().get(workload) else { return BTreeMap::new() };
+        if let Some(site) = &desired.uses.site {
+            return [(site.zone.clone(), ZoneState::Runs)].into();
+        }
+        let known =
+            self.known_zones.iter().filter(|(_, known)| !self.authority.is_revoked(&known.leader.into()));
+        let mut zones: BTreeMap<&str, ZoneState> =
+            known.map(|(zone, _)| (zone, ZoneState::OutOfReach)).collect();
+        for (node, summary) in self.zones.summaries().filter(|(_, summary)| summary.office == Office::Leader)
+        {
+            let may_fit = summary.rooms.is_empty()
+                || summary.rooms.iter().any(|room| desired.spec.requires.matches(&room.labels));
+            if self.zones.is_recognized_leader(node) || !may_fit {
+                zones.insert(&summary.zone, ZoneState::DoesNotRun);
+            }
+        }
+        zones.insert(self.zone, ZoneState::DoesNotRun);
+        let own = (!self.slots_in_zone(workload).is_empty()).then_some(self.zone);
+        zones.extend(
+            self.zones.zones_holding(workload).into_iter().chain(own).map(|zone| (zone, ZoneState::Runs)),
+        );
+        zones.into_iter().map(|(zone, state)| (zone.to_owned(), state)).collect()
+    }
+
+    fn has_queues(&self, node: NodeId) -> bool {
+        self.has_queues && is_newer_than_0_3(self.store, node)
+    }
+
+    fn zone_peers(&self) -> (BTreeMap<NodeId, ZonePeer>, usize) {
+        let (mut peers, mut unlinked_count) = (BTreeMap::new(), 0);
+        if self.nodes.get(&self.me).is_some_and(|own| own.is_scheduled()) {
+            return (peers, unlinked_count);
+        }
+        let members = self
+            .nodes
+            .iter()
+            .filter(|(node, info)| **node != self.me && !info.is_scheduled() && info.zone == self.zone);
+        for (node, info) in members.filter(|(node, _)| self.has_queues(**node)) {
+            if self.links.is_linked(*node) && self.membership.is_alive(*node) {
+                let takes_copies = self.catalogue.cordon_state(*node) != Service::Drained;
+                peers.insert(*node, ZonePeer { takes_copies, round_trip_time: self.round_trip_time(*node) });
+            } else if info.left != Some(true) {
+                unlinked_count += 1;
+            }
+        }
+        (peers, unlinked_count)
     }
 
     fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId> {

@@ -190,7 +190,7 @@ impl Node {
             record_sync: RecordSync::new(now.mono),
             jobs: Jobs::default(),
             job_worker: Worker::default(),
-            messages: Messages::default(),
+            messages: Messages::new(value_cache_bytes_max.is_some(), scheduled),
             placer: Placer::new(now.mono),
             reconcile_queue: ReconcileQueue::new(now.mono),
             next_tick_at: now.mono,

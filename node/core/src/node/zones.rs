@@ -384,7 +384,22 @@ pub(super) fn gateways_to_workload(
     zones: &Zones,
     links: &Links,
 ) -> Vec<(NodeId, Option<Duration>)> {
-    let runs = |assignment: &Allotment| assignment.claim.ranges.iter().any(|r| r.phase == Phase::Running);
+    gateways_to_replicas(name, (None, None), (me, zone), zones, links)
+}
+
+/// Like [`gateways_to_workload`], for the replicas in one zone or in one slot.
+pub(super) fn gateways_to_replicas(
+    name: &WorkloadName,
+    (in_zone, slot): (Option<&str>, Option<u32>),
+    (me, zone): (NodeId, &str),
+    zones: &Zones,
+    links: &Links,
+) -> Vec<(NodeId, Option<Duration>)> {
+    let runs = |assignment: &Allotment| {
+        let mut ranges = assignment.claim.ranges.iter().filter(|range| range.phase == Phase::Running);
+        in_zone.is_none_or(|zone| zone == assignment.zone)
+            && ranges.any(|range| slot.is_none_or(|slot| range.slots.contains(slot)))
+    };
     let running = zones.remote_assignment_records(name).filter(|(_, assignment)| runs(assignment));
     let running: BTreeSet<&str> = running.filter_map(|(leader, _)| zones.zone_of(leader)).collect();
     if running.is_empty() {

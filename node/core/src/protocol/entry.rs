@@ -4,6 +4,7 @@
 use crate::job;
 use crate::job::assignment::BatchOrder;
 use crate::messaging::custody::CustodyEntry;
+use crate::messaging::queue::QueueEntry;
 use crate::protocol::mirror::MirrorState;
 use crate::protocol::progress::ProgressMark;
 use crate::protocol::register::RegisterEntry;
@@ -26,7 +27,7 @@ pub enum DatabaseEntry {
     /// An entry of a slot store, which holds the data of one replica of exclusive work.
     #[n(1)]
     SlotStore(#[n(0)] vault::VaultEntry),
-    /// State of a message in this node's custody.
+    /// State of a message in the custody of a release up to 0.3.0.
     #[n(2)]
     Message(#[n(0)] CustodyEntry),
     /// An entry of a key-value store that a workload's replicas share.
@@ -62,6 +63,9 @@ pub enum DatabaseEntry {
     /// The state of the mirror of a workload's stores that were created at the given time.
     #[n(40)]
     Mirror(#[n(0)] WorkloadName, #[n(1)] Wall, #[n(2)] MirrorState),
+    /// A part of a queue of messages.
+    #[n(41)]
+    Queue(#[n(0)] QueueEntry),
 }
 
 /// What a node keeps of another zone's summaries after they have expired.

@@ -5,6 +5,8 @@ use crate::exclusive::Change;
 use crate::job::assignment::{Assignment, BatchOffer, BatchOrder, BatchRef, BatchReport, TaskCost};
 use crate::job::message::JobMessage;
 use crate::messaging::custody::CustodyMessage;
+use crate::messaging::queue::QueueMessage;
+use crate::messaging::session::SessionMessage;
 use crate::protocol::mirror::MirrorMessage;
 use crate::protocol::progress::ProgressMark;
 use crate::protocol::register::RegisterMessage;
@@ -27,7 +29,7 @@ pub enum PeerMessage {
     /// A message about the slot store of exclusive work.
     #[n(1)]
     SlotStore(#[n(0)] VaultMessage, #[n(1)] Option<ProgressMark>),
-    /// A message of the custody protocol, which stores and forwards the messages that workloads publish.
+    /// A message of the custody protocol, by which releases up to 0.3.0 forward the messages that workloads publish.
     #[n(2)]
     Custody(#[n(0)] CustodyMessage, #[n(1)] Option<ProgressMark>),
     /// Messages of the protocol that replicates shared stores.
@@ -75,6 +77,12 @@ pub enum PeerMessage {
     /// The load of the sender's replicas, for the node that decides about scaling.
     #[n(26)]
     Load(#[n(0)] WorkloadName, #[n(1)] ReplicaLoad),
+    /// A message about the copies of queues.
+    #[n(27)]
+    Queue(#[n(0)] QueueMessage),
+    /// A message of the session with this ID, which carries the messages that workloads publish.
+    #[n(28)]
+    Session(#[n(0)] u64, #[n(1)] SessionMessage),
     /// From a leader to the ground nodes of its zone: new or changed assignments.
     #[n(32)]
     BatchesAssigned(#[n(0)] Vec<Assignment>),

@@ -20,6 +20,8 @@ pub(crate) struct RecordSync {
     /// Reconciliations in progress, each with its deadline.
     sessions: BTreeMap<SyncId, (Session, Mono)>,
     started_session_count: u64,
+    /// The number of consecutive sessions with a linked peer that have timed out.
+    timeout_counts: BTreeMap<NodeId, u32>,
     /// Time of the next reconciliation within the zone. `next_cross_zone_sync_at` is the time of the next
     /// reconciliation with another zone.
     next_in_zone_sync_at: Mono,
@@ -41,6 +43,7 @@ impl RecordSync {
         Self {
             sessions: BTreeMap::new(),
             started_session_count: 0,
+            timeout_counts: BTreeMap::new(),
             next_in_zone_sync_at: now + Duration::from_secs(5),
             next_cross_zone_sync_at: now,
             is_cross_zone_sync_fallback: false,

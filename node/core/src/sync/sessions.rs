@@ -5,6 +5,7 @@ use super::view::SyncView;
 use crate::context::Context;
 use crate::interface::Output;
 use crate::io::SyncId;
+use orbweave_model::Backoff;
 use orbweave_model::{Mono, NodeId, limit};
 use orbweave_state::record::Scope;
 use orbweave_state::store::index::Key;
@@ -19,8 +20,10 @@ pub(super) const INITIAL_SYNC_COUNT: u32 = 3;
 /// Minimum and maximum delay between a reconnection and the next reconciliation. Links that reconnect during
 /// the delay share one reconciliation.
 const RECONNECT_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
-/// Maximum duration of a reconciliation session, after which the session is aborted.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time without a frame after which a reconciliation session is aborted. It grows for a peer whose sessions keep
+/// timing out, because a large frame takes minutes on a thin link.
+const SESSION_TIMEOUT: Backoff =
+    Backoff { initial_delay: Duration::from_secs(60), max_delay: Duration::from_secs(960) };
 /// Maximum number of concurrent sessions started by one peer.
 const SESSIONS_PER_PEER_MAX: usize = 4;
 /// Maximum number of concurrent sessions started by all peers together.
@@ -110,10 +113,15 @@ impl RecordSync {
         session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall_time())
     }
 
+    fn frame_deadline(&self, ctx: &Context, peer: NodeId) -> Mono {
+        ctx.now.mono
+            + SESSION_TIMEOUT.delay_after_failures(self.timeout_counts.get(&peer).copied().unwrap_or(0))
+    }
+
     fn start_session(&mut self, ctx: &mut Context, peer: NodeId, session: Session, frame: Vec<u8>) {
         self.started_session_count += 1;
         let id = SyncId { peer, ours: true, number: self.started_session_count };
-        self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
+        self.sessions.insert(id, (session, self.frame_deadline(ctx, id.peer)));
         ctx.emit(Output::Sync { id, bytes: frame });
     }
 
@@ -207,6 +215,7 @@ impl RecordSync {
 
     /// Removes the sessions with a peer whose link went down, and returns their ids.
     pub(crate) fn on_link_down(&mut self, peer: NodeId) -> Vec<SyncId> {
+        self.timeout_counts.remove(&peer);
         self.sessions.extract_if(.., |id, _| id.peer == peer).map(|(id, _)| id).collect()
     }
 
@@ -225,7 +234,11 @@ impl RecordSync {
         let now = ctx.now.mono;
         let stale = self.sessions.iter().filter(|(_, (_, end))| *end < now);
         let stale: Vec<SyncId> = stale.map(|(id, _)| *id).collect();
-        stale.iter().for_each(|id| self.close_session(ctx, *id));
+        for id in &stale {
+            let count = self.timeout_counts.entry(id.peer).or_default();
+            *count = count.saturating_add(1);
+            self.close_session(ctx, *id);
+        }
         stale
     }
 
@@ -247,7 +260,7 @@ impl RecordSync {
             }
             let session = Session::respond(self.session_params(ctx, view, id.peer));
             let session = self.with_clock_reporting(ctx, session);
-            self.sessions.insert(id, (session, ctx.now.mono + SESSION_TIMEOUT));
+            self.sessions.insert(id, (session, self.frame_deadline(ctx, id.peer)));
         }
         // Parsing costs work too, so received bytes are charged like sent bytes.
         if !self.charge_peer_rate_limit(ctx, id.peer, bytes.len()) {
@@ -255,7 +268,9 @@ impl RecordSync {
             return FrameOutcome::Ignored;
         }
         let wall = ctx.wall_time();
-        let Some((session, _)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
+        let next_deadline = self.frame_deadline(ctx, id.peer);
+        let Some((session, deadline)) = self.sessions.get_mut(&id) else { return FrameOutcome::Ignored };
+        *deadline = next_deadline;
         let step = session.handle(view.store, wall, bytes);
         self.send_step_responses(ctx, id, step)
     }
@@ -294,6 +309,7 @@ impl RecordSync {
             self.peer_sync_cursors.advance(id.peer, mark);
         }
         if step.finished {
+            self.timeout_counts.remove(&id.peer);
             self.close_session(ctx, id);
         }
     }

@@ -6,6 +6,7 @@
 
 mod jobs_and_slot_stores;
 mod messages;
+mod queues;
 mod registers;
 mod schedules;
 mod uses;

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::io::AsyncReadExt;
 
 /// Time to wait for a node to confirm that it has an object, after which the download tries the next node.
 const SOURCE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -172,14 +172,13 @@ impl Download {
             let net = self.driver.net();
             let exchange = async {
                 let (_, mut recv) = send_request(net, node, &request).await?;
+                let mut reader = recv.unless_stalled(SOURCE_RESPONSE_TIMEOUT);
                 let response: Answer =
-                    frame::read_head("an object response", &mut recv, RESPONSE_BYTES_MAX).await?;
+                    frame::read_head("an object response", &mut reader, RESPONSE_BYTES_MAX).await?;
                 std::io::Result::Ok((response, recv))
             };
-            let result = timeout(SOURCE_RESPONSE_TIMEOUT, exchange).await.map_err(|_| {
-                DownloadSourceError::RequestFailed("timed out waiting for a response".to_owned())
-            })?;
-            let (response, recv) = result.map_err(|e| DownloadSourceError::RequestFailed(e.to_string()))?;
+            let (response, recv) =
+                exchange.await.map_err(|e| DownloadSourceError::RequestFailed(e.to_string()))?;
             if let Some(reason) = response.failure {
                 return Err(if reason == UPLOAD_NOT_FOUND_MESSAGE {
                     DownloadSourceError::UploadNotFound
@@ -205,16 +204,11 @@ impl DownloadSource {
             SourceStream::Remote(recv) => recv,
         };
         let mut chunk = vec![0; chunk_length(size, chunk_index)];
-        let mut filled = 0;
-        while filled < chunk.len() {
-            let read = timeout(TRANSFER_STALL_TIMEOUT, recv.read(&mut chunk[filled..]))
-                .await
-                .map_err(|_| "the object transfer stalled")?;
-            filled += read
-                .map_err(|e| e.to_string())?
-                .filter(|read| *read > 0)
-                .ok_or("the stream ended before the whole chunk arrived")?;
-        }
+        let read = recv.unless_stalled(TRANSFER_STALL_TIMEOUT).read_exact(&mut chunk).await;
+        read.map_err(|error| match error.kind() {
+            std::io::ErrorKind::UnexpectedEof => "the stream ended before the whole chunk arrived".to_owned(),
+            _ => error.to_string(),
+        })?;
         if chunk_matches_hash(&self.chunk_hashes, chunk_index, &chunk) {
             Ok(chunk.into())
         } else {

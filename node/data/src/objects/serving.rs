@@ -32,8 +32,7 @@ impl StoreDriver {
         mut send: SendStream,
         recv: RecvStream,
     ) {
-        let served = timeout(UPLOAD_TIME_MAX, handle_request(self, peer_permits, &mut send, recv)).await;
-        if let Err(error) = served.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+        if let Err(error) = handle_request(self, peer_permits, &mut send, recv).await {
             tracing::debug!(peer = %peer.short(), %error, "failed to serve an object request");
             send.reset(0);
         }
@@ -46,8 +45,9 @@ async fn handle_request(
     send: &mut SendStream,
     mut recv: RecvStream,
 ) -> io::Result<()> {
-    let read_request = frame::read_head("a request for an object", &mut recv, REQUEST_BYTES_MAX);
-    let Request { place, upload, ask: kind } = timeout(TRANSFER_STALL_TIMEOUT, read_request).await??;
+    let mut reader = recv.unless_stalled(TRANSFER_STALL_TIMEOUT);
+    let read_request = frame::read_head("a request for an object", &mut reader, REQUEST_BYTES_MAX);
+    let Request { place, upload, ask: kind } = read_request.await?;
     let (Ok(_global_permit), Ok(_peer_permit)) =
         (REQUEST_PERMITS.try_acquire(), peer_permits.try_acquire_owned())
     else {
@@ -62,7 +62,11 @@ async fn handle_request(
         }
         RequestKind::PutUpload(name) => {
             let stored = match container_size_limit(driver, &place).await {
-                Some(bytes_max) => files.keep(place, (upload, name), body_chunks(recv), bytes_max).await,
+                // The container's index forgets an upload after this time, so it could not be completed.
+                Some(bytes_max) => {
+                    timeout(UPLOAD_TIME_MAX, files.keep(place, (upload, name), body_chunks(recv), bytes_max))
+                        .await?
+                }
                 None => Err(
                     "this node cannot accept the object, because the object's container is not stored on \
                      this node"
@@ -84,8 +88,8 @@ async fn handle_request(
             write_header(send, &Answer { hashes, ..Answer::default() }, RESPONSE_BYTES_MAX).await?;
             for chunk_index in from..to.min(reader.pieces()) {
                 let chunk = reader.piece(chunk_index).await.map_err(io::Error::other)?;
-                // No timeout: the peer may read as slowly as its own consumer does.
-                send.write_chunk(chunk).await?;
+                // The timeout is long, because the peer may read as slowly as its own consumer does.
+                send.write_unless_stalled(chunk, UPLOAD_TIME_MAX).await?;
             }
             send.finish()
         }

@@ -44,6 +44,8 @@ pub struct Upload {
 /// A node that is receiving an upload.
 struct UploadTarget {
     node: NodeId,
+    /// Whether it is this node. A transfer to another node has its own timeouts, which depend on the link.
+    is_local: bool,
     /// Queue of chunks to send. An empty chunk marks the end.
     chunk_sender: mpsc::Sender<Bytes>,
     task: JoinHandle<Result<Hash, String>>,
@@ -60,8 +62,9 @@ impl Upload {
         let target = |node: NodeId, queue_len: usize| {
             let (chunk_queue, receiver) = mpsc::channel(queue_len);
             let (driver, place, name) = (driver.clone(), place.clone(), name.to_owned());
+            let is_local = node == driver.node_id();
             let task = tokio::spawn(async move {
-                if node == driver.node_id() {
+                if is_local {
                     let chunks = stream::try_unfold(receiver, |mut chunk_queue| async move {
                         let chunk = next_chunk(&mut chunk_queue).await?;
                         Ok(chunk.map(|chunk| (chunk, chunk_queue)))
@@ -71,7 +74,7 @@ impl Upload {
                 let request = Request { place, upload, ask: RequestKind::PutUpload(name) };
                 send_to_node(&driver, node, &request, receiver).await
             });
-            UploadTarget { node, chunk_sender: chunk_queue, task }
+            UploadTarget { node, is_local, chunk_sender: chunk_queue, task }
         };
         let targets = |nodes: &[NodeId], queue_len| {
             nodes.iter().filter(|node| !holders.contains(node)).map(|node| target(*node, queue_len)).collect()
@@ -102,12 +105,11 @@ impl Upload {
         let mut sending: FuturesUnordered<_> = voters.map(|target| target.enqueue(chunk.clone())).collect();
         loop {
             let (has_quorum, started) = (self.has_quorum(), Instant::now());
-            match timeout(
-                if has_quorum { self.remaining_slow_voter_wait } else { TRANSFER_STALL_TIMEOUT },
-                sending.next(),
-            )
-            .await
-            {
+            let next = match has_quorum {
+                true => timeout(self.remaining_slow_voter_wait, sending.next()).await,
+                false => Ok(sending.next().await),
+            };
+            match next {
                 Ok(Some(Ok(target))) => self.voters.push(target),
                 Ok(Some(Err(reason))) => self.record_failure(reason),
                 Ok(None) => break,
@@ -132,17 +134,11 @@ impl Upload {
         let learners: Vec<_> = std::mem::take(&mut self.learners).into_iter().map(end).collect();
         let mut ending: FuturesUnordered<_> = std::mem::take(&mut self.voters).into_iter().map(end).collect();
         while !self.quorum.is_met_by(&self.nodes_with_durable_copy) {
-            match timeout(PERSIST_TIMEOUT, ending.next()).await {
-                Ok(Some(ended)) => match ended.map_err(|e| e.to_string()).flatten() {
-                    Ok((node, remote_hash)) if remote_hash == hash => self.nodes_with_durable_copy.push(node),
-                    Ok(_) => self.record_failure("a voter stored data with the wrong hash"),
-                    Err(reason) => self.record_failure(reason),
-                },
-                Ok(None) => return Err(self.no_quorum_error()),
-                Err(_) => {
-                    self.record_failure("timed out waiting for a voter's disk");
-                    return Err(self.no_quorum_error());
-                }
+            let Some(ended) = ending.next().await else { return Err(self.no_quorum_error()) };
+            match ended.map_err(|e| e.to_string()).flatten() {
+                Ok((node, remote_hash)) if remote_hash == hash => self.nodes_with_durable_copy.push(node),
+                Ok(_) => self.record_failure("a voter stored data with the wrong hash"),
+                Err(reason) => self.record_failure(reason),
             }
         }
         let others = ending.into_iter().chain(learners).filter_map(|task| task.now_or_never()?.ok()?.ok());
@@ -165,7 +161,8 @@ impl Upload {
 
 impl UploadTarget {
     async fn enqueue(self, chunk: Bytes) -> Result<Self, String> {
-        if self.chunk_sender.send(chunk).await.is_ok() {
+        let time_max = self.is_local.then_some(TRANSFER_STALL_TIMEOUT);
+        if wait_for_disk(time_max, self.chunk_sender.send(chunk)).await?.is_ok() {
             Ok(self)
         } else {
             Err(self.into_failure_reason().await)
@@ -173,15 +170,24 @@ impl UploadTarget {
     }
 
     async fn finish(self) -> Result<(NodeId, Hash), String> {
-        // If the queue is closed, the task has failed and returns the reason.
-        let _ = self.chunk_sender.send(Bytes::new()).await;
-        Ok((self.node, self.task.await.map_err(|e| e.to_string())??))
+        let (node, time_max) = (self.node, self.is_local.then_some(PERSIST_TIMEOUT));
+        let persisted = async {
+            // If the queue is closed, the task has failed and returns the reason.
+            let _ = self.chunk_sender.send(Bytes::new()).await;
+            self.task.await.map_err(|e| e.to_string())?
+        };
+        Ok((node, wait_for_disk(time_max, persisted).await??))
     }
 
     async fn into_failure_reason(self) -> String {
         let ended = self.task.await.map_err(|e| e.to_string()).flatten();
         ended.err().unwrap_or_else(|| "the transfer ended early".to_owned())
     }
+}
+
+async fn wait_for_disk<T>(time_max: Option<Duration>, write: impl Future<Output = T>) -> Result<T, String> {
+    let Some(time_max) = time_max else { return Ok(write.await) };
+    timeout(time_max, write).await.map_err(|_| "timed out waiting for a voter's disk".to_owned())
 }
 
 /// Receives the next chunk from the queue, or `None` at the end of the upload.
@@ -198,6 +204,7 @@ async fn send_to_node(
     mut chunk_queue: mpsc::Receiver<Bytes>,
 ) -> Result<Hash, String> {
     let (mut send, mut recv) = send_request(driver.net(), node, request).await.map_err(|e| e.to_string())?;
+    let (progress, mut sent_bytes) = (send.progress(), 0usize);
     loop {
         let chunk = match next_chunk(&mut chunk_queue).await {
             Ok(chunk) => chunk,
@@ -207,17 +214,21 @@ async fn send_to_node(
             }
         };
         let Some(chunk) = chunk else { break };
-        let sent = timeout(TRANSFER_STALL_TIMEOUT, frame::write_chunk(&mut send, &chunk)).await;
-        if let Err(error) = sent.map_err(std::io::Error::from).flatten() {
+        sent_bytes = sent_bytes.saturating_add(chunk.len());
+        let write = frame::write_chunk(&mut send, &chunk);
+        if let Err(error) = progress.while_sending(TRANSFER_STALL_TIMEOUT, sent_bytes, write).await.flatten()
+        {
             send.reset(0);
             let response = timeout(ERROR_RESPONSE_TIMEOUT, read_upload_response(&mut recv)).await;
             return Err(response.ok().and_then(Result::err).unwrap_or_else(|| error.to_string()));
         }
     }
-    frame::close_body(&mut send, true).await.map_err(|e| e.to_string())?;
-    timeout(PERSIST_TIMEOUT, read_upload_response(&mut recv))
-        .await
-        .map_err(|_| "timed out waiting for a response")?
+    let response = async {
+        frame::close_body(&mut send, true).await.map_err(|e| e.to_string())?;
+        read_upload_response(&mut recv).await
+    };
+    let response = progress.while_sending(PERSIST_TIMEOUT, sent_bytes, response).await;
+    response.map_err(|_| "timed out waiting for a response")?
 }
 
 async fn read_upload_response(recv: &mut RecvStream) -> Result<Hash, String> {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 pub const REQUEST_BYTES_MAX: usize = 4 * 1024;
 /// Maximum size of an encoded response, which may contain the chunk hashes of a whole object.
 pub const RESPONSE_BYTES_MAX: usize = chunk_hashes_len(OBJECT_BYTES_MAX) as usize + 1024;
-/// Time after which a transfer is aborted if the peer makes no progress.
+/// Time after which a transfer is aborted if the peer makes no progress. Some round trips are added.
 pub const TRANSFER_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Error message with which a node reports that it lacks an upload. Released versions send this exact text.
 pub const UPLOAD_NOT_FOUND_MESSAGE: &str = "it is not here";
@@ -81,7 +81,9 @@ pub async fn send_request(
     node: NodeId,
     request: &Request,
 ) -> io::Result<(SendStream, RecvStream)> {
-    let (mut send, recv) = net.open(node, StreamKind::Object).await.map_err(io::Error::other)?;
+    let (mut send, recv) = timeout(TRANSFER_STALL_TIMEOUT, net.open(node, StreamKind::Object))
+        .await?
+        .map_err(io::Error::other)?;
     send.set_priority(OBJECT_STREAM_PRIORITY);
     write_header(&mut send, request, REQUEST_BYTES_MAX).await?;
     Ok((send, recv))
@@ -93,15 +95,16 @@ pub async fn node_has_upload(net: &Net, node: NodeId, place: &Place, upload: Upl
         let (_, mut recv) =
             send_request(net, node, &Request { place: place.clone(), upload, ask: RequestKind::HasUpload })
                 .await?;
+        let mut recv = recv.unless_stalled(TRANSFER_STALL_TIMEOUT);
         frame::read_sole_head::<Answer, _>("an object response", &mut recv, RESPONSE_BYTES_MAX).await
     };
-    matches!(timeout(TRANSFER_STALL_TIMEOUT, exchange).await, Ok(Ok(Answer { failure: None, .. })))
+    matches!(exchange.await, Ok(Answer { failure: None, .. }))
 }
 
 /// Writes the header of a request or response.
 pub async fn write_header<T: Encode<()>>(send: &mut SendStream, head: &T, max: usize) -> io::Result<()> {
     let bytes = frame::head_bytes(head, max).ok_or_else(|| io::Error::other("the header is too long"))?;
-    timeout(TRANSFER_STALL_TIMEOUT, send.write_all(&bytes)).await?
+    send.write_unless_stalled(bytes.into(), TRANSFER_STALL_TIMEOUT).await
 }
 
 #[cfg(test)]

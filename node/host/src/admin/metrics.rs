@@ -3,6 +3,7 @@
 //! The response is in the OpenMetrics text format if the client accepts it, and otherwise in the older
 //! Prometheus text format. Workload and node names appear as labels, with limited cardinality.
 
+mod messages;
 mod prometheus;
 mod sites;
 mod stores;
@@ -15,7 +16,6 @@ use http::header::{ACCEPT, CONTENT_TYPE};
 use orbweave_api::backend::Backend;
 use orbweave_api::error::ApiError;
 use orbweave_api::finding::Level;
-use orbweave_api::message::QueueView;
 use orbweave_api::paths::{PathKind, Paths};
 use orbweave_api::types::{NodeView, Service, Status, WorkloadView};
 use orbweave_telemetry::metric::{Labels, Metrics};
@@ -147,18 +147,19 @@ pub async fn collect<B: Backend>(backend: &B) -> Metrics {
         backend.status(),
         backend.nodes(),
         backend.workloads(),
-        backend.messages(),
+        backend.queue_details(),
         backend.paths(),
         backend.voter_groups()
     );
-    let snapshot = MetricsSnapshot { status, nodes, workloads, message_queues: queues, paths };
+    let snapshot = MetricsSnapshot { status, nodes, workloads, paths };
     let mut out = Metrics::default();
     snapshot.write_process_metrics(&mut out);
     snapshot.write_node_metrics(&mut out);
     snapshot.write_member_metrics(&mut out);
     snapshot.write_path_metrics(&mut out);
     snapshot.write_workload_metrics(&mut out);
-    snapshot.write_message_metrics(&mut out);
+    messages::write_queue_metrics(&queues, &mut out);
+    messages::write_storage_metrics(backend.message_storage().await, &mut out);
     snapshot.write_contact_metrics(&mut out);
     snapshot.write_counters(&mut out);
     stores::write_store_metrics(&groups, &mut out);
@@ -178,7 +179,6 @@ struct MetricsSnapshot {
     status: Status,
     nodes: Vec<NodeView>,
     workloads: Vec<WorkloadView>,
-    message_queues: Vec<QueueView>,
     paths: Paths,
 }
 
@@ -316,34 +316,6 @@ impl MetricsSnapshot {
             "orbweave_replicas_running",
             "Running replicas of a workload, as seen by this node",
             running,
-        )
-    }
-
-    fn write_message_metrics(&self, out: &mut Metrics) {
-        // Sum by workload: messages without a subscriber have no workload, and a workload's replies are
-        // queued separately from its subscriptions.
-        let mut sums = BTreeMap::<String, (u64, u64, u64)>::new();
-        for queue in &self.message_queues {
-            let workload = queue.workload.as_ref().map(ToString::to_string).unwrap_or_default();
-            let (messages, bytes, oldest_ms) = sums.entry(workload).or_default();
-            (*messages, *bytes) = (*messages + queue.messages, *bytes + queue.bytes);
-            *oldest_ms = queue.oldest_ms.max(*oldest_ms);
-        }
-        let exported = || sums.iter().take(WORKLOAD_SERIES_MAX);
-        let labels = |workload: &String| vec![("workload", workload.clone())];
-        let count = exported().map(|(workload, (messages, ..))| (labels(workload), *messages as f64));
-        out.gauge("orbweave_messages_waiting", "Messages queued on this node for a workload", count);
-        let bytes = exported().map(|(workload, (_, bytes, _))| (labels(workload), *bytes as f64));
-        out.gauge(
-            "orbweave_messages_waiting_bytes",
-            "Bytes of the messages queued on this node for a workload",
-            bytes,
-        );
-        let oldest = exported().map(|(workload, (.., ms))| (labels(workload), *ms as f64 / 1e3));
-        out.gauge(
-            "orbweave_messages_oldest_seconds",
-            "Age of the oldest message queued on this node for a workload",
-            oldest,
         )
     }
 

@@ -10,6 +10,7 @@ use crate::peers::network::NetworkHandle;
 use crate::peers::query::{QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
 use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, TicketService};
 use crate::queries::activity::{self, ACTIVITY_QUERY, ActivityQueries, HISTORY_QUERY};
+use crate::queries::aside;
 use crate::queries::forward::{self, FORWARD_QUERY};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
@@ -73,7 +74,7 @@ async fn handle_request(
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
-    let Request { kind: what, workload, follow, node, since_ms } =
+    let Request { kind: what, workload, follow, node, since_ms, message } =
         timeout(QUERY_STEP_TIMEOUT, request).await??;
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
         return tickets.serve_query(peer, what, send, recv).await;
@@ -100,6 +101,11 @@ async fn handle_request(
             .await
             .ok_or_else(|| io::Error::other("this node is stopping"))?;
         return send_header_response(send, report, drain::DRAIN_REPORT_BYTES_MAX).await;
+    }
+    if matches!(what, aside::LIST_QUERY | aside::READ_QUERY | aside::RETRY_QUERY) {
+        let _permit = timeout(QUERY_STEP_TIMEOUT, QUERY_PERMITS.acquire()).await?;
+        return aside::serve(&handle.zones.actor, &Request { message, ..Request::new(what, workload) }, send)
+            .await;
     }
     let permits = if follow { &FOLLOW_PERMITS } else { &QUERY_PERMITS };
     let Ok(_permit) = permits.try_acquire() else { return frame::close_body(send, false).await };

@@ -319,7 +319,7 @@ async fn list_rollouts<B: Backend>(State(api): AdminStateExtractor<B>) -> Respon
 }
 
 async fn list_message_queues<B: Backend>(State(api): AdminStateExtractor<B>) -> Response {
-    Json(api.backend.messages().await).into_response()
+    Json(api.backend.queue_details().await).into_response()
 }
 
 async fn describe_workload<B: Backend>(

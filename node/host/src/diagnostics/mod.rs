@@ -15,7 +15,7 @@ use crate::clock::{MeshClock, wall_now};
 use crate::doctor::contacts::unusable_file_finding;
 use crate::doctor::links::{Sight, Sought};
 use crate::doctor::{
-    clock, disk, identity, integrity, links, mesh, paths, providers, sorted, stores, telemetry,
+    clock, disk, identity, integrity, links, mesh, messages, paths, providers, sorted, stores, telemetry,
 };
 use crate::executor::compiling;
 use crate::inbox::ActorHandle;
@@ -301,6 +301,9 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     found.extend(handle.journal_fault.get().map(|why| disk::unsaved_journal(&handle.state_dir, &why)));
     found.extend(facts.contact_findings.iter().chain(&facts.program_findings).cloned());
     found.extend(mesh::crowded(&facts.message_queues, facts.has_scheduled_links));
+    found.extend(messages::set_aside(&facts.message_queues));
+    let event_time = wall_now();
+    found.extend(messages::lost(&handle.events.matching_events(|e| messages::is_recent_loss(e, event_time))));
     // The link to a killed process stays up after the watchers have declared the node down. An isolated node
     // cannot determine whether other members are down.
     let down = facts.down_members.iter().filter(|(node, _)| !is_cut_off && !named.contains(node)).cloned();
@@ -457,9 +460,10 @@ pub async fn monitor_problems(handle: Diagnostics) {
         }
         known_degraded = degraded.into_iter().map(|(name, _)| name).collect();
         let mut problems = findings(&handle).await;
-        // Findings about workloads, stored data and providers have their own events, each with its workload.
+        // Findings about workloads, their data, messages and providers have their own events.
         let has_own_event = |code: &str| {
             code.starts_with(stores::STORE_FINDING_CODE_PREFIX)
+                || matches!(code, messages::SET_ASIDE_CODE | messages::LOST_CODE)
                 || code == telemetry::DEGRADED_FINDING_CODE
                 || code == providers::PROVIDER_FAILING_FINDING_CODE
         };

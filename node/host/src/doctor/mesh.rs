@@ -1,13 +1,18 @@
 //! Checks for mesh-wide problems: version mismatches, route conflicts, stopped workloads and message
 //! backlogs.
 
-use super::format_names;
+use super::{format_names, restart_command};
 use orbweave_api::backend::RevocationStopReasons;
 use orbweave_api::finding::Finding;
 use orbweave_api::types::RouteConflict;
-use orbweave_core::messages::{MessageOptions, Queue};
-use orbweave_input::words::bytes;
+use orbweave_core::messages::Queue;
+use orbweave_input::words::{age, bytes};
 use orbweave_model::WorkloadName;
+use std::time::Duration;
+
+/// A message queue is nearly full from this use of its limit on, or if it will be full within this time.
+const CROWDED_PERCENT: u32 = 75;
+const CROWDED_WITHIN: Duration = Duration::from_secs(3_600);
 
 /// Compares this node's version, `own`, with those of the other members, given as pairs of name and version.
 pub fn versions(own: &str, others: &[(String, String)]) -> Finding {
@@ -53,37 +58,43 @@ pub(crate) fn workloads_stopped_by_revocation_finding(reasons: &RevocationStopRe
     Some(Finding::warning("stopped", what, fix))
 }
 
-/// Reports a nearly full message queue. A queue is nearly full above three quarters of this node's limit per
-/// publisher or peer.
+/// Reports the fullest message queue that has used three quarters of its limit, or will be full within an hour.
 pub fn crowded(queues: &[Queue], is_scheduled: bool) -> Option<Finding> {
-    let share = MessageOptions::default().waiting_bytes_max / 4;
-    let queue = queues.iter().filter(|queue| queue.bytes > share / 4 * 3).max_by_key(|queue| queue.bytes)?;
-    let (size, limit) = (bytes(queue.bytes), bytes(share));
-    let (recipient, consequence, fix) = match &queue.workload {
+    let is_crowded = |queue: &&Queue| {
+        queue.used_percent >= CROWDED_PERCENT || queue.full_in.is_some_and(|time| time < CROWDED_WITHIN)
+    };
+    let queue = queues.iter().filter(is_crowded).max_by_key(|queue| queue.used_percent)?;
+    let (recipient, advice) = match &queue.workload {
+        Some(workload) if queue.is_set_aside => (
+            format!("for {workload}"),
+            format!("retry or discard those that `orbweave messages aside {workload}` lists"),
+        ),
         Some(workload) => (
             format!("for {workload}"),
-            "further messages are refused",
             format!(
-                "`orbweave messages` shows their destination, and `orbweave why {workload}` shows why the \
-                 workload is not running"
+                "`orbweave messages` shows their destination, and `orbweave why {workload}` whether it runs"
             ),
         ),
         // The ground station determines the subscribers.
-        None if is_scheduled => (
-            "for a ground station".to_owned(),
-            "further messages are refused",
-            "the messages will be sent during the next contacts; `orbweave messages` lists the topics"
-                .to_owned(),
-        ),
+        None if is_scheduled => {
+            ("for a ground station".to_owned(), "they are sent during the next contacts".to_owned())
+        }
         None => (
             "without a subscriber".to_owned(),
-            "the oldest messages are dropped",
             "deploy a subscriber; `orbweave messages` lists the topics".to_owned(),
         ),
     };
+    let full_in = queue.full_in.filter(|time| !time.is_zero());
+    let forecast =
+        full_in.map(|time| format!(", and will be full in {}", age(time.as_secs().saturating_mul(1_000))));
     let what = format!(
-        "{size} of messages are queued on this node {recipient}; above {limit} per publisher, {consequence}"
+        "{} of messages are queued on this node {recipient}; their queue is {} % full{}; when it is full, {}",
+        bytes(queue.bytes),
+        queue.used_percent,
+        forecast.unwrap_or_default(),
+        if queue.drops_oldest { "the oldest messages are dropped" } else { "further messages are refused" },
     );
+    let fix = format!("{advice}; for more room: {}", restart_command("--message-storage SIZE"));
     Some(Finding::warning("messages", what, fix))
 }
 

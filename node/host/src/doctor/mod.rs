@@ -12,6 +12,7 @@ pub mod identity;
 pub(crate) mod integrity;
 pub mod links;
 pub mod mesh;
+pub(crate) mod messages;
 #[doc(hidden)]
 pub mod pairs;
 pub(crate) mod paths;

@@ -33,11 +33,14 @@ pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
     let finding = |all: &[OutageView]| {
         let nodes: Vec<String> = all.iter().map(|outage| outage.node.clone()).collect();
         let first = OutageView { node: format_names(&nodes), ..all.first()?.clone() };
-        let fix = format!(
-            "check the provider's server and its login; or change the provider: orbweave provider set {} \
-             {}=ADDRESS --secret NAME",
-            first.workload, first.name
-        );
+        let fix = match first.name.as_str() {
+            "mqtt" => format!("check the broker, and `mqtt` in the manifest of {}", first.workload),
+            name => format!(
+                "check the provider's server and its login; or change the provider: orbweave provider set {} \
+                 {name}=ADDRESS --secret NAME",
+                first.workload
+            ),
+        };
         Some(Finding::error(PROVIDER_FAILING_FINDING_CODE, format_outage(&first), fix))
     };
     outages.chunk_by(|one, other| provider_key(one) == provider_key(other)).filter_map(finding).collect()

@@ -14,7 +14,7 @@ use orbweave_api::event::NodeEvent;
 use orbweave_api::finding::Finding;
 use orbweave_api::job::JobView;
 use orbweave_api::log::LogEntry;
-use orbweave_api::message::QueueView;
+use orbweave_api::message::{MessageStorageView, QueueDetails, QueueView};
 use orbweave_api::paths::Paths;
 use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_api::sites::Sites;
@@ -166,6 +166,14 @@ impl Backend for NodeHandle {
 
     async fn messages(&self) -> Vec<QueueView> {
         self.ask(queues::queue_views).await.unwrap_or_default()
+    }
+
+    async fn queue_details(&self) -> Vec<QueueDetails> {
+        self.ask(queues::queue_details).await.unwrap_or_default()
+    }
+
+    async fn message_storage(&self) -> MessageStorageView {
+        self.ask(queues::storage_view).await.unwrap_or_default()
     }
 
     #[expect(deprecated, reason = "a released method")]

@@ -202,6 +202,8 @@ async fn run_node(
         contacts,
         plugins,
         telemetry,
+        listen_ports,
+        message_storage_bytes,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -221,6 +223,7 @@ async fn run_node(
     (provider_options.policy, provider_options.secrets, provider_options.folders) =
         (policy, dir.secrets(), folders.clone());
     provider_options.plugins = plugins.clone();
+    provider_options.listen_ports = listen_ports.clone();
     provider_options.proxy = Some(orbweave_providers::ProxySettings::from_env());
     let has_files = scratch_bytes != Some(0);
     provider_options.files =
@@ -256,6 +259,7 @@ async fn run_node(
             has_files,
             folders.keys(),
             plugins.keys(),
+            &listen_ports,
         ),
         capacity: options.capacity,
         // The network layer discovers the remaining addresses once it runs.
@@ -270,6 +274,7 @@ async fn run_node(
     };
     let has_lost_database = restored.records.is_empty() && dir.blobs().exists();
     let mut node = storage.start_node(config, restored, now)??;
+    node.set_message_options(options::message_options(message_storage_bytes, dir.path()));
     if has_lost_database {
         node.await_forgotten_peers();
     }

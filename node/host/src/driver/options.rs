@@ -6,16 +6,17 @@ use crate::peers::emulation::LinksFile;
 use crate::peers::network::NetworkOptions;
 use orbweave_api::types::{NodeSettings, Ports};
 use orbweave_core::link_plan::LinkPlan;
+use orbweave_core::messages::MessageOptions;
 use orbweave_ingress::certificate::{CertificateError, CertificateFiles};
 use orbweave_ingress::proxies::TrustedProxies;
 use orbweave_ingress::tls::Tls;
-use orbweave_model::uses::PluginInterface;
+use orbweave_model::uses::{ListenPort, PluginInterface};
 use orbweave_model::{Labels, Resources};
 use orbweave_net::PeerAddress;
 use orbweave_providers::Policy;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The basic options with which the driver starts a node.
@@ -94,6 +95,25 @@ pub struct Setup {
     /// The export of telemetry, and the access log.
     #[doc(hidden)]
     pub telemetry: orbweave_telemetry::Config,
+    /// The ports on which workloads may listen, if their manifests list them.
+    #[doc(hidden)]
+    pub listen_ports: Vec<ListenPort>,
+    /// Maximum total size of the queued messages, in bytes. `None` selects a size that suits the disk.
+    #[doc(hidden)]
+    pub message_storage_bytes: Option<u64>,
+}
+
+/// Returns the message options of a node whose state is in `dir`.
+pub(super) fn message_options(storage_bytes: Option<u64>, dir: &Path) -> MessageOptions {
+    let mut options = MessageOptions::default();
+    options.waiting_bytes_max = storage_bytes
+        .unwrap_or_else(|| default_message_storage(orbweave_platform::disk_size_at(dir).unwrap_or(0)));
+    options
+}
+
+/// Returns a tenth of the disk, in whole MiB, between 64 MiB and 64 GiB.
+fn default_message_storage(disk_bytes: u64) -> u64 {
+    ((disk_bytes / 10) >> 20 << 20).clamp(64 << 20, 64 << 30)
 }
 
 impl UpOptions {
@@ -163,5 +183,16 @@ pub fn node_settings(options: &UpOptions) -> NodeSettings {
         trusted_proxies: options.proxies.0.iter().map(ToString::to_string).collect(),
         tls_cert: options.https().map(|(_, files)| files.certificate.clone()),
         links: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_message_storage_is_a_tenth_of_the_disk_within_limits() {
+        let defaults = [0, 100 << 20, 20 << 30, u64::MAX].map(default_message_storage);
+        assert_eq!(defaults, [64 << 20, 64 << 20, 2 << 30, 64 << 30]);
     }
 }

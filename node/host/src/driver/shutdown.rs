@@ -5,6 +5,9 @@ use super::NodeHandle;
 use crate::inbox::Message;
 use std::time::Duration;
 
+/// Longer than the exporters' own timeouts.
+const TELEMETRY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl NodeHandle {
     /// Sets how long the node keeps serving after a request to shut down. Only the first call has an effect.
     #[doc(hidden)]
@@ -28,6 +31,9 @@ impl NodeHandle {
         self.0.actor.shutdown().request_token.cancel();
         self.stop_being_ready();
         if tokio::time::timeout(delay, self.stopped()).await.is_err() {
+            let state = self.0.actor.shutdown();
+            state.telemetry_flush_requested.cancel();
+            let _ = tokio::time::timeout(TELEMETRY_FLUSH_TIMEOUT, state.telemetry_flushed.cancelled()).await;
             let _ = self.inbox().send(Message::Stop).await;
             self.stopped().await;
         }

@@ -3,15 +3,18 @@
 use super::NodeHandle;
 use super::parts::NodeParts;
 use crate::admin::metrics;
+use crate::inbox::ActorHandle;
 use crate::secrets::Keyring;
 use crate::view;
 use futures::FutureExt;
+use futures::future::{BoxFuture, select};
 use orbweave_api::event::{NodeEvent, NodeEventKind};
 use orbweave_api::types::RolloutState;
 use orbweave_core::Node;
 use orbweave_core::interface::Input;
+use orbweave_core::messages::QueueCommand;
 use orbweave_providers::NodeProviders;
-use orbweave_telemetry::{Config, Contact, Severity, Signal, Sink, Telemetry};
+use orbweave_telemetry::{Config, Contact, Severity, Signal, Sink, Spool, SpoolHead, Telemetry};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -48,9 +51,29 @@ pub async fn run(handle: NodeHandle, stop: CancellationToken) {
         ("orbweave.zone", parts.diagnostics.settings.zone.clone()),
         ("orbweave.mesh", parts.mesh_name.clone()),
     ];
-    let resource = resource.map(|(key, value)| (key.to_owned(), value)).into();
+    let resource: BTreeMap<_, _> = resource.map(|(key, value)| (key.to_owned(), value)).into();
     let contact = watch::Sender::new(Contact::Dark);
-    let stopped = stop.clone().cancelled_owned().boxed();
+    let exports = async {
+        let export_until = |stop: BoxFuture<'static, ()>| {
+            let spool: Arc<dyn Spool> = Arc::new(QueueSpool(parts.actor.clone()));
+            orbweave_telemetry::run_exports(
+                Arc::clone(sink),
+                Some(spool),
+                resource.clone(),
+                contact.subscribe(),
+                stop,
+            )
+        };
+        let cancelled = |token: &CancellationToken| token.clone().cancelled_owned().boxed();
+        // The first flush precedes the actor's stop, and the second covers what the node does while it leaves.
+        let shutdown = parts.actor.shutdown();
+        export_until(
+            select(cancelled(&shutdown.telemetry_flush_requested), cancelled(&stop)).map(drop).boxed(),
+        )
+        .await;
+        shutdown.telemetry_flushed.cancel();
+        export_until(cancelled(&stop)).await;
+    };
     let producers = async {
         tokio::join!(
             sample(parts),
@@ -59,10 +82,35 @@ pub async fn run(handle: NodeHandle, stop: CancellationToken) {
             export_events(parts, sink)
         )
     };
-    tokio::join!(
-        orbweave_telemetry::run_exports(Arc::clone(sink), resource, contact.subscribe(), stopped),
-        stop.run_until_cancelled(producers),
-    );
+    tokio::join!(exports, stop.run_until_cancelled(producers));
+}
+
+/// Buffers telemetry in the node's message queues.
+struct QueueSpool(ActorHandle);
+
+impl Spool for QueueSpool {
+    fn append(&self, signal: Signal, records: Vec<Vec<u8>>, bytes_max: u64) -> BoxFuture<'_, bool> {
+        let command = QueueCommand::Spool { signal: signal as u8, records, bytes_max };
+        run_queue_command(self.0.clone(), command).boxed()
+    }
+
+    fn read(&self, signal: Signal, bytes_max: u64) -> BoxFuture<'_, Option<SpoolHead>> {
+        Box::pin(async move {
+            let spooled =
+                self.0.query_node(move |node| node.spooled_telemetry(signal as u8, bytes_max)).await?;
+            let remove = |command| run_queue_command(self.0.clone(), command).map(drop).boxed();
+            Some(SpoolHead {
+                bytes: spooled.bytes,
+                lost_count: spooled.lost_count,
+                records: spooled.records,
+                removal: spooled.removal.map(remove),
+            })
+        })
+    }
+}
+
+async fn run_queue_command(actor: ActorHandle, command: QueueCommand) -> bool {
+    actor.run_command(move |id| Input::QueueCommand { id, command }).await.is_ok()
 }
 
 /// Ends an interval of the measurements every second, and reports the replicas' outcomes to the core.

@@ -134,7 +134,7 @@ impl InstancePlan {
         let mut bindings = HostBindings::default();
         (bindings.links, bindings.data) = (&links, data);
         // The node authorizes topics for each message, because the permissions can change while the instance runs.
-        bindings.messaging = Some(self.messaging.for_workload(&start.workload));
+        bindings.messaging = Some(self.messaging.for_instance(start));
         bindings.providers = self.providers.clone();
         bindings.stubs_unknown_imports = uses.stubs_unknown_imports == Some(true);
         telemetry.observe_bindings(&mut bindings);

@@ -1,18 +1,20 @@
 //! Guest messaging: passes published messages to the node, and delivers the node's messages to guests.
 
+use super::bridge::BridgeSlots;
 use crate::inbox::{ActorHandle, Message as ActorMessage, Publisher};
 use crate::ingress::LocalReplicaRegistry;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use orbweave_core::interface::Input;
+use orbweave_core::io::Start;
 use orbweave_core::messages::{
     BODY_BYTES_MAX, Delivery, MessageId, Publication, PublishError, Topic, TopicError, Urgency as Class,
     inbox,
 };
 use orbweave_dir::random_bytes;
-use orbweave_model::WorkloadName;
+use orbweave_model::{InstanceId, WorkloadName};
 use orbweave_telemetry::{TraceContext, Traced, Trigger};
-use orbweave_wasm::{Message, Messaging, MessagingError, Urgency};
+use orbweave_wasm::{CallError, Message, Messaging, MessagingError, Urgency};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
@@ -30,6 +32,14 @@ const CHARGED_KIB_PER_MESSAGE_MIN: usize = 64;
 
 type MessagingResult<T> = Result<T, MessagingError>;
 
+/// The reason why a delivery failed.
+pub(super) enum DeliveryError {
+    /// The subscriber refused the message. This counts as an attempt.
+    Refused(String),
+    /// The message is not at fault.
+    Postponed,
+}
+
 /// The messaging state that all guests of a node share.
 #[derive(Clone)]
 pub struct Messages(Arc<MessagingState>);
@@ -37,6 +47,7 @@ pub struct Messages(Arc<MessagingState>);
 struct MessagingState {
     actor: ActorHandle,
     local_replicas: LocalReplicaRegistry,
+    bridges: BridgeSlots,
     publish_permits: Arc<Semaphore>,
     /// The requests that await a reply, by reply address.
     pending_replies: Mutex<BTreeMap<String, oneshot::Sender<Message>>>,
@@ -48,16 +59,18 @@ impl Messages {
         Self(Arc::new(MessagingState {
             actor,
             local_replicas: services,
+            bridges: BridgeSlots::default(),
             publish_permits: Arc::new(Semaphore::new(PENDING_PUBLISH_KIB_MAX)),
             pending_replies: Mutex::default(),
         }))
     }
 
-    /// Creates the messaging interface for a workload on this node. Must be called within a tokio runtime.
-    pub fn for_workload(&self, workload: &WorkloadName) -> Arc<dyn Messaging> {
+    /// Creates the messaging interface for an instance on this node. Must be called within a tokio runtime.
+    pub fn for_instance(&self, start: &Start) -> Arc<dyn Messaging> {
         Arc::new(WorkloadMessaging {
             messaging: self.clone(),
-            workload: workload.clone(),
+            workload: start.workload.clone(),
+            replica: (start.slot, start.instance),
             runtime: Handle::current(),
         })
     }
@@ -68,12 +81,19 @@ impl Messages {
         let messages = self.clone();
         tokio::spawn(async move {
             let id = delivery.id;
-            let outcome = messages.dispatch(delivery).await;
-            messages.0.actor.send_input(Input::Delivered { id, outcome }).await;
+            let result = match messages.dispatch(delivery).await {
+                Ok(()) => Input::Delivered { id, outcome: Ok(()) },
+                Err(DeliveryError::Refused(why)) => Input::Delivered { id, outcome: Err(why) },
+                Err(DeliveryError::Postponed) => Input::DeliveryPostponed { id },
+            };
+            messages.0.actor.send_input(result).await;
         });
     }
 
-    async fn dispatch(&self, delivery: Delivery) -> Result<(), String> {
+    async fn dispatch(&self, delivery: Delivery) -> Result<(), DeliveryError> {
+        if let Some(bridge) = self.0.bridges.find(&delivery) {
+            return bridge.deliver(delivery).await;
+        }
         let Delivery {
             instance,
             workload,
@@ -84,6 +104,7 @@ impl Messages {
             reply_to,
             publisher,
             traceparent,
+            sequence,
             ..
         } = delivery;
         let message = Message { topic, body, reply_to };
@@ -93,26 +114,52 @@ impl Messages {
             let _ = waiter.map(|sender| sender.send(message));
             return Ok(());
         }
-        let replica = self
-            .0
-            .local_replicas
-            .find_replica(&workload, slot, instance)
-            .ok_or("the instance that should receive the message has stopped")?;
+        let replica =
+            self.0.local_replicas.find_replica(&workload, slot, instance).ok_or(DeliveryError::Postponed)?;
         let started = Instant::now();
         let (service, timeout) =
-            replica.service_within(replica.call_time).await.map_err(|error| error.to_string())?;
+            replica.service_within(replica.call_time).await.map_err(|_| DeliveryError::Postponed)?;
         let parent = traceparent.as_deref().and_then(TraceContext::parse);
         let mut invocation = replica.telemetry.start(Trigger::Message, parent, &message.topic, timeout);
-        let delivery = pin!(service.deliver(id.to_string(), message, timeout));
+        let sequence = sequence.map(|sequence| (sequence.stream, sequence.number));
+        let delivery = pin!(service.deliver_in_sequence(id.to_string(), sequence, message, timeout));
         let delivered = Traced::new(invocation.span.context(), delivery)
             .with_caller(Some(publisher.as_str().into()))
             .await;
         invocation.set_result(&delivered);
+        let is_overloaded =
+            |error: &CallError| matches!(error, CallError::NoCapacity) || error.is_node_out_of_memory();
+        let is_postponed = delivered.as_ref().is_err_and(|error| {
+            is_overloaded(error) || self.0.local_replicas.find_replica(&workload, slot, instance).is_none()
+        });
         let error = delivered.err().map(|error| invocation.redact(error.to_string()));
         let telemetry = replica.telemetry.workload();
         telemetry.record_caller(publisher.as_str(), Trigger::Message);
         telemetry.record_request(Trigger::Message, started.elapsed(), error.as_deref());
-        error.map_or(Ok(()), Err)
+        error.map_or(Ok(()), |why| {
+            Err(if is_postponed { DeliveryError::Postponed } else { DeliveryError::Refused(why) })
+        })
+    }
+
+    pub(super) fn bridges(&self) -> &BridgeSlots {
+        &self.0.bridges
+    }
+
+    /// Publishes all messages in order, or none. Returns the ID of the last one when they are durable.
+    pub(super) async fn publish_all(&self, publications: Vec<Publication>) -> MessagingResult<MessageId> {
+        let lengths = || publications.iter().map(|publication| publication.body.len());
+        if let Some(len) = lengths().find(|len| *len > BODY_BYTES_MAX) {
+            return Err(to_messaging_error(PublishError::TooLong { len }));
+        }
+        let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
+        let kib = lengths().map(|len| len.div_ceil(1024)).sum::<usize>();
+        let kib = kib.clamp(CHARGED_KIB_PER_MESSAGE_MIN, PENDING_PUBLISH_KIB_MAX) as u32;
+        let permit =
+            Arc::clone(&self.0.publish_permits).acquire_many_owned(kib).await.map_err(|_| stopping())?;
+        let (reply, result) = oneshot::channel();
+        let publish = ActorMessage::Publish(publications, Publisher::new(reply, permit));
+        self.0.actor.inbox().send(publish).await.map_err(|_| stopping())?;
+        result.await.map_err(|_| stopping())?.map_err(to_messaging_error)
     }
 
     fn lock_pending_replies(&self) -> MutexGuard<'_, BTreeMap<String, oneshot::Sender<Message>>> {
@@ -133,11 +180,13 @@ impl Drop for ReplyInbox {
     }
 }
 
-/// The messaging interface of one workload.
+/// The messaging interface of one instance.
 #[derive(Clone)]
 struct WorkloadMessaging {
     messaging: Messages,
     workload: WorkloadName,
+    /// The slot and the instance.
+    replica: (u32, InstanceId),
     /// The tokio runtime on which requests run. It is needed because compute-bound guests run on dedicated
     /// threads, which have no timers.
     runtime: Handle,
@@ -147,27 +196,14 @@ impl WorkloadMessaging {
     /// Creates a publication that continues the current trace, if that is sampled.
     fn new_publication(&self, topic: String, body: Vec<u8>) -> Publication {
         let mut publication = Publication::new(self.workload.clone(), topic, body);
+        publication.replica = Some(self.replica);
         let context = TraceContext::current().filter(|context| context.is_sampled);
         publication.traceparent = context.map(|context| context.to_string());
         publication
     }
 
     async fn submit_publication(&self, publication: Publication) -> MessagingResult<MessageId> {
-        let len = publication.body.len();
-        if len > BODY_BYTES_MAX {
-            return Err(to_messaging_error(PublishError::TooLong { len }));
-        }
-        let stopping = || MessagingError::Unavailable("the node is stopping".to_owned());
-        let kib = len.div_ceil(1024).max(CHARGED_KIB_PER_MESSAGE_MIN) as u32;
-        let permit = Arc::clone(&self.messaging.0.publish_permits)
-            .acquire_many_owned(kib)
-            .await
-            .map_err(|_| stopping())?;
-        let (reply, result) = oneshot::channel();
-        let publisher = Publisher::new(reply, permit);
-        let publish = ActorMessage::Publish(Box::new(publication), publisher);
-        self.messaging.0.actor.inbox().send(publish).await.map_err(|_| stopping())?;
-        result.await.map_err(|_| stopping())?.map_err(to_messaging_error)
+        self.messaging.publish_all(vec![publication]).await
     }
 
     /// Registers a reply inbox. Its address is random, so that only recipients of the request can reply.
@@ -209,6 +245,7 @@ impl Messaging for WorkloadMessaging {
         let this = self.clone();
         let mut publication = self.new_publication(message.topic, message.body);
         publication.reply_to = message.reply_to;
+        publication.has_topic_lifetime = lifetime.is_none();
         publication.lifetime = lifetime.unwrap_or(publication.lifetime);
         publication.urgency = match urgency {
             Urgency::Bulk => Class::Bulk,

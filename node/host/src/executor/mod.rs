@@ -1,6 +1,7 @@
 //! The executor: fetches, verifies, compiles and starts components, and holds the services that run on this
 //! node.
 
+mod bridge;
 pub mod compiling;
 mod data;
 mod health;
@@ -42,10 +43,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 
-/// Base timeout for fetching a component. One second is added for every `FETCH_BYTES_PER_S_MIN` bytes of the
-/// component's size.
-const COMPONENT_FETCH_BASE_TIMEOUT: Duration = Duration::from_secs(60);
-const FETCH_BYTES_PER_S_MIN: u64 = 64 * 1024;
 /// Maximum time to wait for calls in progress when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -137,6 +134,11 @@ impl Executor {
         let stop = Arc::clone(&stopped);
         let task = tokio::spawn(async move {
             let report_running = || report_event(&handle, instance, ExecutorEvent::Running);
+            if plan.uses.mqtt.is_some() {
+                let reason = Box::pin(bridge::run(&plan, check, &stopped, &running)).await;
+                running.stop(instance);
+                return report_event(&handle, instance, ExecutorEvent::Failed { reason }).await;
+            }
             let reason = match (Box::pin(plan.start(check, &stopped, &running)).await, program) {
                 (Ok(service), Ok(Some(program))) => {
                     program.run(&service, &handle.providers, report_running()).await
@@ -195,12 +197,8 @@ async fn fetch_component(
         return Ok(());
     }
     check_free_space(&handle.blob_dir, size)?;
-    // Received data is kept, so the next attempt resumes a slow fetch.
-    let time_limit = COMPONENT_FETCH_BASE_TIMEOUT + Duration::from_secs(size / FETCH_BYTES_PER_S_MIN);
-    match tokio::time::timeout(time_limit, handle.net.fetch_blob(hash, size, providers)).await {
-        Ok(fetched) => fetched.map_err(|e| e.to_string()),
-        Err(_) => Err(format!("fetching the component timed out after {} s", time_limit.as_secs())),
-    }
+    // The fetch times out when it makes no progress. Received data is kept for the next attempt.
+    handle.net.fetch_blob(hash, size, providers).await.map_err(|e| e.to_string())
 }
 
 async fn report_event(handle: &ReplicaContext, instance: InstanceId, event: ExecutorEvent) {

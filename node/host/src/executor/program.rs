@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 /// Time for which a program must run before it counts as started.
 const STARTUP_DURATION: Duration = Duration::from_secs(1);
-/// Interval between checks for changed stores, containers, files and allowed hosts.
+/// Interval between checks for changed stores, containers, files, allowed hosts and ports.
 const GRANT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The slots in which programs run on this node.
@@ -100,7 +100,7 @@ impl ProgramInstance {
                 () = &mut startup => continue,
                 () = self.wait_until_newest(false) => "stopping the program, because another revision is starting",
                 () = self.wait_for_grant_change(providers, &uses) => {
-                    "restarting the program, because its stores, files or allowed hosts have changed"
+                    "restarting the program, because its stores, files, allowed hosts or ports have changed"
                 }
             };
             service.log_host_message(interruption.to_owned());
@@ -117,15 +117,10 @@ impl ProgramInstance {
     /// Waits for a change to the grants that an instance keeps once it has opened them.
     async fn wait_for_grant_change(&self, providers: &NodeProviders, before: &Uses) {
         let has_changed = |now: Uses| {
-            (&now.stores, &now.containers, &now.files, &now.migration, &now.tcp, &now.http)
-                != (
-                    &before.stores,
-                    &before.containers,
-                    &before.files,
-                    &before.migration,
-                    &before.tcp,
-                    &before.http,
-                )
+            (&now.stores, &now.containers, &now.files, &now.migration)
+                != (&before.stores, &before.containers, &before.files, &before.migration)
+                || (&now.http, &now.tcp, &now.udp, &now.listen)
+                    != (&before.http, &before.tcp, &before.udp, &before.listen)
         };
         while !providers.uses(self.workload.as_str()).is_some_and(has_changed) {
             sleep(GRANT_CHECK_INTERVAL).await;

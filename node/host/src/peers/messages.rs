@@ -9,9 +9,9 @@ use orbweave_net::{Net, RecvStream, StreamKind};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Time after which the transfer of a message between nodes is aborted. The sending node then retries its
-/// request.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time without progress after which the transfer of a message between nodes is aborted. The sending node then
+/// retries its request.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum total size of outgoing messages in flight, in KiB. Further messages are dropped. Without a limit,
 /// a peer could exhaust memory by sending small requests and reading the large responses (up to 1 MiB)
 /// slowly.
@@ -39,12 +39,16 @@ pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
     tokio::spawn(async move {
         let _permits = (peer_permit, permit);
         let sent = async {
-            let (mut send, _) = net.open(to, StreamKind::Letter).await.map_err(std::io::Error::other)?;
-            send.write_all(&bytes).await?;
+            let opened = tokio::time::timeout(STALL_TIMEOUT, net.open(to, StreamKind::Letter)).await?;
+            let (mut send, _) = opened.map_err(std::io::Error::other)?;
+            let length = bytes.len();
+            send.write_unless_stalled(bytes.into(), STALL_TIMEOUT).await?;
             send.finish()?;
-            send.stopped().await.map(drop)
+            let received = send.progress().while_sending(STALL_TIMEOUT, length, send.stopped()).await;
+            // A reset frees the stream's buffer, which the permits no longer cover.
+            received.inspect_err(|_| send.reset(0))?
         };
-        if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, sent).await {
+        if let Err(error) = sent.await {
             tracing::debug!(to = %to.short(), %error, "failed to send a message");
         }
     });
@@ -53,9 +57,7 @@ pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
 /// Reads a message from a peer, and passes it to the node.
 pub async fn receive(inbox: Inbox, from: NodeId, mut recv: RecvStream) {
     let Ok(_permit) = PEER_READ_PERMITS.for_peer(from).acquire_owned().await else { return };
-    if let Ok(Ok(bytes)) =
-        tokio::time::timeout(TRANSFER_TIMEOUT, recv.read_to_end(limit::LETTER_BYTES_MAX)).await
-    {
+    if let Ok(bytes) = recv.unless_stalled(STALL_TIMEOUT).read_all(limit::LETTER_BYTES_MAX).await {
         let _ = inbox.send(Message::Input(Input::Message { from, bytes })).await;
     }
 }

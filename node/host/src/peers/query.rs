@@ -1,5 +1,5 @@
-//! The request format of `Admin` streams, on which members query each other. Only those about tickets
-//! change anything.
+//! The request format of `Admin` streams, on which members query each other. Only those about tickets,
+//! and the retry of messages, change anything.
 
 use minicbor::{Decode, Encode};
 use orbweave_ingress::frame;
@@ -13,6 +13,9 @@ use tokio::io::AsyncReadExt;
 /// Timeout for each step of a query between members: sending the request, reading a line, or sending the
 /// history.
 pub const QUERY_STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time without progress after which a [`call`] fails.
+pub const CALL_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum encoded size of a query from another member.
 pub const REQUEST_BYTES_MAX: usize = 1024;
@@ -44,6 +47,7 @@ pub struct Request {
     /// - 23: a query to pass on towards `node`, in a second frame
     /// - 24, 25: a page of the audit log, and the tickets, for [spare copies](crate::spares)
     /// - 26: this voter's data of this exclusive workload
+    /// - 27, 28, 29: list, read and retry this workload's [messages that were set aside](crate::queries::aside)
     #[n(0)]
     pub kind: u8,
     #[n(1)]
@@ -55,6 +59,15 @@ pub struct Request {
     /// The time before which the reader already has the log lines or events.
     #[n(4)]
     pub since_ms: Option<u64>,
+    /// A prefix of the IDs of the messages to select.
+    #[n(5)]
+    pub message: Option<String>,
+}
+
+impl Request {
+    pub fn new(kind: u8, workload: WorkloadName) -> Self {
+        Self { kind, workload, follow: false, node: None, since_ms: None, message: None }
+    }
 }
 
 /// Sends a query whose response is a single header frame, and returns the response stream. `kind` is the kind
@@ -67,7 +80,7 @@ pub async fn send_query(
 ) -> io::Result<RecvStream> {
     let workload =
         workload.map_or_else(|| "all".parse(), |name| Ok(name.clone())).map_err(io::Error::other)?;
-    send_request(net, node, &Request { kind, workload, follow: false, node: None, since_ms: None }).await
+    send_request(net, node, &Request::new(kind, workload)).await
 }
 
 pub async fn send_request(net: &Net, node: NodeId, request: &Request) -> io::Result<RecvStream> {
@@ -85,27 +98,25 @@ pub async fn call<T: for<'b> Decode<'b, ()>>(
     kind: u8,
     message: &impl Encode<()>,
 ) -> io::Result<Option<T>> {
-    let request = Request {
-        kind,
-        workload: "all".parse().map_err(io::Error::other)?,
-        follow: false,
-        node: None,
-        since_ms: None,
-    };
+    let request = Request::new(kind, "all".parse().map_err(io::Error::other)?);
     let frames = [frame::head_bytes(&request, REQUEST_BYTES_MAX), frame::head_bytes(message, CALL_BYTES_MAX)];
-    let (mut send, mut recv) = net.open(peer, StreamKind::Admin).await.map_err(io::Error::other)?;
+    let opened = tokio::time::timeout(CALL_STALL_TIMEOUT, net.open(peer, StreamKind::Admin)).await?;
+    let (mut send, mut recv) = opened.map_err(io::Error::other)?;
+    let sent_bytes = frames.iter().flatten().map(Vec::len).sum();
     for bytes in frames {
+        let bytes = bytes.ok_or_else(|| io::Error::other("the message is too long"))?;
         // An older version stops the stream after the first frame. Its response shows that.
-        let _ = send.write_all(&bytes.ok_or_else(|| io::Error::other("the message is too long"))?).await;
+        let _ = send.write_unless_stalled(bytes.into(), CALL_STALL_TIMEOUT).await;
     }
     let _ = send.finish();
     let mut length = [0; 4];
-    AsyncReadExt::read_exact(&mut recv, &mut length).await?;
+    let read = AsyncReadExt::read_exact(&mut recv, &mut length);
+    send.progress().while_sending(CALL_STALL_TIMEOUT, sent_bytes, read).await??;
     // The marker of an aborted body, with which a node refuses a query.
     if length == [u8::MAX; 4] {
         return Ok(None);
     }
-    let mut response = AsyncReadExt::chain(&length[..], recv);
+    let mut response = AsyncReadExt::chain(&length[..], recv.unless_stalled(CALL_STALL_TIMEOUT));
     frame::read_head("a response about tickets", &mut response, CALL_BYTES_MAX).await.map(Some)
 }
 
@@ -115,8 +126,7 @@ mod tests {
 
     #[test]
     fn request_encoding_is_stable() {
-        let request =
-            Request { kind: 2, workload: "hello".parse().unwrap(), follow: true, node: None, since_ms: None };
+        let request = Request { follow: true, ..Request::new(2, "hello".parse().unwrap()) };
         let bytes = frame::head_bytes(&request, REQUEST_BYTES_MAX).unwrap();
         assert_eq!(data_encoding::HEXLOWER.encode(&bytes), "0000000ca30002016568656c6c6f02f5");
     }

@@ -6,12 +6,13 @@ use orbweave_core::io::SyncId;
 use orbweave_model::{NodeId, limit};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Maximum number of frames queued for sending on one stream.
 const SEND_QUEUE_CAPACITY: usize = 256;
-/// Time without incoming data after which a reconciliation stream is closed.
+/// Time without progress after which a reconciliation stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The open reconciliation streams, by session ID.
@@ -80,17 +81,28 @@ async fn transfer_frames(
     mut frames: mpsc::Receiver<Vec<u8>>,
     inbox: &Inbox,
 ) {
+    let (progress, sent_bytes) = (send.progress(), AtomicUsize::new(0));
     let outgoing = async {
         while let Some(frame) = frames.recv().await {
             let length = (frame.len() as u32).to_be_bytes();
-            send.write_all(&[&length[..], &frame].concat()).await?;
+            sent_bytes.fetch_add(frame.len(), Ordering::Relaxed);
+            send.write_unless_stalled([&length[..], &frame].concat().into(), IDLE_TIMEOUT).await?;
         }
         send.finish()
     };
     let incoming = async {
         loop {
             let mut length = [0; 4];
-            let read = tokio::time::timeout(IDLE_TIMEOUT, recv.read_exact(&mut length)).await;
+            let read = {
+                let mut read = std::pin::pin!(recv.read_exact(&mut length));
+                match progress.step(IDLE_TIMEOUT, &mut read).await {
+                    // The peer may still be receiving the frames to which it will respond.
+                    Err(_) => {
+                        progress.while_sending(IDLE_TIMEOUT, sent_bytes.load(Ordering::Relaxed), read).await
+                    }
+                    read => read,
+                }
+            };
             // The stream ended or timed out.
             if !matches!(read, Ok(Ok(()))) {
                 return Ok(());
@@ -111,11 +123,9 @@ async fn transfer_frames(
 /// Reads a frame of `length` bytes. Allocates memory as the bytes arrive, because the peer's declared length
 /// is not trusted.
 async fn read_frame(recv: &mut RecvStream, length: usize) -> std::io::Result<Vec<u8>> {
-    let mut frame = Vec::new();
+    let (mut frame, progress) = (Vec::new(), recv.progress().clone());
     while frame.len() < length {
-        let chunk = tokio::time::timeout(IDLE_TIMEOUT, recv.read_chunk(length - frame.len()))
-            .await
-            .map_err(|_| std::io::Error::other("timed out reading a reconciliation frame"))??;
+        let chunk = progress.step(IDLE_TIMEOUT, recv.read_chunk(length - frame.len())).await??;
         let Some(chunk) = chunk else { return Err(std::io::ErrorKind::UnexpectedEof.into()) };
         frame.extend_from_slice(&chunk);
     }

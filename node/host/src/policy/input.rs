@@ -107,6 +107,9 @@ fn common_fields(
         }
         stores.insert(name, store(&migration.to));
     }
+    // Policies about TCP destinations must also cover a bridge's broker.
+    let tcp: Vec<Destination> =
+        uses.tcp.iter().chain(uses.mqtt.iter().map(|bridge| &bridge.broker)).cloned().collect();
     json!({
         "name": name,
         "namespace": authority.access().namespaces().owner(name),
@@ -115,7 +118,9 @@ fn common_fields(
         "requires": requires.conditions().collect::<Value>(),
         "uses": {
             "http": texts(&uses.http),
-            "tcp": texts(&uses.tcp),
+            "tcp": texts(&tcp),
+            "udp": texts(&uses.udp),
+            "listen": uses.listen.iter().map(ToString::to_string).collect::<Value>(),
             "keyvalue": stores,
             "blobstore": uses.containers.iter().map(|(name, used)| (name.clone(), container(used))).collect::<Map<_, _>>(),
             "secrets": uses.secret_names().collect::<Vec<_>>(),

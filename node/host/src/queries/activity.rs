@@ -76,12 +76,12 @@ impl ActivityQueries {
     }
 
     pub async fn local_report(&self, with_history: bool) -> NodeReport {
-        let queues = self.zones.actor.query_node(queues::queue_views).await.unwrap_or_default();
+        let queues = self.zones.actor.query_node(queues::queue_details).await.unwrap_or_default();
         let workloads = self.telemetry.workloads().into_iter();
         let mut report = NodeReport {
             workloads: workloads.map(|w| (w.name().to_string(), w.report(with_history))).collect(),
         };
-        for queue in queues {
+        for queue in queues.into_iter().filter(|of| !of.set_aside).map(|of| of.queue) {
             if let Some(name) = queue.workload {
                 report.workloads.entry(name.to_string()).or_default().waiting_messages += queue.messages;
             }
@@ -120,8 +120,7 @@ impl ActivityQueries {
 
     async fn query(&self, target: &Target, with_history: bool, deadline: Instant) -> Option<NodeReport> {
         let kind = if with_history { HISTORY_QUERY } else { ACTIVITY_QUERY };
-        let request =
-            Request { kind, workload: "all".parse().ok()?, follow: false, node: None, since_ms: None };
+        let request = Request::new(kind, "all".parse().ok()?);
         let base = if with_history || target.remote_zone.is_some() { REMOTE_TIMEOUT } else { LOCAL_TIMEOUT };
         let timeout = base + 4 * self.zones.net.rtt(target.node).unwrap_or_default();
         let response = async {

@@ -1,4 +1,4 @@
-//! Carries queries for logs, events, activity and drains to the nodes of other zones, through the gateways.
+//! Carries queries for logs, events, activity, drains and messages to other zones, through the gateways.
 
 use super::zones::{self, ZoneQueries};
 use crate::peers::query::{self, QUERY_STEP_TIMEOUT, REQUEST_BYTES_MAX, Request};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 pub const FORWARD_QUERY: u8 = 23;
 /// The kinds of query that are passed on. None of them depends on the identity of the requester.
-const FORWARDED_KINDS: [u8; 5] = [1, 2, 11, 21, 22];
+const FORWARDED_KINDS: [u8; 8] = [1, 2, 11, 21, 22, 27, 28, 29];
 /// A gateway of the requester's zone, and one of the target's.
 const GATEWAYS_MAX: u8 = 2;
 /// Half of the streams of a link, so that the other half stays free for requests between zones.
@@ -160,13 +160,7 @@ mod tests {
 
     #[test]
     fn the_encoding_is_stable() {
-        let request = Request {
-            kind: 1,
-            workload: "shop".parse().unwrap(),
-            follow: true,
-            node: None,
-            since_ms: Some(7),
-        };
+        let request = Request { follow: true, since_ms: Some(7), ..Request::new(1, "shop".parse().unwrap()) };
         let query = ForwardedQuery { request, zone: "south".to_owned(), remaining_gateways: 1 };
         let bytes = orbweave_golden::pinned!("forwarded-query", &orbweave_model::wire::encode(&query));
         assert_eq!(minicbor::decode::<ForwardedQuery>(&bytes).unwrap(), query);

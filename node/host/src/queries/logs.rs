@@ -125,8 +125,7 @@ pub async fn query_remote_entries(
     workload: &WorkloadName,
     follow: bool,
 ) -> Elsewhere {
-    let request =
-        Request { kind: kind as u8, workload: workload.clone(), follow, node: None, since_ms: None };
+    let request = Request { follow, ..Request::new(kind as u8, workload.clone()) };
     let (items, mut received) = mpsc::channel(LINE_QUEUE_CAPACITY);
     let (targets, unknown) = find_targets(handle, &request).await;
     let mut awaited: BTreeSet<_> = targets.iter().map(|target| target.node).collect();

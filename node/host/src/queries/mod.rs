@@ -2,6 +2,7 @@
 //! [query](crate::peers::query): the request to the other members, and this node's response.
 
 pub mod activity;
+pub mod aside;
 pub mod forward;
 pub mod jobs;
 pub mod logs;

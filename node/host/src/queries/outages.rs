@@ -75,6 +75,7 @@ fn nodes_using_providers(node: &Node, workload: Option<WorkloadName>) -> Vec<(No
         node.uses_of(name).is_some_and(|uses| {
             uses.stores.values().any(|store| store.url.as_ref().is_some_and(|url| url.contains("://")))
                 || uses.containers.values().any(|container| container.s3.is_some())
+                || uses.mqtt.is_some()
         })
     });
     let users: BTreeSet<_> = names.iter().flat_map(|name| node.writers(name).nodes).collect();

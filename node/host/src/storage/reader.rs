@@ -1,15 +1,16 @@
-//! Reads the values of stores that are not in memory, concurrently with the writer.
+//! Reads the values of stores and the messages that are not in memory, concurrently with the writer.
 
 use super::{KEY_VALUE_ENTRIES_TABLE, Storage, StorageError, log};
 use orbweave_core::StoredValue;
 use orbweave_core::register::Content;
 use redb::{Database, ReadableDatabase, ReadableTable};
 use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 /// A handle to the database that the writer has open. It does not keep a database open that the writer has closed.
 #[derive(Clone, Default)]
-pub(crate) struct ValueReader(Arc<Mutex<Weak<RwLock<Database>>>>);
+pub struct ValueReader(Arc<Mutex<Weak<RwLock<Database>>>>);
 
 impl ValueReader {
     /// Directs later reads to `storage`. This must precede the report of any write that only it has.
@@ -20,9 +21,32 @@ impl ValueReader {
 
     /// Returns the contents of each value that the database has, or `None` if it cannot be read now. Blocks.
     pub fn read(&self, values: &[StoredValue]) -> Option<Vec<Option<Content>>> {
+        self.with_database(|database| read_values(database, values))
+    }
+
+    /// Returns the entries with the first keys, until they exceed `bytes_max`. They must not be those of stores. Blocks.
+    pub fn read_entries(&self, keys: &[Vec<u8>], bytes_max: usize) -> Option<Vec<Option<Vec<u8>>>> {
+        self.with_database(|database| {
+            let table = database.begin_read()?.open_table(KEY_VALUE_ENTRIES_TABLE)?;
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            for key in keys {
+                let entry = table.get(&key[..])?.map(|entry| entry.value().to_vec());
+                bytes += entry.as_ref().map_or(0, Vec::len);
+                entries.push(entry);
+                if bytes > bytes_max {
+                    break;
+                }
+            }
+            Ok(entries)
+        })
+    }
+
+    fn with_database<T>(&self, read: impl FnOnce(&Database) -> Result<T, StorageError>) -> Option<T> {
+        // A panic in redb must not leave the node waiting for the result.
         let database = self.0.lock().unwrap_or_else(PoisonError::into_inner).upgrade()?;
         let database = database.read().unwrap_or_else(PoisonError::into_inner);
-        read_values(&database, values).inspect_err(|error| tracing::debug!(%error, "cannot read values")).ok()
+        let result = catch_unwind(AssertUnwindSafe(|| read(&database))).ok()?;
+        result.inspect_err(|error| tracing::debug!(%error, "cannot read from the database")).ok()
     }
 }
 

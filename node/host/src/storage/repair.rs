@@ -8,6 +8,7 @@ use super::{
     database_builder, log, parent_dir,
 };
 use orbweave_core::io::Write;
+use orbweave_core::messages::queue::QUEUE_ENTRIES;
 use orbweave_core::{Node, StoredValue};
 use orbweave_platform::{MetadataExt, OpenOptionsExt};
 use redb::backends::FileBackend;
@@ -134,7 +135,7 @@ fn copy_intact_rows(
     result.and_then(|()| storage.commit(&writes)).map(|()| is_whole)
 }
 
-/// Copies values from a damaged file. Returns those that it has lost, and marks `storage` as damaged if there are any.
+/// Copies values and queued messages from a damaged file. Returns the values that it has lost, and marks `storage` as damaged if there are any.
 pub fn copy_values(
     file: &File,
     storage: &Storage,
@@ -142,13 +143,12 @@ pub fn copy_values(
 ) -> Result<Vec<StoredValue>, StorageError> {
     let mut missing: BTreeMap<Vec<u8>, &StoredValue> =
         values.iter().map(|value| (value.disk_key(), value)).collect();
-    if !missing.is_empty() {
-        copy_intact_rows(file, storage, |write| {
-            let Write::PutEntry { key, value: entry } = write else { return false };
-            missing.get(key).is_some_and(|value| value.parse(entry).is_some())
-                && missing.remove(key).is_some()
-        })?;
-    }
+    copy_intact_rows(file, storage, |write| {
+        let Write::PutEntry { key, value: entry } = write else { return false };
+        key.starts_with(QUEUE_ENTRIES.as_bytes())
+            || (missing.get(key).is_some_and(|value| value.parse(entry).is_some())
+                && missing.remove(key).is_some())
+    })?;
     storage.commit((!missing.is_empty()).then(Node::damage_marker).as_ref())?;
     Ok(missing.into_values().cloned().collect())
 }

@@ -5,18 +5,20 @@ use orbweave_core::Node;
 use orbweave_model::isolation::ISOLATION_LABEL;
 use orbweave_model::uses::{
     ContainerUse, Destination, EXTENSIONS_LABEL, FOLDER_INPUT_LABEL, HAS_FILES, HAS_FOLDER,
-    PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL, SITE_LABEL,
+    LISTEN_LABEL_PREFIX, ListenPort, PLUGIN_LABEL_PREFIX, PROVIDES, PluginInterface, SHARED_STORES_LABEL,
+    SITE_LABEL,
 };
 use orbweave_model::{Label, Labels, WorkloadName, limit};
 
 /// Returns the labels that this node advertises: the operator's labels plus internal ones. The internal
 /// labels indicate support for providers, guest files, named directories, shared stores, jobs that read a named
-/// directory, and plugins. The last one names the zone.
+/// directory, plugins, and listening ports. The last one names the zone.
 pub fn advertised_labels<'f>(
     (labels, zone): (&Labels, &str),
     has_files: bool,
     dirs: impl Iterator<Item = &'f String>,
     plugins: impl Iterator<Item = &'f PluginInterface>,
+    listen_ports: &[ListenPort],
 ) -> Labels {
     let free_slots = limit::LABELS_MAX.saturating_sub(labels.len());
     let mut dirs = dirs.peekable();
@@ -28,6 +30,7 @@ pub fn advertised_labels<'f>(
         .chain(folder_input)
         .chain([EXTENSIONS_LABEL.to_owned()])
         .chain(plugins.map(PluginInterface::label))
+        .chain(listen_ports.iter().map(|port| port.label()))
         .chain([ISOLATION_LABEL.to_owned()])
         .map(|key| to_label((&key, "1")))
         .chain([to_label((SITE_LABEL, zone))])
@@ -42,6 +45,7 @@ pub fn user_labels(labels: &Labels) -> Labels {
             .contains(&key)
             && !key.starts_with(HAS_FOLDER)
             && !key.starts_with(PLUGIN_LABEL_PREFIX)
+            && !key.starts_with(LISTEN_LABEL_PREFIX)
     };
     labels.iter().filter(|(key, _)| is_user_label(key)).map(to_label).collect()
 }

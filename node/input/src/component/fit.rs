@@ -11,8 +11,7 @@ pub use compat::{check, conditions, granted, idle_uses};
 use super::Component;
 use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
 use super::unmet::{self, Role};
-use crate::manifest::Messages;
-use crate::manifest::model::{ManifestFile, Uses};
+use crate::manifest::model::{ManifestFile, Messaging, Uses};
 use orbweave_failure::Failure;
 use orbweave_model::uses::Uses as RecordedUses;
 use orbweave_model::{LabelError, Selector, WorkloadName};
@@ -37,6 +36,10 @@ pub fn check_service(
     let (spec, interfaces) = (&file.manifest.spec, &component.interfaces);
     let (manifest, path) = (manifest.display(), file.component());
     let path = path.display();
+    if spec.mqtt.is_some() {
+        // The node implements the bridge, whose fields were checked when the manifest was read.
+        return node_conditions(&spec.uses, &spec.placement.requires).map(drop);
+    }
     let is_program = file.is_program;
     let http_field = match spec {
         spec if spec.route.is_some() => Some("spec.route"),
@@ -208,7 +211,7 @@ struct UsesField {
 }
 
 impl UsesField {
-    fn all(uses: &RecordedUses) -> [Self; 7] {
+    fn all(uses: &RecordedUses) -> [Self; 9] {
         let field = |name, is_empty: bool, imports: &'static [&'static str]| Self {
             name,
             is_set: !is_empty,
@@ -219,6 +222,12 @@ impl UsesField {
             field("config", uses.config.is_empty(), CONFIG_INTERFACES),
             field("http", uses.http.is_empty(), &["wasi:http/outgoing-handler", "wasi:http/client"]),
             field("tcp", uses.tcp.is_empty(), &["wasi:sockets/tcp", "wasi:sockets/types"]),
+            field("udp", uses.udp.is_empty(), &["wasi:sockets/udp", "wasi:sockets/types"]),
+            field(
+                "listen",
+                uses.listen.is_empty(),
+                &["wasi:sockets/tcp", "wasi:sockets/udp", "wasi:sockets/types"],
+            ),
             field("keyvalue", uses.stores.is_empty(), KEYVALUE_INTERFACES),
             field("blobstore", uses.containers.is_empty(), &["wasi:blobstore/blobstore"]),
             field("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
@@ -233,7 +242,7 @@ impl UsesField {
 /// Finds topics that the component cannot use. Returns the manifest field, the reason and a suggested fix.
 fn find_unusable_topics(
     interfaces: &Interfaces,
-    messages: &Messages,
+    messages: &Messaging,
 ) -> Option<(&'static str, String, &'static str)> {
     let has_handler = interfaces.exports.iter().any(|export| orbweave_wasm::is_message_handler(export));
     if !messages.subscribe.is_empty() && !has_handler {

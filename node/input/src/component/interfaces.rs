@@ -23,6 +23,9 @@ pub(crate) const CONFIG_INTERFACES: &[&str] =
 pub(crate) const KEYVALUE_INTERFACES: &[&str] =
     &["wasi:keyvalue/store", "fermyon:spin/key-value", "spin:key-value/key-value"];
 
+/// The exports that toolchains add for their own use. componentize-py initialises the interpreter through `exports`.
+const TOOLCHAIN_EXPORTS: &[&str] = &["exports"];
+
 /// The magic bytes at the start of every module and component.
 const WASM_MAGIC: &[u8] = b"\0asm";
 
@@ -30,6 +33,18 @@ impl Interfaces {
     /// Returns whether the component is a command that runs to completion, like a job.
     pub fn is_command(&self) -> bool {
         self.exports.iter().any(|export| orbweave_wasm::is_program(export))
+    }
+
+    /// Returns whether a service with this component is a program: it exports `wasi:cli/run`, and nothing that
+    /// receives requests, messages or calls.
+    #[doc(hidden)]
+    pub fn is_program(&self) -> bool {
+        let is_entry_point = |export: &String| orbweave_wasm::is_program(export);
+        self.is_command()
+            && self
+                .exports
+                .iter()
+                .all(|export| is_entry_point(export) || TOOLCHAIN_EXPORTS.contains(&export.as_str()))
     }
 
     /// Returns whether the component imports `interface`. A name without a version matches any version.
@@ -126,6 +141,20 @@ pub fn custom_sections(bytes: &[u8]) -> Vec<(&str, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_exports_of_a_toolchain_do_not_hide_a_program() {
+        let is_program = |exports: &[&str]| {
+            Interfaces { imports: Vec::new(), exports: exports.iter().map(ToString::to_string).collect() }
+                .is_program()
+        };
+        let run = "wasi:cli/run@0.2.12";
+        assert!(
+            is_program(&[run]) && is_program(&["exports", run]) && is_program(&[run, "wasi:cli/run@0.3.0"])
+        );
+        assert!(!is_program(&["exports"]) && !is_program(&[run, "greet"]));
+        assert!(!is_program(&[run, "wasi:http/incoming-handler@0.2.12"]));
+    }
 
     #[test]
     fn components_are_distinguished_from_other_files() {

@@ -33,6 +33,10 @@ use registry::PlainHttp;
 use source::Source;
 use std::path::Path;
 
+/// The component of an MQTT bridge: a header and one custom section. Nodes run the bridge themselves, but a
+/// release must describe a component.
+const MQTT_BRIDGE_COMPONENT: &[u8] = b"\0asm\x0d\0\x01\0\0\x15\x10orbweave:builtinmqtt";
+
 /// A component that is ready to be signed and run.
 #[derive(Debug, Clone)]
 pub struct Component {
@@ -51,6 +55,10 @@ impl Component {
     /// component.
     pub async fn read(given: &Path, plain_http: &PlainHttp) -> Result<Self, Failure> {
         let mut notes = Vec::new();
+        if given == Path::new(source::MQTT_BRIDGE) {
+            let (bytes, name) = (Bytes::from_static(MQTT_BRIDGE_COMPONENT), "mqtt".to_owned());
+            return Ok(Self { bytes, interfaces: Interfaces::default(), name, user_notes: notes });
+        }
         let (given, name, bytes) = match Source::of(given)? {
             Source::File(path) => {
                 let stem = path.file_stem().map(|stem| stem.to_string_lossy().into_owned());

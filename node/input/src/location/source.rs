@@ -7,6 +7,11 @@ use std::path::{Path, PathBuf};
 /// File extensions of components and modules.
 const WASM_FILE_EXTENSIONS: &[&str] = &["wasm", "wat"];
 
+/// The prefix of the components that are part of the node.
+pub(crate) const BUILTIN_PREFIX: &str = "builtin:";
+/// The built-in bridge to an MQTT broker.
+pub(crate) const MQTT_BRIDGE: &str = "builtin:mqtt";
+
 /// The location of a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
@@ -55,6 +60,7 @@ pub fn within(dir: &Path, given: &Path) -> PathBuf {
     let text = given.to_string_lossy();
     let names_registry = text.parse::<Reference>() != Err(ReferenceError::NoRegistry);
     match text.contains("://") {
+        _ if text == MQTT_BRIDGE => given.to_owned(),
         _ if exists_or_is_inaccessible(&file) => file,
         true => given.to_owned(),
         false if looks_like_path(dir, given) || !names_registry => file,

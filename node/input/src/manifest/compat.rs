@@ -349,7 +349,7 @@ impl From<types::ServiceSpec> for ServiceSpec {
             env,
             route,
             links,
-            messages,
+            messages: messages.topics(),
             update,
             partition,
             health,
@@ -378,7 +378,7 @@ impl From<ServiceSpec> for types::ServiceSpec {
             uses,
             parsed,
         } = spec;
-        let uses = uses.apply_to(parsed.uses.clone());
+        let (uses, messages) = (uses.apply_to(parsed.uses.clone()), parsed.messages.with_topics(messages));
         Self {
             component,
             version,

@@ -75,7 +75,12 @@ impl ManifestFile {
         let mut spec = self.manifest.workload(generation, release, origin);
         let arguments = self.is_program.then(|| self.manifest.spec.args.encode());
         spec.env.extend(arguments.map(|value| (ARGUMENTS_VARIABLE.to_owned(), value)));
-        self.required_labels().try_for_each(|label| spec.requires.and(&label))?;
+        for label in self.required_labels() {
+            // `uses` may have required this one already.
+            if label != SITE_LABEL || spec.requires.conditions().all(|condition| condition != label) {
+                spec.requires.and(&label)?;
+            }
+        }
         Ok(spec)
     }
 
@@ -87,8 +92,10 @@ impl ManifestFile {
             (spec.stub_unknown_imports || strips_prefix || self.is_program || self.has_newer_imports)
                 .then_some(EXTENSIONS_LABEL),
             (self.is_isolated || spec.has_internal_route()).then_some(ISOLATION_LABEL),
-            // The nodes that support sites also support scaling.
+            // The nodes that support sites also support scaling, bridges and the settings of messages.
             (spec.per_site
+                || spec.mqtt.is_some()
+                || spec.messages.has_settings()
                 || spec.autoscale.is_some()
                 || spec.uses.shared_stores().any(|used| used.is_mirror))
             .then_some(SITE_LABEL),
@@ -100,7 +107,11 @@ impl ManifestFile {
     pub fn workload_options(&self) -> WorkloadOptions {
         let mut options = self.manifest.options();
         if let Some(uses) = options.uses.as_mut().filter(|_| self.is_isolated) {
-            uses.qualify_secrets(self.manifest.metadata.namespace.as_str());
+            let namespace = self.manifest.metadata.namespace.as_str();
+            uses.qualify_secrets(namespace);
+            if let Some(name) = uses.mqtt.as_mut().and_then(|bridge| bridge.secret.as_mut()) {
+                *name = full_name(namespace, name).into_owned();
+            }
         }
         options
     }

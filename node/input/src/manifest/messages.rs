@@ -1,4 +1,4 @@
-//! The `messages` section of a manifest, which lists topics.
+//! The topics of a manifest's `messages` section, without their settings.
 
 use super::field;
 use orbweave_core::messages::{FILTERS_MAX, TOPIC_BYTES_MAX, TopicFilter, Topics};
@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// JSON Schema pattern for a topic: visible ASCII characters.
-const TOPIC_PATTERN: &str = "^[!-~]+$";
+pub(super) const TOPIC_PATTERN: &str = "^[!-~]+$";
 
 /// The topics that a workload publishes and subscribes to. A topic is a sequence of dot-separated words, such
 /// as `orders.new`. `*` matches any one word, and a trailing `>` matches one or more words.

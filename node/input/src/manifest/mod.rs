@@ -12,6 +12,7 @@ mod confusables;
 pub mod contacts;
 mod containers;
 mod de;
+mod delivery;
 mod error;
 mod expand;
 pub mod field;
@@ -22,6 +23,7 @@ mod host;
 mod job_types;
 pub mod links;
 mod messages;
+mod mqtt;
 mod partition;
 mod plugins;
 #[doc(hidden)]
@@ -49,6 +51,8 @@ mod tests;
 pub mod model {
     pub use super::application::Application;
     pub use super::containers::ContainerSource;
+    #[doc(hidden)]
+    pub use super::delivery::Messaging;
     pub use super::file::ManifestFile;
     pub use super::job_types::{Job, Jobs, JobsSpec};
     pub use super::types::Manifest;

@@ -145,6 +145,14 @@ pub(super) fn resolve_shared_stores(
 ) -> Result<(), ManifestError> {
     let (namespace, spec) = (&manifest.metadata.namespace, &mut manifest.spec);
     resolve_references(&mut spec.uses, (namespace, application, spec.per_site), &locate)?;
+    super::mqtt::resolve(spec).map_err(|(error, field)| locate(*error, &field))?;
+    if spec.messages.subscribe.is_empty() && spec.messages.delivery().is_some() {
+        let error = ManifestError::new("`ordered`, `deliverTo` and `attempts` are settings of a subscriber");
+        return Err(locate(
+            error.help("move them to the service that subscribes to the topics"),
+            &["messages"],
+        ));
+    }
     super::autoscale::validate(spec).map_err(|error| locate(*error, &["autoscale"]))?;
     super::sites::validate(spec).map_err(|(error, field)| locate(*error, field))
 }

@@ -7,6 +7,7 @@ use quantity::{Cpu, Memory, Span};
 use std::path::PathBuf;
 use std::time::Duration;
 
+mod messages;
 mod partition;
 mod placement;
 mod user_input;
@@ -102,7 +103,7 @@ fn unknown_field_is_rejected_with_a_suggestion() {
         error_with("  env:", "  colour: red\n  env:"),
         "manifest:13:3: spec: unknown field `colour`; expected one of: component, version, replicas, autoscale, \
          placement, resources, limits, env, route, links, messages, uses, update, partition, health, allow, reuse, \
-         compose, stubUnknownImports, args, perSite, sites"
+         compose, stubUnknownImports, args, perSite, sites, mqtt"
     );
 }
 
@@ -473,6 +474,7 @@ fn the_examples_are_accepted() {
         let files = ManifestFile::read(&dir.join(format!("{name}.yaml"))).unwrap();
         assert_eq!(files[0].manifest.metadata.name.as_str(), name);
     }
-    let files = ManifestFile::read(&dir.join("welcome.yaml")).unwrap();
-    assert_eq!(files.len(), 2);
+    for name in ["welcome", "readings"] {
+        assert_eq!(ManifestFile::read(&dir.join(format!("{name}.yaml"))).unwrap().len(), 2);
+    }
 }

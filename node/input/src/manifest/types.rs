@@ -2,11 +2,11 @@
 
 use super::allow::Allow;
 use super::composition::Composition;
+use super::delivery::Messaging;
 use super::field::{
     self, COMPONENTS_MAX, EnvValue, InterfaceName, LabelKey, PathPrefix, Version, deserialize_bounded_list,
 };
 use super::host::HostName;
-use super::messages::Messages;
 use super::partition::{self, Partition};
 use super::program::Arguments;
 use super::quantity::{Accelerator, Cpu, Memory, Power, Span};
@@ -75,7 +75,7 @@ pub struct Metadata {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ServiceSpec {
     /// The component: a path relative to the manifest, an image in a registry such as
-    /// `registry.example/team/app:1.2`, or a map that also specifies a signed release.
+    /// `registry.example/team/app:1.2`, `builtin:mqtt`, or a map that also specifies a signed release.
     pub component: ComponentSource,
     /// The version of the component, as stated in its release.
     #[serde(deserialize_with = "field::deserialize_from_str")]
@@ -109,7 +109,7 @@ pub struct ServiceSpec {
     pub links: Vec<Link>,
     /// The topics that the service publishes and subscribes to.
     #[serde(default)]
-    pub messages: Messages,
+    pub messages: Messaging,
     /// The external resources that the service may use.
     #[serde(default)]
     pub uses: Uses,
@@ -145,6 +145,9 @@ pub struct ServiceSpec {
     /// With `perSite`, the settings that differ, by zone.
     #[serde(default)]
     pub sites: BTreeMap<String, super::sites::Site>,
+    /// With `component: builtin:mqtt`, the broker and the topics to exchange with it.
+    #[serde(default)]
+    pub mqtt: Option<super::mqtt::Mqtt>,
 }
 
 /// A link from an interface that the component imports to the workload that exports it.

@@ -11,8 +11,8 @@ use orbweave_core::register::{STORE_BYTES, STORE_BYTES_MAX};
 use orbweave_model::provider_url::{NatsAddress, RedisAddress};
 use orbweave_model::uses::{
     CONFIG_MAX, CONTAINERS_MAX, DESTINATIONS_MAX, Destination, EXTENSIONS_LABEL, FILES_MAX, HAS_FILES,
-    HAS_FOLDER, MESH, PROVIDES, SECRETS_MAX, SHARED_STORES_LABEL, STORES_MAX, SecretUse, StoreUse,
-    Uses as Agreed, is_plain_name,
+    HAS_FOLDER, LISTEN_PORTS_MAX, ListenPort, MESH, PROVIDES, SECRETS_MAX, SHARED_STORES_LABEL, SITE_LABEL,
+    STORES_MAX, SecretUse, StoreUse, Uses as Agreed, is_plain_name,
 };
 use orbweave_model::{LabelError, Selector};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -46,9 +46,18 @@ pub struct Uses {
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = DESTINATION_PATTERN)))]
     pub http: Vec<Destination>,
     /// The hosts and ports that the component may connect to over TCP, such as `db.example.com:5432`.
-    #[serde(deserialize_with = "deserialize_tcp_destinations")]
+    #[serde(deserialize_with = "deserialize_socket_destinations")]
     #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = r"^(\*\.)?[^\s/@*]+:[0-9]+$")))]
     pub tcp: Vec<Destination>,
+    /// The hosts and ports that the component may send UDP datagrams to, such as `192.168.1.20:502`.
+    #[serde(deserialize_with = "deserialize_socket_destinations")]
+    #[schemars(with = "Vec<String>", length(max = DESTINATIONS_MAX), inner(regex(pattern = r"^(\*\.)?[^\s/@*]+:[0-9]+$")))]
+    pub udp: Vec<Destination>,
+    /// The ports on which a service may listen, such as `5005/udp` or `9000/tcp`. It runs only on nodes that
+    /// allow them with `--allow-listen`.
+    #[serde(deserialize_with = "deserialize_listen_ports")]
+    #[schemars(with = "Vec<String>", length(max = LISTEN_PORTS_MAX), inner(regex(pattern = "^[0-9]+(/(tcp|udp))?$")))]
+    pub listen: Vec<ListenPort>,
     /// The key-value stores, by name. The store called `default` is opened without a name.
     #[serde(deserialize_with = "deserialize_keyvalue_stores")]
     #[schemars(with = "BTreeMap<String, StoreSource>", extend("maxProperties" = STORES_MAX))]
@@ -195,7 +204,7 @@ impl Uses {
     }
 
     /// Adds the node labels that the declared resources require to the node selector `conditions`. The labels
-    /// indicate support for providers, files, shared stores and each named directory. Fails if the selector
+    /// indicate support for providers, files, shared stores, each port and each named directory. Fails if the selector
     /// would have too many conditions.
     pub fn requires(&self, conditions: &Selector) -> Result<Selector, LabelError> {
         let mut all = conditions.clone();
@@ -211,6 +220,11 @@ impl Uses {
         if self.http.iter().any(Destination::is_any_host) {
             all.and(EXTENSIONS_LABEL)?;
         }
+        // The nodes that support sites also support these sockets.
+        if !self.udp.is_empty() || !self.listen.is_empty() {
+            all.and(SITE_LABEL)?;
+        }
+        self.listen.iter().try_for_each(|port| all.and(&port.label()))?;
         for dir_name in self.blobstore.values().filter_map(ContainerSource::folder) {
             all.and(&format!("{HAS_FOLDER}{dir_name}"))?;
         }
@@ -223,6 +237,7 @@ impl Uses {
         let mut uses = Agreed::default();
         (uses.config, uses.secrets) = (self.config.clone(), self.secrets.clone());
         (uses.http, uses.tcp) = (self.http.clone(), self.tcp.clone());
+        (uses.udp, uses.listen) = (self.udp.clone(), self.listen.clone());
         let stores = self.keyvalue.iter();
         uses.stores = stores.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
         let containers = self.blobstore.iter();
@@ -292,6 +307,9 @@ pub(super) fn deserialize_job_uses<'de, D: Deserializer<'de>>(d: D) -> Result<Us
     if !uses.plugins.names().is_empty() {
         return Err(D::Error::custom("jobs cannot use `plugins`: call a service that uses the plugin"));
     }
+    if !uses.listen.is_empty() {
+        return Err(D::Error::custom("jobs cannot use `listen`: deploy the program as a service"));
+    }
     if uses.secrets.values().any(|secret| secret.is_per_site.is_some()) {
         return Err(D::Error::custom("a job's secrets cannot have `perSite`: name the secret of one site"));
     }
@@ -358,11 +376,23 @@ pub(super) fn deserialize_named_destinations<'de, D: Deserializer<'de>>(
     Ok(destinations)
 }
 
-fn deserialize_tcp_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
+fn deserialize_socket_destinations<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<Destination>, D::Error> {
     let destinations = deserialize_named_destinations(d)?;
     match destinations.iter().find(|destination| destination.port().is_none()) {
         None => Ok(destinations),
         Some(portless) => Err(D::Error::custom(format!("{portless} has no port: write `{portless}:5432`"))),
+    }
+}
+
+fn deserialize_listen_ports<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ListenPort>, D::Error> {
+    let mut ports = parsed_list::<ListenPort, D>(d)?.unwrap_or_default();
+    ports.sort();
+    ports.dedup();
+    match ports.len() {
+        0..=LISTEN_PORTS_MAX => Ok(ports),
+        given => {
+            Err(D::Error::custom(format!("too many ports: {given}, but the limit is {LISTEN_PORTS_MAX}")))
+        }
     }
 }
 
@@ -414,86 +444,4 @@ pub(super) fn invalid_name_message(text: &str, kind: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::parse_yaml;
-    use super::*;
-    use orbweave_model::limit;
-
-    const ALL: &str = "
-config: { region: eu-central, retries: 3 }
-http: [api.example.com, \"*.internal:8443\"]
-tcp: [\"db.internal:5432\"]
-keyvalue: { default: memory, sessions: { redis: \"redis://cache.internal:6379\", secret: cache-login } }
-";
-
-    #[test]
-    fn uses_are_copied_to_the_workload_record() {
-        let uses = parse_yaml::<Uses>(ALL).unwrap().as_agreed().unwrap();
-        assert_eq!(uses.config["retries"], "3");
-        assert_eq!(uses.http[1].to_string(), "*.internal:8443");
-        assert_eq!(uses.tcp[0].port(), Some(5432));
-        assert_eq!(uses.stores["default"], StoreUse::default());
-        assert_eq!(uses.stores["sessions"].url.as_deref(), Some("redis://cache.internal:6379"));
-        assert_eq!(uses.stores["sessions"].secret.as_deref(), Some("cache-login"));
-        assert_eq!(parse_yaml::<Uses>("{}").unwrap().as_agreed(), None);
-        let stores = parse_yaml::<Uses>("keyvalue: { a: mesh, b: { mesh: 8Mi, ttl: 1h } }").unwrap();
-        let stores = stores.as_agreed().unwrap().stores;
-        assert!(stores["a"].is_of_mesh() && stores["a"].bytes_max.is_none());
-        assert_eq!((stores["b"].bytes_max, stores["b"].lifetime_ms), (Some(8 << 20), Some(3_600_000)));
-    }
-
-    #[test]
-    fn workload_with_uses_requires_nodes_with_providers() {
-        let requires = |text: &str, conditions: &str| {
-            let all = parse_yaml::<Uses>(text).unwrap().requires(&conditions.parse().unwrap());
-            all.map(|all| all.to_string()).map_err(|e| e.to_string())
-        };
-        let both = Ok(format!("tier=edge, {PROVIDES}"));
-        assert_eq!(requires("http: [a.example]", ""), Ok(PROVIDES.to_owned()));
-        assert_eq!(requires("tcp: [\"a.example:1\"]", "tier=edge"), both);
-        assert_eq!(requires("keyvalue: { default: memory }", "tier=edge"), both);
-        assert_eq!(requires("config: { a: b }", "tier=edge"), both);
-        assert_eq!(requires("{}", "tier=edge"), Ok("tier=edge".to_owned()));
-        let many = vec!["tier"; limit::SELECTOR_TERMS_MAX].join(", ");
-        assert!(requires("config: { a: b }", &many).unwrap_err().contains("conditions"));
-    }
-
-    #[test]
-    fn errors_give_the_field_and_fix_but_never_a_password() {
-        for (text, place, expected) in [
-            ("http: [\"https://api.example.com/v1\"]", "1:8: http[0]", "write api.example.com"),
-            ("http: [a, \"*a\"]", "1:11: http[1]", "write `*.example.com`"),
-            ("tcp: [\"*:5432\"]", "tcp", "allowed only in `uses.http`"),
-            ("secrets: [{ name: a, hosts: [\"*\"] }]", "secrets", "allowed only in `uses.http`"),
-            ("tcp: [db.internal]", "tcp", "write `db.internal:5432`"),
-            ("secrets: [token=battery]", "secrets", "`orbweave secret set NAME`"),
-            ("secrets: [a, { name: a, hosts: [b] }]", "secrets", "listed twice"),
-            ("secrets: [{ name: a, hosts: [] }]", "secrets", "`hosts` is empty"),
-            ("secrets: [{ name: a, value: battery }]", "secrets[0]", "unknown field `value`"),
-            ("sockets: [a]", "1:1", "unknown field `sockets`"),
-            ("keyvalue: { default: disk }", "keyvalue.default", "write `mesh`"),
-            ("keyvalue: { a/b: memory }", "keyvalue", "not a valid store name"),
-            ("keyvalue: { s: { nats: \"nats://host\" } }", "keyvalue.s.nats", "write nats://"),
-            ("keyvalue: { s: { nats: \"nats://me:battery@host/b\" } }", "keyvalue.s.nats", "`secret` names"),
-            ("keyvalue: { s: { mesh: 65Gi } }", "keyvalue.s", "at most 64Gi"),
-            ("keyvalue: { s: { mesh: 8Mi, ttl: 0s } }", "keyvalue.s", "remove `ttl`"),
-            ("keyvalue: { s: { redis: \"redis://c\", ttl: 1h } }", "keyvalue.s", "`ttl` is for"),
-            ("keyvalue: { s: { secret: a } }", "keyvalue.s", "either `mesh`, `redis` or `nats`"),
-            (
-                "keyvalue: { s: { redis: \"redis://:battery@cache\" } }",
-                "keyvalue.s.redis",
-                "the secret that `secret` names",
-            ),
-            ("keyvalue: { s: \"redis://:battery@cache\" }", "keyvalue.s", "write `mesh`"),
-            (
-                "keyvalue: { s: { redis: \"redis://c\", secret: \"battery/staple\" } }",
-                "keyvalue.s.secret",
-                "not a valid secret name",
-            ),
-        ] {
-            let error = parse_yaml::<Uses>(text).unwrap_err().to_string();
-            assert!(error.contains(place) && error.contains(expected), "{text}: {error}");
-            assert!(!error.contains("battery"), "{error}");
-        }
-    }
-}
+mod tests;

@@ -60,6 +60,7 @@ impl Manifest {
         uses.stripped_prefix = prefix.filter(|prefix| !prefix.is_empty()).map(str::to_owned);
         uses.per_site = spec.template_settings();
         uses.mirror_to = spec.uses.mirror_targets().pop_first().map(str::to_owned);
+        uses.mqtt = spec.mqtt.as_ref().map(|mqtt| Box::new(mqtt.as_agreed()));
         options.topics = spec.messages.as_agreed();
         options.uses = (!uses.is_empty()).then_some(uses);
         options.spread_voters_across_zones = spec.uses.spans_zones().then_some(true);

@@ -119,6 +119,10 @@ pub fn disk_at(_path: &Path) -> io::Result<Disk> {
     unsupported()
 }
 
+pub fn disk_size_at(_path: &Path) -> io::Result<u64> {
+    unsupported()
+}
+
 pub fn disk_of(_file: &File) -> io::Result<Disk> {
     unsupported()
 }

@@ -1,9 +1,11 @@
 //! Reports failing external providers, and probes them so that a recovery is detected without traffic.
 
 use super::{NodeProviders, WorkloadProviders};
+use crate::broker::{self, BrokerDialer};
 use crate::health::{Outage, ProviderHealth};
 use futures::future::{BoxFuture, FutureExt, join_all};
 use orbweave_model::isolation::JOB_PREFIX;
+use orbweave_model::uses::MqttBridge;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -78,6 +80,12 @@ impl NodeProviders {
             .collect()
     }
 
+    /// Returns a workload's access to its MQTT broker. The broker's outages are reported while that is held.
+    pub fn broker_dialer(&self, workload: &str, settings: &MqttBridge) -> Option<BrokerDialer> {
+        let workload = Arc::clone(self.lock_workloads().get(workload)?);
+        Some(BrokerDialer::new(settings, &workload.retained_state.egress, &self.0.tls_client))
+    }
+
     /// Sends one probe request to each failing provider.
     pub async fn probe_outages(&self) {
         let workloads = self.all_workloads();
@@ -133,6 +141,10 @@ impl WorkloadProviders {
             ProviderHealth::find(&egress.provider_health, &format!("{kind}.{name}"), url.as_ref()?)?
                 .current_outage(&egress.workload_name)
         };
-        stores.chain(containers).filter_map(outage).collect()
+        let of_broker = grants.declared_uses.mqtt.as_ref().and_then(|bridge| {
+            ProviderHealth::find(&egress.provider_health, broker::PROVIDER_NAME, &bridge.url())?
+                .current_outage(&egress.workload_name)
+        });
+        stores.chain(containers).filter_map(outage).chain(of_broker).collect()
     }
 }

@@ -1,6 +1,6 @@
-//! Tests of outbound TCP connections, without a guest.
+//! Tests of the grants for sockets, without a guest.
 
-use crate::names::{LOOPBACK, node, tcp};
+use crate::names::{LOOPBACK, node, node_with, tcp};
 use orbweave_wasm::{LookupError, Providers};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -60,4 +60,32 @@ async fn hanging_lookups_of_one_workload_do_not_block_other_workloads() {
     // The timed-out lookups still occupy threads.
     assert_eq!(look_up(&greedy, "db.test").await, Err(LookupError::Unavailable));
     assert!(look_up(&other, "db.test").await.is_ok());
+}
+
+#[tokio::test]
+async fn udp_destinations_follow_the_address_policy_and_grant_no_tcp() {
+    let (node, _) = node(&[("plc.test", "127.0.0.5"), ("private.test", "10.0.0.2")], &[LOOPBACK]);
+    let mut uses = tcp(&["plc.test:80".to_owned()]);
+    uses.udp = ["plc.test:502", "private.test:502", "10.0.0.1:502"].map(|text| text.parse().unwrap()).into();
+    let providers = node.grant("poller", &uses);
+    let may_send = |to: &str| providers.network.as_ref().unwrap().is_udp_destination(to.parse().unwrap());
+    assert_eq!(look_up(&providers, "plc.test").await, Ok(vec!["127.0.0.5".parse().unwrap()]));
+    assert_eq!(look_up(&providers, "private.test").await, Err(LookupError::Denied));
+    assert!(may_send("127.0.0.5:502") && may_send("10.0.0.1:502") && may_connect(&providers, "127.0.0.5:80"));
+    assert!(
+        !may_send("127.0.0.5:80") && !may_send("10.0.0.2:502") && !may_connect(&providers, "127.0.0.5:502")
+    );
+}
+
+#[tokio::test]
+async fn listening_needs_the_manifest_and_the_node() {
+    let ports = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).into();
+    let (node, _) = node_with(&[], &[], |options| options.listen_ports = ports(["5005/udp", "5005/tcp"]));
+    let mut uses = tcp(&[]);
+    uses.listen = ports(["5005/udp", "9000/tcp"]);
+    let network = node.grant("receiver", &uses).network.unwrap();
+    let check = |port: &str| network.check_listen(port.parse().unwrap());
+    assert_eq!(check("5005/udp"), Ok(()));
+    assert!(check("5005/tcp").unwrap_err().contains("listen: [5005/tcp]"));
+    assert!(check("9000/tcp").unwrap_err().contains("--allow-listen 9000/tcp"));
 }

@@ -1,59 +1,71 @@
-//! The address check and the socket limits of an instance.
+//! The socket limits of an instance.
+
+mod check;
+
+pub(crate) use check::SocketCheck;
 
 use crate::limit;
-use crate::providers::network::{Network, SocketPlace};
-use crate::stdio::log::ServiceLog;
-use std::sync::{Arc, Weak};
+use crate::providers::network::SocketPlace;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::Semaphore;
-use wasmtime_wasi::WasiCtx;
-use wasmtime_wasi::sockets::{SocketAddrUse, WasiSocketsCtx};
 
-/// Returns the context in which to create one socket. The socket may connect to permitted TCP addresses, and
-/// is denied all other use. It keeps a copy of the context's address check, and thereby holds `permit` until it
-/// is dropped.
-pub(crate) fn context_for_socket(
-    permit: Arc<SocketPlace>,
-    network: Option<Arc<dyn Network>>,
-    logs: Arc<ServiceLog>,
-) -> WasiSocketsCtx {
-    let mut wasi = WasiCtx::builder();
-    wasi.allow_tcp(true).allow_udp(true).socket_addr_check(move |address, usage| {
-        let _permit = &permit;
-        let is_allowed = network.as_ref().is_some_and(|network| match usage {
-            SocketAddrUse::TcpConnect => network.may_connect(address),
-            // The implicit bind before a connect.
-            SocketAddrUse::TcpBind => address.ip().is_unspecified() && address.port() == 0,
-            _ => false,
-        });
-        if !is_allowed && network.is_some() {
-            logs.log_host_message(format!(
-                "{usage:?} to {address} was denied: a workload may connect only over TCP, only to the \
-                 hosts in `uses.tcp` of its manifest, and to private addresses only if the node allows it"
-            ));
-        }
-        Box::pin(std::future::ready(is_allowed))
-    });
-    wasi.build().sockets().clone()
+/// The permits of accepted connections that have not been matched with a handle. wasmtime does not reveal the
+/// handle of a connection when it checks the address, but any permit can stand for any connection.
+pub(crate) type AcceptedPermits = Mutex<Vec<SocketPlace>>;
+
+/// The permits of an instance's sockets.
+#[derive(Default)]
+pub(crate) struct SocketPermits {
+    /// The permits of the sockets that the guest has created.
+    created: Vec<Weak<SocketPlace>>,
+    /// The permits of TCP sockets, by handle. An accepted connection is added when it is first looked up.
+    tcp: BTreeMap<u32, Arc<SocketPlace>>,
+    /// Owned by the sockets, so that the permit of a connection that never reached the guest is released too.
+    accepted: Weak<AcceptedPermits>,
 }
 
-/// The permits of an instance's sockets, each with the socket's handle, oldest first.
-#[derive(Default)]
-pub(crate) struct SocketPermits(pub Vec<(u32, Weak<SocketPlace>)>);
-
 impl SocketPermits {
-    /// Returns the number of sockets that are still open.
+    /// Returns the number of sockets that the guest has created and that are still open.
     pub(crate) fn count_open(&mut self) -> usize {
-        self.0.retain(|(_, permit)| permit.strong_count() > 0);
-        self.0.len()
+        self.created.retain(|permit| permit.strong_count() > 0);
+        self.created.len()
     }
 
-    /// Returns the permit of the socket that has `handle` now. Older sockets may have had the same handle.
-    pub(crate) fn find(&self, handle: u32) -> Option<Arc<SocketPlace>> {
-        self.0.iter().rfind(|(known, _)| *known == handle)?.1.upgrade()
+    /// Records a new socket. `tcp_handle` is `None` for a UDP socket.
+    pub(crate) fn add(&mut self, permit: Arc<SocketPlace>, tcp_handle: Option<u32>) {
+        self.created.push(Arc::downgrade(&permit));
+        self.tcp.extend(tcp_handle.map(|handle| (handle, permit)));
+    }
+
+    /// Returns the list to which listeners add a permit for each connection that they accept.
+    pub(crate) fn accepted(&mut self) -> Arc<AcceptedPermits> {
+        let accepted = self.accepted.upgrade().unwrap_or_default();
+        self.accepted = Arc::downgrade(&accepted);
+        accepted
+    }
+
+    /// Returns the permit of the TCP socket with `handle`.
+    pub(crate) fn find(&mut self, handle: u32) -> Option<Arc<SocketPlace>> {
+        let permit = self.remove(handle)?;
+        self.tcp.insert(handle, Arc::clone(&permit));
+        Some(permit)
+    }
+
+    /// Removes and returns the permit of the TCP socket with `handle`.
+    pub(crate) fn remove(&mut self, handle: u32) -> Option<Arc<SocketPlace>> {
+        self.tcp.remove(&handle).or_else(|| {
+            let accepted = self.accepted.upgrade()?;
+            lock(&accepted).pop().map(Arc::new)
+        })
     }
 }
 
 /// Creates the semaphore that limits the total number of guest sockets.
 pub(crate) fn new_socket_semaphore() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(limit::SOCKETS_MAX))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

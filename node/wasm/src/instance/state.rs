@@ -65,8 +65,8 @@ struct HostState {
     /// The state that buffers a response body until the guest sets the response. `None` unless the call
     /// handles an HTTP request.
     pending_response: Option<PendingResponse>,
-    /// ID of the message, if the call handles one.
-    message_id: Option<String>,
+    /// The message, if the call handles one.
+    message: Option<MessageIdentity>,
     /// A semaphore that limits how many message bodies the host buffers concurrently.
     message_buffer_permits: Option<Arc<Semaphore>>,
     http_ctx: Option<WasiHttpCtx>,
@@ -120,13 +120,13 @@ impl InstanceState {
         self.host_state.as_ref()?.pending_response.as_ref()
     }
 
-    /// Sets the ID of the message that the instance handles.
-    pub(crate) fn set_message_id(&mut self, id: String) {
-        self.host_state().message_id = Some(id);
+    /// Sets the message that the instance handles.
+    pub(crate) fn set_current_message(&mut self, message: MessageIdentity) {
+        self.host_state().message = Some(message);
     }
 
-    pub(crate) fn current_message_id(&self) -> Option<&str> {
-        self.host_state.as_ref()?.message_id.as_deref()
+    pub(crate) fn current_message(&self) -> Option<&MessageIdentity> {
+        self.host_state.as_ref()?.message.as_ref()
     }
 
     pub(crate) fn open_spans(&mut self) -> &mut Vec<Option<TraceContext>> {
@@ -226,6 +226,13 @@ pub(crate) fn new_single_slice_store(service: &Arc<ServiceState>, deadline: Inst
     }
     store.set_epoch_deadline(TIME_SLICE_EPOCH_TICKS);
     store
+}
+
+/// The values by which a handler recognises a repeated or missing message.
+pub(crate) struct MessageIdentity {
+    pub id: String,
+    /// The stream, and the number within the stream and topic.
+    pub sequence: Option<(u64, u64)>,
 }
 
 /// Error for a guest that ran past its deadline.

@@ -1,10 +1,11 @@
-//! The provider trait for TCP connections and name resolution.
+//! The provider trait for sockets and name resolution.
 
 use futures::future::BoxFuture;
+use orbweave_model::uses::ListenPort;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// The policy and name resolver for one workload's outgoing TCP connections.
+/// The policy and name resolver for one workload's sockets.
 pub trait Network: Send + Sync {
     /// Resolves `host` to the addresses that the workload may connect to.
     fn look_up(
@@ -18,6 +19,21 @@ pub trait Network: Send + Sync {
     /// Acquires a permit for one socket, which uses a file descriptor. Returns `None` if the limit is
     /// reached.
     fn socket(&self) -> Option<SocketPlace>;
+    /// Returns whether the workload has any destination for UDP datagrams.
+    #[doc(hidden)]
+    fn has_udp_destinations(&self) -> bool {
+        false
+    }
+    /// Like [`Self::may_connect`], for sending datagrams to `address` and receiving datagrams from it.
+    #[doc(hidden)]
+    fn is_udp_destination(&self, _address: SocketAddr) -> bool {
+        false
+    }
+    /// Checks that the workload may listen on `port`. The error says how to allow it.
+    #[doc(hidden)]
+    fn check_listen(&self, port: ListenPort) -> std::result::Result<(), String> {
+        Err(format!("this host does not allow listening on {port}"))
+    }
 }
 
 /// A permit to use one socket. It is held for as long as the socket may be open.

@@ -11,7 +11,7 @@ use crate::instance::admission::{InstancePermit, OutstandingCallGuard};
 use crate::instance::lease::{CallEnd, InstanceLease};
 use crate::instance::run;
 use crate::instance::shared::ServiceState;
-use crate::instance::state::InstanceState;
+use crate::instance::state::{InstanceState, MessageIdentity};
 use crate::limit;
 use crate::providers::messaging::Message;
 use std::future::poll_fn;
@@ -48,6 +48,18 @@ impl Service {
         message: Message,
         within: Duration,
     ) -> std::result::Result<(), CallError> {
+        self.deliver_in_sequence(id, None, message, within).await
+    }
+
+    /// Like [`Self::deliver`]. `sequence` is the message's stream and number, which the component can query.
+    #[doc(hidden)]
+    pub async fn deliver_in_sequence(
+        &self,
+        id: String,
+        sequence: Option<(u64, u64)>,
+        message: Message,
+        within: Duration,
+    ) -> std::result::Result<(), CallError> {
         let shared = &self.state;
         let Some(handler) = &self.entry_points.message_handler else {
             let name = &shared.release_name;
@@ -61,7 +73,7 @@ impl Service {
             Arc::clone(shared),
             handler.clone(),
             permit,
-            (id, message),
+            (MessageIdentity { id, sequence }, message),
             deadline,
         ));
         let result = run::run_to_completion(shared, deadline, guest).await;
@@ -74,11 +86,11 @@ async fn run_handler(
     shared: Arc<ServiceState>,
     handler: MessageHandler,
     permit: InstancePermit,
-    (id, message): (String, Message),
+    (identity, message): (MessageIdentity, Message),
     deadline: Instant,
 ) -> std::result::Result<(), CallError> {
     let mut lease = InstanceLease::new(&shared, permit, deadline);
-    lease.guest.store.data_mut().set_message_id(id);
+    lease.guest.store.data_mut().set_current_message(identity);
     let outcome = match handler.handle(&mut lease, message).await {
         Ok(outcome) => outcome,
         Err(error) => return Err(lease.fail(&error)),

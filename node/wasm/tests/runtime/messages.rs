@@ -125,6 +125,18 @@ async fn component_receives_a_message_with_its_id_and_a_refusal_is_retryable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn handler_reads_the_sequence_number_of_its_message() {
+    let (bench, transport, (sink, log)) = (bench(), Arc::new(RecordingMessaging::default()), capture_log());
+    let service = start(&bench, &guest("print-sequence"), &transport, sink).await;
+    for sequence in [Some((u64::MAX, 7)), None] {
+        let order = message("orders.new", "coffee", None);
+        service.deliver_in_sequence("id-1".to_owned(), sequence, order, 9 * SECOND).await.unwrap();
+    }
+    let lines: Vec<_> = log.lock().unwrap().iter().map(|line| line.text.clone()).collect();
+    assert_eq!(lines, ["18446744073709551615 7 orders.new coffee", "- - orders.new coffee"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_component_receives_and_publishes_streamed_bodies() {
     let (bench, transport, (sink, log)) = (bench(), Arc::new(RecordingMessaging::default()), capture_log());
     let service =

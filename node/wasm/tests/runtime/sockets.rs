@@ -76,6 +76,14 @@ impl Network for OneSocket {
         address.ip().is_loopback()
     }
 
+    fn has_udp_destinations(&self) -> bool {
+        true
+    }
+
+    fn is_udp_destination(&self, address: SocketAddr) -> bool {
+        address.ip().is_loopback()
+    }
+
     fn socket(&self) -> Option<SocketPlace> {
         Some(Box::new(Arc::clone(&self.0).try_acquire_owned().ok()?))
     }
@@ -187,4 +195,18 @@ async fn the_streams_of_a_socket_carry_data_and_release_its_permit() {
         }
     }
     server.join().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guest_reaches_a_granted_udp_destination() {
+    let bench = bench();
+    let device = UdpSocket::bind("127.0.0.1:0").unwrap();
+    device.set_read_timeout(Some(5 * SECOND)).unwrap();
+    let port = device.local_addr().unwrap().port().to_string();
+    for guest in GUESTS {
+        let service = serve_with_one_socket(&bench, built_guest(guest)).await;
+        assert_eq!(run_for_stdout(&service, &["udp", &port]).await, "Ok(())", "{guest}");
+    }
+    // The guest for WASI 0.2 only connects its socket.
+    assert_eq!(device.recv(&mut [0; 16]).unwrap(), "anybody?".len());
 }

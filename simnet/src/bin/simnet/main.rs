@@ -52,6 +52,8 @@ enum Command {
     Swarm(SwarmArguments),
     /// Run many seeds with sites, long outages and mirrors
     Sites(sites::SitesArguments),
+    /// Run many seeds with ordered messages, lost disks and offline sites
+    Messages(sites::SitesArguments),
     /// Measure the traffic with which a mirror catches up
     MirrorTraffic(sites::TrafficArguments),
     /// Replay a trace of invocations through a partition, with scaling and with fixed numbers of replicas
@@ -224,7 +226,8 @@ fn main() -> ExitCode {
         }
         .and_then(|scenario| shrinking::run(a.seed, scenario)),
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
-        Command::Sites(a) => sites::run_swarm(&a),
+        Command::Sites(a) => sites::run_swarm(&a, orbweave_simnet::sites::run),
+        Command::Messages(a) => sites::run_swarm(&a, orbweave_simnet::sites::messages::run),
         Command::MirrorTraffic(a) => sites::measure_traffic(&a),
         Command::Scaling(a) => scaling::compare(&a),
         Command::Plants(a) => plants::run(&a),

@@ -1,4 +1,4 @@
-//! `simnet sites` and `simnet mirror-traffic`.
+//! `simnet sites`, `simnet messages` and `simnet mirror-traffic`.
 
 use crate::{plants, read, threads, wall_clock};
 use clap::Args;
@@ -34,14 +34,14 @@ pub struct TrafficArguments {
 }
 
 /// Runs the seeds, and returns whether all passed.
-pub fn run_swarm(arguments: &SitesArguments) -> Result<bool, String> {
+pub fn run_swarm(arguments: &SitesArguments, run: fn(u64) -> sites::Outcome) -> Result<bool, String> {
     arguments.inject.as_deref().map_or(Ok(()), plants::inject)?;
     let (started_at, count) = (wall_clock::now(), arguments.seeds.end - arguments.seeds.start);
     let (bar, totals) = (ProgressBar::new(count), Mutex::new((BTreeMap::<&str, u64>::new(), Vec::new())));
     threads::for_each_parallel(arguments.jobs, arguments.seeds.clone(), |seed| {
         // The name was checked above.
         let _ = arguments.inject.as_deref().map(plants::inject);
-        let outcome = sites::run(seed);
+        let outcome = run(seed);
         let Ok(mut totals) = totals.lock() else { return };
         if let Some(failure) = &outcome.failure {
             let story = if arguments.story { &*outcome.story } else { "" };

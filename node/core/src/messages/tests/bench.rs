@@ -1,19 +1,25 @@
 //! Test harness that runs only the messaging logic of several nodes. The test controls workload placement,
 //! links and disk behaviour.
 
+use super::world::{NodePerspective, World};
 use crate::context::Context;
 use crate::entry::DatabaseEntry;
 use crate::interface::Output;
 use crate::io::{BatchId, CommandId, Write};
-use crate::messages::view::{MessagingQueries, MessagingView, WorkloadStatus};
-use crate::messages::{Delivery, MessageId, Messages, Publication, PublishError, Topic, Topics, inbox};
+use crate::messages::{
+    Delivery, MessageId, MessageOptions, Messages, Outcome, Publication, PublishError, Queue, QueueCommand,
+    Topics, inbox,
+};
 use crate::messaging::custody::CustodyMessage;
+use crate::messaging::session::SessionMessage;
 use crate::peer_message::PeerMessage;
+use crate::recipients::view::MessagingView;
 use crate::testing::TestMesh;
-use orbweave_contact::Contact;
-use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName, limit, wire};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use orbweave_model::{InstanceId, WorkloadName, limit, wire};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
+
+pub const PARTITION_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// One simulated node.
 pub struct Member {
@@ -28,141 +34,28 @@ pub struct Member {
     pub deliveries: Vec<Delivery>,
     /// The result that instances return for each delivery, or `None` if they never respond.
     pub delivery_result: Option<Result<(), String>>,
+    /// A body that instances always reject.
+    pub poison: Option<Vec<u8>>,
+    pub replies: Vec<Result<(), String>>,
     pub events: Vec<String>,
-}
-
-/// The mesh state shared by all simulated nodes.
-#[derive(Default)]
-pub struct World {
-    pub workloads: BTreeMap<WorkloadName, Option<Topics>>,
-    /// Replica placement, as (workload, node index) pairs.
-    pub placements: BTreeSet<(WorkloadName, usize)>,
-    /// Pairs of nodes without a link, lower index first.
-    pub cut_links: BTreeSet<(usize, usize)>,
-    /// Indices of the nodes on scheduled links.
-    pub satellites: BTreeSet<usize>,
-    pub contacts: Vec<(usize, usize, u64, u64)>,
-    pub ids: Vec<NodeId>,
-    /// Indices of the drained nodes.
-    pub drained: BTreeSet<usize>,
-    pub is_unsettled: bool,
-}
-
-struct NodePerspective<'a>(&'a World, usize);
-
-impl World {
-    fn index_of(&self, node: NodeId) -> usize {
-        self.ids.iter().position(|id| *id == node).unwrap_or(usize::MAX)
-    }
-
-    pub fn are_linked(&self, a: usize, b: usize) -> bool {
-        a != b && a.max(b) < self.ids.len() && !self.cut_links.contains(&(a.min(b), a.max(b)))
-    }
-}
-
-impl MessagingQueries for NodePerspective<'_> {
-    fn message_quota(&self, _: &WorkloadName) -> Option<(orbweave_model::Namespace, u64)> {
-        None
-    }
-
-    fn workload_status(&self, workload: &WorkloadName) -> WorkloadStatus<'_> {
-        let NodePerspective(world, me) = self;
-        let is_known = !world.satellites.contains(me) || world.placements.contains(&(workload.clone(), *me));
-        match world.workloads.get(workload).filter(|_| is_known) {
-            None => WorkloadStatus::Unknown,
-            Some(None) => WorkloadStatus::Deleted,
-            Some(Some(topics)) => WorkloadStatus::Deployed(topics),
-        }
-    }
-
-    fn isolation(&self) -> &orbweave_model::isolation::Isolation {
-        &crate::testing::NO_ISOLATION
-    }
-
-    fn subscribers(&self, _: &WorkloadName, topic: &Topic) -> Vec<WorkloadName> {
-        let subscribes = |name: &&WorkloadName| match self.workload_status(name) {
-            WorkloadStatus::Deployed(topics) => topics.subscribes_to(topic),
-            _ => false,
-        };
-        self.0.workloads.keys().filter(subscribes).cloned().collect()
-    }
-
-    fn local_instances(&self, workload: &WorkloadName) -> Vec<(u32, InstanceId)> {
-        let runs = self.0.placements.contains(&(workload.clone(), self.1));
-        runs.then_some((0, InstanceId(7))).into_iter().collect()
-    }
-
-    fn call_timeout(&self, _: &WorkloadName) -> Duration {
-        Duration::from_secs(10)
-    }
-
-    fn concurrency_limit(&self, _: &WorkloadName) -> u32 {
-        u32::MAX
-    }
-
-    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId> {
-        let runs = self.0.placements.iter().filter(|(name, node)| name == workload && *node != self.1);
-        runs.map(|(_, node)| self.0.ids[*node]).collect()
-    }
-
-    fn gateways_to_workload(&self, _: &WorkloadName) -> Vec<NodeId> {
-        Vec::new()
-    }
-
-    fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId> {
-        let is_eligible = |other: &usize| {
-            let is_available = self.0.are_linked(self.1, *other) && !self.0.drained.contains(other);
-            is_available && !self.0.satellites.contains(other)
-        };
-        (0..self.0.ids.len()).filter(is_eligible).map(|node| self.0.ids[node]).collect()
-    }
-
-    fn attached_ground_nodes(&self) -> Vec<NodeId> {
-        let linked = |other: &usize| self.0.are_linked(self.1, *other) && !self.0.satellites.contains(other);
-        (0..self.0.ids.len()).filter(linked).map(|node| self.0.ids[node]).collect()
-    }
-
-    fn is_linked(&self, node: NodeId) -> bool {
-        self.0.are_linked(self.1, self.0.index_of(node))
-    }
-
-    fn is_on_scheduled_links(&self, node: NodeId) -> bool {
-        self.0.satellites.contains(&self.0.index_of(node))
-    }
-
-    fn round_trip_time(&self, _: NodeId) -> Duration {
-        Duration::from_millis(10)
-    }
-
-    fn predict_contacts(&self, node: NodeId, from: Wall) -> Vec<Contact<NodeId>> {
-        use orbweave_contact::{DelayRange, Window};
-        let delay = DelayRange::constant(5_000);
-        let of = |(satellite, host, begins, ends): &(usize, usize, u64, u64)| Contact {
-            from: self.0.ids[*host],
-            to: self.0.ids[*satellite],
-            window: Window { begins: Wall(*begins), ends: Wall(*ends), delay },
-        };
-        let all = self.0.contacts.iter().map(of);
-        all.filter(|contact| contact.to == node && contact.window.ends > from).collect()
-    }
-
-    fn display_name(&self, node: NodeId) -> String {
-        format!("node-{}", self.0.index_of(node))
-    }
+    pub options: MessageOptions,
 }
 
 pub struct Bench {
     pub papers: TestMesh,
     pub members: Vec<Member>,
     pub world: World,
-    /// Custody messages in transit. They arrive in order, or in random order if `reorder_seed` is set.
-    pub in_flight: Vec<(usize, usize, CustodyMessage)>,
+    /// Peer messages in transit. They arrive in order, or in random order if `reorder_seed` is set.
+    pub in_flight: Vec<(usize, usize, PeerMessage)>,
     pub reorder_seed: Option<u64>,
     /// Whether responses are dropped in transit.
     pub drops_responses: bool,
-    /// Index of a node of the first release. The custody messages that it ignores are collected in `ignored`.
+    /// The bytes that sessions have carried, and the count at which they start to lose everything.
+    pub session_bytes: usize,
+    pub session_bytes_max: usize,
+    /// Index of a node of the first release. The messages that it ignores are collected in `ignored`.
     pub legacy_node: Option<usize>,
-    pub ignored: Vec<CustodyMessage>,
+    pub ignored: Vec<PeerMessage>,
     commands: u64,
 }
 
@@ -191,23 +84,27 @@ impl Bench {
             published: Vec::new(),
             deliveries: Vec::new(),
             delivery_result: Some(Ok(())),
+            poison: None,
+            replies: Vec::new(),
             events: Vec::new(),
+            options: MessageOptions::default(),
         };
         let members: Vec<Member> = (1..=count).map(member).collect();
         let world = World { ids: members.iter().map(|member| member.ctx.me).collect(), ..World::default() };
-        let (flying, unread) = (Vec::new(), Vec::new());
-        let (dice, old, loses_answers, commands) = (None, None, false, 0);
         let mut bench = Self {
             papers,
             members,
             world,
-            in_flight: flying,
-            reorder_seed: dice,
-            drops_responses: loses_answers,
-            legacy_node: old,
-            ignored: unread,
-            commands,
+            in_flight: Vec::new(),
+            reorder_seed: None,
+            drops_responses: false,
+            session_bytes: 0,
+            session_bytes_max: usize::MAX,
+            legacy_node: None,
+            ignored: Vec::new(),
+            commands: 0,
         };
+        (0..count.into()).for_each(|i| bench.restart(i));
         bench.deploy("shop", topics("orders.*", ""), &[0]);
         bench
     }
@@ -215,8 +112,7 @@ impl Bench {
     /// Deploys a workload on the given nodes, replacing any earlier placement.
     pub fn deploy(&mut self, workload: &str, topics: Topics, nodes: &[usize]) {
         self.world.workloads.insert(name(workload), Some(topics));
-        self.world.placements.retain(|(other, _)| other.as_str() != workload);
-        self.world.placements.extend(nodes.iter().map(|node| (name(workload), *node)));
+        self.world.placements.insert(name(workload), nodes.to_vec());
     }
 
     /// Calls `act` with the messaging state of node `i`.
@@ -231,6 +127,8 @@ impl Bench {
             is_on_scheduled_links: self.world.satellites.contains(&i),
             has_discovered_all_members: !self.world.is_unsettled,
             is_drained: self.world.drained.contains(&i),
+            zone: self.world.zone(i),
+            partition_max: PARTITION_MAX,
             node_queries: &perspective,
         };
         act(messages, ctx, &view)
@@ -239,8 +137,30 @@ impl Bench {
     pub fn publish(&mut self, i: usize, publication: &Publication) -> CommandId {
         self.commands += 1;
         let id = CommandId(self.commands);
-        self.with_node(i, |messages, ctx, view| messages.publish(ctx, view, id, publication));
+        self.with_node(i, |messages, ctx, view| messages.publish(ctx, view, id, vec![publication.clone()]));
         id
+    }
+
+    /// Publishes each number to `orders.new`, from the instance `run` of the first slot of `shop`.
+    pub fn publish_numbers(&mut self, i: usize, run: u64, numbers: std::ops::Range<u32>) {
+        for number in numbers {
+            let order = Publication::new(name("shop"), "orders.new", number.to_string().into_bytes());
+            self.publish(
+                i,
+                &Publication { replica: Some((0, InstanceId(run))), has_topic_lifetime: true, ..order },
+            );
+            self.settle();
+        }
+    }
+
+    pub fn command(&mut self, i: usize, command: QueueCommand) {
+        self.with_node(i, |messages, ctx, view| messages.run_command(ctx, view, CommandId(0), command));
+        self.settle();
+    }
+
+    pub fn set_options(&mut self, i: usize, options: MessageOptions) {
+        self.members[i].options = options;
+        self.members[i].messages.set_options(options);
     }
 
     /// Publishes a message from `shop` on node 0, and runs until all nodes are idle.
@@ -265,12 +185,28 @@ impl Bench {
             (*seed >> 33) as usize % self.in_flight.len()
         });
         let (from, to, message) = self.in_flight.remove(at);
-        let is_lost = self.drops_responses && matches!(message, CustodyMessage::Answer(_));
+        let is_lost = match &message {
+            PeerMessage::Custody(CustodyMessage::Answer(_), _)
+            | PeerMessage::Session(_, SessionMessage::Ack(_)) => self.drops_responses,
+            PeerMessage::Session(..) if self.session_bytes >= self.session_bytes_max => true,
+            PeerMessage::Session(..) => {
+                self.session_bytes += message.encode().len();
+                false
+            }
+            _ => false,
+        };
         if self.legacy_node == Some(to) {
             self.ignored.push(message);
         } else if self.world.are_linked(from, to) && !is_lost {
             let from = self.world.ids[from];
-            self.with_node(to, |messages, ctx, view| messages.handle_message(ctx, view, from, message));
+            self.with_node(to, |messages, ctx, view| match message {
+                PeerMessage::Custody(message, _) => messages.handle_custody_message(ctx, view, from, message),
+                PeerMessage::Queue(message) => messages.handle_queue_message(ctx, view, from, message),
+                PeerMessage::Session(id, message) => {
+                    messages.handle_session_message(ctx, view, from, id, message)
+                }
+                other => panic!("messaging sends nothing else: {other:?}"),
+            });
         }
         true
     }
@@ -278,10 +214,8 @@ impl Bench {
     /// Performs one pending action of node `i`. Returns `false` if the node is idle.
     fn step(&mut self, i: usize) -> bool {
         self.with_node(i, Messages::advance);
-        let Member { messages, ctx, .. } = &mut self.members[i];
-        if ctx.has_pending_writes() {
-            let batch = ctx.commit_batch();
-            messages.on_write_batch_started(batch);
+        if self.members[i].ctx.has_pending_writes() {
+            self.members[i].ctx.commit_batch();
         }
         if !self.members[i].is_stalled && self.persist_next(i) {
             return true;
@@ -291,17 +225,24 @@ impl Bench {
         match output {
             Output::Persist { batch, writes } => member.pending.push_back((batch, writes)),
             Output::Message { to, bytes } => {
-                if let Ok(PeerMessage::Custody(message, _)) = PeerMessage::decode(&bytes) {
-                    self.in_flight.push((i, self.world.index_of(to), message));
-                }
+                self.in_flight.push((i, self.world.index_of(to), PeerMessage::decode(&bytes).unwrap()));
             }
+            Output::ReadEntries { id, keys, .. } => {
+                let entries = keys.iter().map(|key| member.disk.get(key).cloned()).collect();
+                member.messages.on_entries_read(id, Some(entries));
+            }
+            Output::Reply { result, .. } => member.replies.push(result),
             Output::Notify(event) => member.events.push(format!("{:?}: {}", event.kind, event.text)),
             Output::Published { id, result } => member.published.push((id, result)),
             Output::Deliver(delivery) => {
-                let (id, response) = (delivery.id, member.delivery_result.clone());
+                let (id, is_poison) = (delivery.id, member.poison.as_ref() == Some(&delivery.body));
+                let response =
+                    if is_poison { Some(Err("poison".into())) } else { member.delivery_result.clone() };
                 member.deliveries.push(*delivery);
-                if let Some(outcome) = response {
-                    member.messages.on_delivered(&mut member.ctx, id, outcome);
+                if let Some(outcome) =
+                    response.map(|result| result.map_or_else(Outcome::Rejected, |()| Outcome::Handled))
+                {
+                    self.with_node(i, |messages, ctx, view| messages.on_delivered(ctx, view, id, outcome));
                 }
             }
             _ => {}
@@ -320,7 +261,7 @@ impl Bench {
                 other => panic!("messages write nothing else: {other:?}"),
             }
         }
-        messages.on_write_batch_persisted(ctx, batch);
+        messages.on_persisted(batch);
         for (to, message) in ctx.take_messages_awaiting_batch(batch).unwrap_or_default() {
             ctx.send(to, message);
         }
@@ -357,7 +298,8 @@ impl Bench {
         self.world.cut_links.remove(&(a.min(b), a.max(b)));
         for (i, other) in [(a, b), (b, a)] {
             let other = self.world.ids[other];
-            self.members[i].messages.on_link_up(other);
+            let Member { messages, ctx, .. } = &mut self.members[i];
+            messages.on_link_up(ctx, other);
         }
     }
 
@@ -369,23 +311,53 @@ impl Bench {
         // Keep the RNG, so that each incarnation generates different tickets.
         member.ctx.rng = before.rng;
         member.ctx.now = now;
-        member.ctx.started_at = Mono(0);
+        member.ctx.started_at = now.mono;
         member.pending.clear();
-        member.messages = Messages::default();
-        let read = |bytes: &Vec<u8>| wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX).ok();
-        let entries = member.disk.values().filter_map(read).filter_map(|entry| match entry {
-            DatabaseEntry::Message(entry) => Some(entry),
-            _ => None,
-        });
-        let entries = entries.collect();
-        member.messages.restore(&mut member.ctx, entries);
+        member.messages = Messages::new(true, self.world.satellites.contains(&i));
+        member.messages.set_options(member.options);
+        let mut earlier_entries = Vec::new();
+        for bytes in member.disk.values() {
+            match wire::decode_open("an entry", bytes, 2 * limit::LETTER_BYTES_MAX) {
+                Ok(DatabaseEntry::Message(entry)) => earlier_entries.push(entry),
+                Ok(DatabaseEntry::Queue(entry)) => member.messages.restore_queue_entry(&member.ctx, entry),
+                _ => {}
+            }
+        }
+        member.messages.finish_restoring(&mut member.ctx, earlier_entries);
         let me = member.ctx.me;
         self.in_flight.retain(|(from, to, _)| *from != i && *to != i);
         for other in (0..self.members.len()).filter(|other| *other != i) {
             let Member { messages, ctx, .. } = &mut self.members[other];
             messages.on_link_down(ctx, me);
-            messages.on_link_up(me);
+            messages.on_link_up(ctx, me);
         }
+    }
+
+    /// Takes down or restores all links of a node.
+    pub fn set_reachable(&mut self, i: usize, is_reachable: bool) {
+        for other in (0..self.members.len()).filter(|other| *other != i) {
+            if is_reachable { self.reconnect(i, other) } else { self.disconnect(i, other) }
+        }
+    }
+
+    pub fn queues(&self, i: usize) -> Vec<Queue> {
+        self.members[i].messages.queue_summaries(&self.members[i].ctx)
+    }
+
+    /// Returns the keys of the chunks on the disk of node `i`.
+    pub fn chunk_keys(&self, i: usize) -> Vec<Vec<u8>> {
+        let is_chunk = |key: &&Vec<u8>| key.iter().filter(|byte| **byte == b' ').count() == 2;
+        self.members[i].disk.keys().filter(is_chunk).cloned().collect()
+    }
+
+    /// Returns the numbers that node `i` has received, without repeats.
+    pub fn numbers(&self, i: usize) -> Vec<u32> {
+        let mut seen = std::collections::BTreeSet::new();
+        self.received(i)
+            .iter()
+            .map(|text| text.parse().unwrap())
+            .filter(|number| seen.insert(*number))
+            .collect()
     }
 
     /// Returns the bodies of the messages delivered on node `i`, as strings.
@@ -399,7 +371,7 @@ impl Bench {
 
     /// Returns the number of non-empty message queues across all nodes.
     pub fn queue_count(&self) -> usize {
-        self.members.iter().map(|member| member.messages.queue_summaries(member.ctx.now.mono).len()).sum()
+        (0..self.members.len()).map(|i| self.queues(i).len()).sum()
     }
 
     pub fn inbox(&self, i: usize, workload: &str, number: u64) -> String {

@@ -2,12 +2,16 @@
 
 mod bench;
 mod custody;
+mod order;
 mod quotas;
 mod satellites;
+mod sites;
+mod world;
 
 use super::{Publication, PublishError};
 use crate::messages::TopicError;
 use bench::{Bench, name, topics};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[test]
@@ -25,6 +29,7 @@ fn one_replica_of_each_subscriber_gets_a_message() {
     assert_eq!(to_stock.message, to_audit.message, "both subscribers get the same message");
     assert_eq!((to_stock.workload, to_stock.topic.as_str()), (name("stock"), "orders.new"));
     assert_eq!(bench.queue_count(), 0, "no message stays queued");
+    bench.run_for(Duration::from_secs(120));
     assert!(bench.members.iter().all(|member| member.disk.is_empty()));
 }
 
@@ -100,17 +105,17 @@ fn a_drained_node_forwards_messages_that_cannot_be_delivered_yet() {
     bench.publish_order("orders.new", b"shoes");
     bench.publish_order("orders.old", b"boots");
     bench.run_for(Duration::from_secs(2));
-    let queues = |i: usize| bench.members[i].messages.queue_summaries(bench.members[i].ctx.now.mono);
+    let queues = |i: usize| bench.queues(i);
     assert_eq!(
         (queues(0), queues(1), queues(2).len()),
         (vec![], vec![], 2),
         "one message has no subscriber yet"
     );
-    assert!(bench.members[0].disk.is_empty());
+    assert!(bench.chunk_keys(0).is_empty());
     assert!(queues(2).iter().all(|queue| queue.topics.len() == 1 && queue.oldest >= Duration::from_secs(2)));
     bench.deploy("stock", topics("", "orders.*"), &[2]);
     bench.run_for(Duration::from_secs(2));
-    assert_eq!(bench.received(2), ["shoes", "boots"]);
+    assert_eq!(BTreeSet::from_iter(bench.received(2)), ["shoes".into(), "boots".into()].into());
 }
 
 #[test]
@@ -152,7 +157,8 @@ fn a_message_expires_after_its_lifetime() {
     bench.run_for(Duration::from_secs(59));
     bench.restart(0);
     assert_eq!(bench.queue_count(), 1);
-    bench.run_for(Duration::from_secs(2));
+    // A node that has started waits for a peer to confirm its clock.
+    bench.run_for(Duration::from_secs(3_600));
     assert_eq!((bench.queue_count(), bench.members[0].disk.len()), (0, 0));
     assert!(bench.members[0].events.iter().any(|event| event.starts_with("MessageExpired")));
 }
@@ -189,4 +195,32 @@ fn messages_for_a_deleted_workload_are_dropped() {
     bench.run_for(Duration::from_secs(2));
     assert_eq!(bench.queue_count(), 0);
     assert!(bench.members[0].events.iter().any(|event| event.starts_with("MessageDropped")));
+}
+
+#[test]
+fn the_default_lifetime_covers_the_planned_partition() {
+    let mut bench = Bench::new(1);
+    bench.deploy("stock", topics("", "orders.new"), &[]);
+    bench.publish_numbers(0, 1, 0..1);
+    let skip = |bench: &mut Bench, time: Duration| {
+        let now = &mut bench.members[0].ctx.now;
+        (now.mono, now.wall) = (now.mono + time, now.wall + time);
+        bench.run_for(Duration::from_secs(2));
+    };
+    skip(&mut bench, bench::PARTITION_MAX);
+    assert_eq!(bench.queue_count(), 1);
+    skip(&mut bench, Duration::from_secs(24 * 3_600));
+    assert_eq!((bench.queue_count(), bench.members[0].messages.storage().losses.expired), (0, 1));
+}
+
+#[test]
+fn a_jump_of_the_wall_clock_expires_nothing() {
+    let mut bench = Bench::new(1);
+    bench.deploy("stock", topics("", "orders.new"), &[]);
+    bench.publish_order("orders.new", b"shoes");
+    bench.members[0].ctx.now.wall = bench.members[0].ctx.now.wall + Duration::from_secs(30 * 24 * 3_600);
+    bench.run_for(Duration::from_secs(2));
+    bench.restart(0);
+    bench.run_for(Duration::from_secs(3_600));
+    assert_eq!(bench.queue_count(), 1);
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 fn bench_with_satellite() -> Bench {
     let mut bench = Bench::new(4);
     bench.world.satellites.insert(3);
+    bench.restart(3);
     (0..3).for_each(|station| bench.disconnect(station, 3));
     bench.world.contacts = vec![(3, 2, START_TIME.wall.0 + 600_000, START_TIME.wall.0 + 900_000)];
     bench
@@ -21,13 +22,13 @@ fn a_message_for_a_satellite_waits_at_the_station_with_the_earliest_contact() {
     bench.deploy("camera", topics("", "orders.>"), &[3]);
     bench.publish_order("orders.photo", b"the sea");
     bench.run_for(Duration::from_secs(2));
-    let queues = bench.members[2].messages.queue_summaries(bench.members[2].ctx.now.mono);
+    let queues = bench.queues(2);
     let begins = START_TIME.wall + Duration::from_secs(600);
     assert_eq!(
         queues.iter().map(|queue| queue.way).collect::<Vec<_>>(),
         [Way::Contact(bench.world.ids[3], begins)]
     );
-    assert!(bench.members[0].disk.is_empty(), "the station has taken custody");
+    assert!(bench.queues(0).is_empty(), "the station has taken custody");
     bench.run_for(Duration::from_secs(600));
     bench.reconnect(2, 3);
     bench.run_for(Duration::from_secs(1));
@@ -60,7 +61,7 @@ fn urgent_messages_are_sent_first_within_the_budget_of_a_pass() {
     bench.deploy("camera", topics("photos", ""), &[3]);
     bench.deploy("archive", topics("", "photos"), &[2]);
     let options = MessageOptions { pass_bytes_max: 3_500, ..MessageOptions::default() };
-    bench.members[3].messages.set_options(options);
+    bench.set_options(3, options);
     for (text, urgency) in [
         ("late", Urgency::Bulk),
         ("first", Urgency::Normal),

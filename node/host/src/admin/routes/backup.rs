@@ -133,7 +133,7 @@ async fn query_slot_data(
     let remote_zone =
         voter.zone.filter(|zone| *zone != queries.zones.own_zone_name && !queries.net.is_up(voter.node));
     let target = Target { node: voter.node, name: voter.name, remote_zone };
-    let request = Request { kind: SLOT_DATA_QUERY, workload, follow: false, node: None, since_ms: None };
+    let request = Request::new(SLOT_DATA_QUERY, workload);
     let mut recv = forward::send_request(&queries.zones, &target, &request).await.ok()?;
     frame::read_sole_head("a voter's data", &mut recv, SLOT_DATA_BYTES_MAX).await.ok()
 }

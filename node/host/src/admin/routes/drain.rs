@@ -205,7 +205,7 @@ async fn query_remote_drain_report(
     let mut recv = forward::send_request(
         zones,
         target,
-        &query::Request { kind: 11, workload, follow: false, node: Some(drained), since_ms: None },
+        &query::Request { node: Some(drained), ..query::Request::new(11, workload) },
     )
     .await?;
     frame::read_sole_head("a node's report on a drain", &mut recv, DRAIN_REPORT_BYTES_MAX).await

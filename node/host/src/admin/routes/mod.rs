@@ -6,6 +6,7 @@ mod components;
 mod conflicts;
 mod contacts;
 pub mod drain;
+mod messages;
 mod schedules;
 mod sites;
 mod store_data;
@@ -54,6 +55,7 @@ pub fn of(
         .with_state(actor.clone())
         .merge(contacts::read_routes(actor.clone()))
         .merge(drain::read_routes().with_state(drain.clone()))
+        .merge(messages::read_routes().with_state(drain.zones.clone()))
         .merge(trust::read_routes(actor.clone(), clock.clone(), drain.secrets.clone()))
         .route("/v1/activity", get(get_activity).with_state(activity.clone()))
         .route("/v1/plugins", get(list_plugins).with_state(providers.clone()))
@@ -61,6 +63,7 @@ pub fn of(
     let access = StoreRoutesState { actor: actor.clone(), store_driver: stores.clone() };
     let mut writing = store_data::write_routes().with_state(access);
     writing = writing.merge(conflicts::write_routes().with_state(actor.clone()));
+    writing = writing.merge(messages::write_routes().with_state(drain.zones.clone()));
     writing = writing.merge(components::routes(actor.clone(), drain.net.clone(), blob_dir));
     if let Some(tickets) = tickets {
         reading = reading.merge(tickets::read_routes().with_state(Arc::clone(&tickets)));

@@ -12,8 +12,14 @@ use orbweave_trust::access::Role;
 use serde_json::Value;
 
 /// The findings that are about one workload, and start with its name.
-const WORKLOAD_FINDING_CODES: [&str; 5] =
-    ["workload-conflict", "data-set-aside", "workload-degraded", "permission-missing", "policy-violated"];
+const WORKLOAD_FINDING_CODES: [&str; 6] = [
+    "workload-conflict",
+    "data-set-aside",
+    "workload-degraded",
+    "permission-missing",
+    "policy-violated",
+    "messages-set-aside",
+];
 
 const TENANT_CHECKS: &str = "checked the health, permissions, policies and schedules of your namespaces; for the \
                              rest, see `orbweave get`, `secret ls` and `store ls`";

@@ -33,6 +33,7 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
         (
             "GET",
             ["nodes" | "zones" | "sites" | "paths" | "versions" | "sky" | "links" | "route"]
+            | ["message-storage"]
             | ["nodes", "everywhere" | "forgotten"],
         ) => listing(Whole),
         // These handlers filter their own responses.
@@ -62,6 +63,8 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
         ("GET", ["workloads", _, "spec" | "history" | "conflicts" | "components", ..]) => named(Deployer),
         ("GET", ["jobs", _, "ticket"] | ["schedules", _, "next"]) => named(Deployer),
         ("POST", ["plans" | "reviews", _] | ["workloads", _, "lineage"]) => named(Deployer),
+        ("GET", ["messages", _, "aside", ..]) => named(Viewer),
+        ("POST", ["messages", _, "retries" | "discards"]) => named(Deployer),
         (_, ["store-data", ..]) => named(Admin),
 
         ("POST", ["blobs"]) => (Deployer, Target::AnyNamespace, Whole),

@@ -11,7 +11,7 @@ use orbweave_model::WorkloadName;
 use orbweave_wasm::Lacking;
 
 /// The fields of `uses` whose interfaces a component may import without a grant.
-const OPTIONAL_FIELDS: [&str; 3] = ["http", "tcp", "files"];
+const OPTIONAL_FIELDS: [&str; 4] = ["http", "tcp", "udp", "files"];
 
 /// Applies the rules of [`check`](super::check) to `after`, which replaces the component `before` and has the
 /// same exports. Prints a note if `after` starts to import hosts or files that the workload lacks.

@@ -58,7 +58,12 @@ impl consumer::Host for InstanceState {
 
 impl messages::Host for InstanceState {
     async fn message_id(&mut self) -> Result<Option<String>> {
-        Ok(self.current_message_id().map(str::to_owned))
+        Ok(self.current_message().map(|message| message.id.clone()))
+    }
+
+    async fn sequence(&mut self) -> Result<Option<messages::Position>> {
+        let sequence = self.current_message().and_then(|message| message.sequence);
+        Ok(sequence.map(|(stream_id, number)| messages::Position { stream_id, number }))
     }
 
     async fn publish(

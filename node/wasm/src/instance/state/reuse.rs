@@ -57,7 +57,7 @@ impl HostState {
         }
         self.resource_table.set_max_capacity(limit::RESOURCES_MAX + kept_handles);
         self.opened_stores_and_containers = Default::default();
-        (self.pending_response, self.message_id) = (None, None);
+        (self.pending_response, self.message) = (None, None);
         self.open_spans.clear();
         self.log_outputs.iter().flatten().for_each(|output| output.end_line());
         Ok(())

@@ -17,7 +17,9 @@ use orbweave_api::finding::Finding;
 use orbweave_api::job::JobView;
 use orbweave_api::line::{Missing, Skipped};
 use orbweave_api::log::LogEntry;
-use orbweave_api::message::QueueView;
+use orbweave_api::message::{
+    AsideContent, AsideList, AsideOutcome, AsideSelection, MessageStorageView, QueueDetails,
+};
 use orbweave_api::paths::Paths;
 use orbweave_api::plugin::PluginView;
 use orbweave_api::secret::{SecretCopies, SecretView};
@@ -43,6 +45,7 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
         nodes(),
         contacts(),
         workloads(),
+        messages(),
         jobs(),
         schedules(),
         stores(),
@@ -148,7 +151,6 @@ fn workloads() -> Vec<Operation> {
         get("/v1/instances", Read, "List all replicas").with(&[everywhere]).json::<Vec<InstanceView>>(),
         get("/v1/rollouts", Read, "List rolling updates").json::<Vec<WorkloadRollout>>(),
         get("/v1/quotas", Read, "List the quota and usage of each namespace").json::<Vec<QuotaDetails>>(),
-        get("/v1/messages", Read, "List this node's message queues").json::<Vec<QueueView>>(),
         post("/v1/plans/{name}", Admin, "Preview a deployment")
             .with(&[WORKLOAD])
             .takes(Bytes("A specification in CBOR, of up to 64 KiB."))
@@ -164,6 +166,33 @@ fn workloads() -> Vec<Operation> {
         post("/v1/calls", Admin, "Call an exported function")
             .takes_json::<CallRequest>()
             .json::<CallResponse>(),
+    ]
+}
+
+fn messages() -> Vec<Operation> {
+    let id = Parameter::new::<String>("id", "The message's ID, or a prefix of it.");
+    vec![
+        get("/v1/messages", Read, "List this node's message queues").json::<Vec<QueueDetails>>(),
+        get("/v1/message-storage", Read, "Get this node's storage for messages, and its losses")
+            .json::<MessageStorageView>(),
+        get("/v1/messages/{name}/aside", Read, "List up to 200 messages that were set aside, on all nodes")
+            .with(&[WORKLOAD])
+            .json::<AsideList>(),
+        get("/v1/messages/{name}/aside/{id}", Read, "Read a message that was set aside")
+            .with(&[WORKLOAD, id])
+            .json::<AsideContent>(),
+        post(
+            "/v1/messages/{name}/retries",
+            Admin,
+            "Deliver messages that were set aside again, on all nodes",
+        )
+        .with(&[WORKLOAD])
+        .takes_json::<AsideSelection>()
+        .json::<AsideOutcome>(),
+        post("/v1/messages/{name}/discards", Admin, "Delete messages that were set aside on this node")
+            .with(&[WORKLOAD])
+            .takes_json::<AsideSelection>()
+            .json::<AsideOutcome>(),
     ]
 }
 

@@ -1,9 +1,12 @@
 //! The read-only view that messaging has of the rest of the node.
 
+use crate::messaging::settings::DeliverySettings;
 use crate::messaging::{Topic, Topics};
+use crate::queues::ZonePeer;
 use orbweave_contact::Contact;
 use orbweave_model::isolation::Isolation;
 use orbweave_model::{InstanceId, NodeId, Wall, WorkloadName};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The current state of the rest of the node, as needed by messaging.
@@ -15,7 +18,28 @@ pub(crate) struct MessagingView<'a> {
     pub has_discovered_all_members: bool,
     /// Whether this node is drained, so that its messages must move to other nodes.
     pub is_drained: bool,
+    pub zone: &'a str,
+    /// The longest partition that the mesh plans for.
+    pub partition_max: Duration,
     pub node_queries: &'a dyn MessagingQueries,
+}
+
+impl MessagingView<'_> {
+    pub fn delivery_settings(&self, workload: &WorkloadName) -> DeliverySettings {
+        match self.node_queries.workload_status(workload) {
+            WorkloadStatus::Deployed(topics) => topics.delivery.unwrap_or_default(),
+            _ => DeliverySettings::default(),
+        }
+    }
+}
+
+/// What this node knows of a workload in one zone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ZoneState {
+    Runs,
+    DoesNotRun,
+    /// The zone is out of reach, and may run the workload.
+    OutOfReach,
 }
 
 /// The state of a workload as known to this node.
@@ -45,10 +69,21 @@ pub(crate) trait MessagingQueries {
     fn call_timeout(&self, workload: &WorkloadName) -> Duration;
     /// Returns the number of concurrent calls that one replica of a workload accepts.
     fn concurrency_limit(&self, workload: &WorkloadName) -> u32;
-    /// Returns the other nodes in this zone that run a workload, nearest first.
-    fn other_nodes_running_workload(&self, workload: &WorkloadName) -> Vec<NodeId>;
-    /// Returns the gateways through which a workload in another zone is reached, nearest first.
-    fn gateways_to_workload(&self, workload: &WorkloadName) -> Vec<NodeId>;
+    /// Returns a number that changes with the subscriptions of any workload.
+    fn subscriptions_digest(&self) -> u64;
+    /// Returns the other nodes in this zone that run a workload, or one slot of it, nearest first.
+    fn other_nodes_running(&self, workload: &WorkloadName, slot: Option<u32>) -> Vec<NodeId>;
+    /// Returns the gateways through which a workload, or that zone or slot of it, is reached, nearest first.
+    fn gateways_to(&self, workload: &WorkloadName, zone: Option<&str>, slot: Option<u32>) -> Vec<NodeId>;
+    fn slot_count(&self, workload: &WorkloadName) -> u32;
+    /// Returns the slots that nodes of this zone have claimed, whether or not they are reachable.
+    fn slots_in_zone(&self, workload: &WorkloadName) -> Vec<u32>;
+    /// Returns the zones that may run a workload, including this one.
+    fn zones_of(&self, workload: &WorkloadName) -> BTreeMap<String, ZoneState>;
+    /// Returns whether a node's release has queues and sessions.
+    fn has_queues(&self, node: NodeId) -> bool;
+    /// Returns the linked members of this zone that have queues, and the number of those that are not linked.
+    fn zone_peers(&self) -> (BTreeMap<NodeId, ZonePeer>, usize);
     /// Returns the linked ground nodes that accept new work, nearest first. Nodes in other zones are returned
     /// only if this zone has none.
     fn nearest_ground_nodes_accepting_work(&self) -> Vec<NodeId>;
