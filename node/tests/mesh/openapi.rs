@@ -9,6 +9,7 @@ use orbweave_node::api::{Client, ClientError};
 use serde_json::{Value, json};
 
 const SERVICE: &str = "visits";
+const SUBSCRIBER: &str = "archive";
 const JOB: &str = "hashes";
 const SCHEDULE: &str = "yearly";
 
@@ -18,6 +19,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
     let mesh = Mesh::start(&[("n1", &["--admin-tcp"])]).await;
     let node = &mesh.nodes[0];
     populate(node).await;
+    let message = set_a_message_aside(node).await;
     let status: Status = node.get("/v1/status").await;
     let job: JobView = node.get(&format!("/v1/jobs/{JOB}")).await;
 
@@ -26,6 +28,8 @@ async fn responses_and_tokens_match_the_openapi_description() {
     for (template, methods) in description.0["paths"].as_object().unwrap() {
         let path = template
             .replace("/v1/route", "/v1/route?from={id}&to={id}")
+            .replace("/aside/{id}", &format!("/aside/{message}"))
+            .replace("/v1/messages/{name}", &format!("/v1/messages/{SUBSCRIBER}"))
             .replace("/v1/schedules/{name}", &format!("/v1/schedules/{SCHEDULE}"))
             .replace("{name}", if template.starts_with("/v1/jobs/") { JOB } else { SERVICE })
             .replace("{workload}", SERVICE)
@@ -64,6 +68,20 @@ async fn populate(node: &Node) {
     let (program, input) = (program.to_str().unwrap(), input.to_str().unwrap());
     node.run(&["job", "run", program, "--name", JOB, "--input", input]).await.ok();
     node.run(&["schedule", "set", SCHEDULE, program, "--cron", "0 0 1 1 *", "--input", input]).await.ok();
+}
+
+/// Returns the ID of a message that its subscriber fails to handle.
+async fn set_a_message_aside(node: &Node) -> String {
+    node.deploy(&manifest(SUBSCRIBER, "print-message", "messages: { subscribe: [orders], attempts: 1 }\n"))
+        .await;
+    let spec = "messages: { publish: [orders] }\nroute: { host: desk.mesh }\n";
+    node.deploy(&manifest("desk", "publish-request", spec)).await;
+    http_request(node.ingress(), "desk.mesh", "/orders", "trap").await.unwrap();
+    wait_for("the message is set aside", secs(60), async || {
+        let list = node.run(&["messages", "aside", SUBSCRIBER]).await.stdout;
+        Some(list.lines().find(|line| line.contains("orders"))?.split(' ').next()?.to_owned())
+    })
+    .await
 }
 
 /// Validates a JSON response, or the lines of a finite stream. Returns the number of values.

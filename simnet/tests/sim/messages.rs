@@ -49,13 +49,18 @@ fn messages_survive_repeated_crashes() {
             // At the crash, some messages are at the publisher, some in transit, and some at the subscriber.
             cluster.run(Duration::from_millis(seed * 7 + round as u64 * 11));
             let victim = [Some(sender), holder(&cluster, "reader")][round % 2].unwrap_or(sender);
+            let are_acknowledged = |c: &Cluster| match c.acknowledged_messages() {
+                count if count >= wanted => Ok(()),
+                count => Err(format!("{count} of {wanted} messages are acknowledged")),
+            };
+            // The subscriber may share the publisher's node.
+            if victim == sender && round % 2 == 1 {
+                cluster.expect(secs(10), are_acknowledged);
+            }
             cluster.restart(victim, secs(2));
+            // Otherwise it may have been about to store the second copy.
             if victim != sender {
-                // The victim may have been about to store the second copy.
-                cluster.expect(secs(10), |c| match c.acknowledged_messages() {
-                    count if count >= wanted => Ok(()),
-                    count => Err(format!("{count} of {wanted} messages are acknowledged")),
-                });
+                cluster.expect(secs(10), are_acknowledged);
             }
             cluster.expect(secs(90), |c| check::placed(c, "sender", 1));
         }
