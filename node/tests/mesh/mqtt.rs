@@ -249,7 +249,13 @@ async fn readings_of_a_cut_off_site_arrive_whole_and_in_order() {
     publish_readings(&site_broker, tenths(7, 8)).await;
     fleet.destroy(&victim);
     publish_readings(&site_broker, tenths(8, 10)).await;
-    println!("the site has stored {} messages", wait_until_stored(&fleet, total).await);
+    // Both holders count a queue until one has taken it over, so the sum must settle before memory is measured.
+    let (mut before, mut stored) = (0, wait_until_stored(&fleet, total).await);
+    while is_nightly() && stored != before {
+        tokio::time::sleep(secs(5)).await;
+        (before, stored) = (stored, wait_until_stored(&fleet, total).await);
+    }
+    println!("the site has stored {stored} messages");
     report_memory(&fleet, total, started);
 
     let started = Instant::now();
