@@ -1,0 +1,8 @@
+//! Tests against PostgreSQL servers that the tests start.
+
+mod access;
+mod failover;
+mod fixture;
+mod limits;
+mod sessions;
+mod values;
