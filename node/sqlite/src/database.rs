@@ -1,0 +1,113 @@
+//! A node's handle to one database.
+
+use crate::cache::Cache;
+use crate::driver::Driver;
+use crate::engine::{self, Fault, Worker};
+use crate::limits::Limits;
+use crate::protocol::{Defect, Machine, PAGE_BYTES};
+use crate::session::Session;
+use crate::store::Store;
+use crate::transaction::{deadline_after, within};
+use orbweave_sql::sqlite::{Connection, Error};
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// Number of reading transactions that run concurrently. Others wait.
+const READERS_MAX: usize = 16;
+
+/// A database. A node opens each one once; clones share their state.
+#[derive(Clone)]
+pub struct Database(pub(crate) Arc<Shared>);
+
+/// The settings of a [`Database`].
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// A private directory for the cache. It may be deleted or damaged at any time.
+    pub directory: PathBuf,
+    /// The limits.
+    pub limits: Limits,
+    /// Refuses all writes, as on a mirror.
+    pub is_read_only: bool,
+    /// An injected defect.
+    pub defect: Option<Defect>,
+}
+
+/// The sizes of a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Usage {
+    /// The size of the SQLite file, including its free pages.
+    pub database_bytes: u64,
+    /// The size of the changes that are not compacted yet.
+    pub log_bytes: u64,
+}
+
+pub(crate) struct Shared {
+    pub driver: Arc<Driver>,
+    pub directory: PathBuf,
+    pub limits: Limits,
+    pub is_read_only: bool,
+    pub readers: Arc<Semaphore>,
+    pub idle_workers: Mutex<Vec<Worker>>,
+}
+
+impl Options {
+    /// Returns the settings for a database in a store with the given limit.
+    pub fn new(directory: impl Into<PathBuf>, store_bytes: u64) -> Self {
+        Self {
+            directory: directory.into(),
+            limits: Limits::for_store(store_bytes),
+            is_read_only: false,
+            defect: None,
+        }
+    }
+}
+
+impl Database {
+    /// Opens a database, within a Tokio runtime. It does not contact the store yet. An empty store is an empty
+    /// database.
+    pub fn open(store: Arc<dyn Store>, options: Options) -> std::io::Result<Self> {
+        let Options { directory, limits, is_read_only, defect } = options;
+        engine::initialise()?;
+        std::fs::create_dir_all(&directory)?;
+        let cache = Cache::open(&directory.join("pages"))?;
+        let driver = Driver::start(Machine::new(limits, random_seed(), defect), store, cache);
+        let readers = Arc::new(Semaphore::new(READERS_MAX));
+        Ok(Self(Arc::new(Shared {
+            driver,
+            directory,
+            limits,
+            is_read_only,
+            readers,
+            idle_workers: Mutex::default(),
+        })))
+    }
+
+    /// Opens a connection, which costs nothing until it runs a statement.
+    pub fn connect(&self) -> Arc<dyn Connection> {
+        Arc::new(Session::new(self.0.clone()))
+    }
+
+    /// Returns the current sizes.
+    pub async fn usage(&self, timeout: Duration) -> Result<Usage, Error> {
+        let version = within(deadline_after(timeout), self.0.driver.read()).await?;
+        let database_bytes = u64::from(version.page_count) * PAGE_BYTES as u64;
+        Ok(Usage { database_bytes, log_bytes: version.image.head.log_bytes })
+    }
+}
+
+impl Shared {
+    pub fn full(&self) -> Fault {
+        let kib = self.limits.database_bytes >> 10;
+        Fault::Fatal(Error::Full(format!(
+            "the database is limited to {kib} KiB; delete rows, or raise its size"
+        )))
+    }
+}
+
+/// Returns a seed from the system's randomness. `fastrand` seeds itself from a clock, which two nodes can share.
+pub(crate) fn random_seed() -> u64 {
+    RandomState::new().hash_one(0_u8)
+}

@@ -1,0 +1,90 @@
+//! What the text of a statement reveals before SQLite parses it. A wrong guess costs time, but is safe.
+
+use std::ffi::CString;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Starts a transaction that probably writes.
+    Begin,
+    Savepoint,
+    BeginDeferred,
+    Commit,
+    Rollback,
+    /// Changes rows, and so sets `changes()`.
+    Modify,
+    Delete,
+    Drop,
+    /// Changes the schema.
+    Define,
+    Other,
+}
+
+impl Kind {
+    pub fn of(sql: &str) -> Self {
+        let mut words = words(sql).map(str::to_ascii_lowercase);
+        match words.next().as_deref() {
+            Some("begin") if words.next().as_deref() == Some("deferred") => Self::BeginDeferred,
+            Some("begin") => Self::Begin,
+            Some("savepoint") => Self::Savepoint,
+            Some("commit" | "end") => Self::Commit,
+            Some("rollback") if !words.take(3).any(|word| word == "to") => Self::Rollback,
+            Some("insert" | "update" | "replace") => Self::Modify,
+            Some("delete") => Self::Delete,
+            Some("drop") => Self::Drop,
+            Some("create" | "alter") => Self::Define,
+            _ => Self::Other,
+        }
+    }
+
+    pub fn writes(self) -> bool {
+        matches!(self, Self::Modify | Self::Delete | Self::Drop | Self::Define)
+    }
+}
+
+/// Splits a script into its statements, for a connection that runs one at a time. The last may be incomplete.
+pub fn split_statements(script: &str) -> Vec<&str> {
+    let (mut statements, mut start) = (Vec::new(), 0);
+    for end in script.match_indices(';').map(|(at, _)| at + 1) {
+        if CString::new(&script[start..end]).is_ok_and(|text| super::vfs::is_complete(&text)) {
+            statements.push(script[start..end].trim());
+            start = end;
+        }
+    }
+    statements.push(script[start..].trim());
+    statements.retain(|statement| !skip_blank(statement).is_empty());
+    statements
+}
+
+/// Returns the value to which a statement sets `PRAGMA foreign_keys`, negated.
+pub(super) fn disables_foreign_keys(sql: &str) -> Option<bool> {
+    let words: Vec<String> = words(sql).take(3).map(str::to_ascii_lowercase).collect();
+    let [pragma, name, value] = &words[..] else { return None };
+    (pragma == "pragma" && name == "foreign_keys").then(|| ["0", "off", "false", "no"].contains(&&**value))
+}
+
+/// Returns whether a statement that writes also sets `changes()`.
+pub(super) fn counts_changes(sql: &str) -> bool {
+    matches!(Kind::of(sql), Kind::Modify | Kind::Delete)
+        || words(sql).next().is_some_and(|word| word.eq_ignore_ascii_case("with"))
+}
+
+fn words(mut sql: &str) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let rest = skip_blank(sql).trim_start_matches(['=', '(', '\'', '"', ' ']);
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
+        sql = &rest[end..];
+        (end > 0).then(|| &rest[..end])
+    })
+}
+
+fn skip_blank(mut sql: &str) -> &str {
+    loop {
+        sql = sql.trim_start_matches(|c: char| c.is_whitespace() || c == ';' || c == '\u{feff}');
+        let (rest, end) = match (sql.strip_prefix("--"), sql.strip_prefix("/*")) {
+            (Some(rest), _) => (rest, "\n"),
+            (_, Some(rest)) => (rest, "*/"),
+            _ => return sql,
+        };
+        sql = rest.split_once(end).map_or("", |(_, rest)| rest);
+    }
+}

@@ -1,0 +1,61 @@
+use super::format::{Pass, Receipt, Segment, Turn, decode_queue, encode, encode_queue};
+use super::*;
+use orbweave_golden::pinned;
+
+#[test]
+fn merged_patches_have_the_effect_of_their_parts() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for _ in 0..100 {
+        let (mut page, mut merged) = ([0; PAGE_BYTES], None::<Patch>);
+        for _ in 0..8 {
+            let (old, start) = (page, rng.usize(..PAGE_BYTES));
+            page[start..]
+                .iter_mut()
+                .take(rng.usize(..900))
+                .step_by(rng.usize(1..70))
+                .for_each(|byte| *byte = rng.u8(..3));
+            merged = Patch::between(&old, &page).map(|patch| patch.after(merged.as_ref())).or(merged);
+        }
+        let mut rebuilt = [0; PAGE_BYTES];
+        minicbor::decode::<Patch>(&encode(&merged.unwrap())).unwrap().apply(&mut rebuilt);
+        assert_eq!(rebuilt, page);
+    }
+}
+
+#[test]
+fn a_patch_beyond_its_page_and_a_damaged_value_are_refused() {
+    assert!(minicbor::decode::<Patch>(&[0x46, 0xff, 0x0f, 2, 0, 1, 1]).is_err());
+    let mut value = Head::default().to_value();
+    value[12] ^= 1;
+    assert_eq!(Head::from_value(Some(&value)), Err(Failure::Unreadable("head".to_owned())));
+}
+
+#[test]
+fn the_stored_formats_are_pinned() {
+    let (id, mut page) = (BlobId { epoch: 26, nonce: 0xabc }, [0; PAGE_BYTES]);
+    page[300] = 7;
+    let changes = Changes::from([(3, Patch::between(&[0; PAGE_BYTES], &page).unwrap())]);
+    let head = Head {
+        revision: 1,
+        epoch: 27,
+        turn: Some(Turn { writer: 2, is_offer: true }),
+        receipts: vec![Receipt { writer: 3, swap: 4, revision: 1 }],
+        root: Some(id),
+        log_start: 5,
+        log_end: 7,
+        last_segment: Some(id),
+        log_bytes: 8,
+        tail: changes.clone(),
+        page_count: 9,
+        schema_id: 10,
+        content_id: 11,
+        pass: Some(Pass { log_end: 6, log_bytes: 4, next_chunk: 12 }),
+    };
+    assert_eq!(Head::from_value(Some(&pinned!("head", &head.to_value()))), Ok(head));
+    assert_eq!(decode_queue(Some(&pinned!("queue", &encode_queue(&[1, 2])))), [1, 2]);
+    pinned!("segment", &encode(&Segment { previous: vec![id], changes }));
+    pinned!("index", &encode(&vec![Some(id), None]));
+    let (key, value) = id.write(&encode(&vec![id]));
+    assert_eq!((key.as_str(), BlobId::from_key(&key)), ("b1a-0000000000000abc", Some(id)));
+    assert_eq!(id.decode(Some(&pinned!("root", &value.unwrap()))), Ok(vec![id]));
+}

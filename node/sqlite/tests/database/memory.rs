@@ -1,0 +1,153 @@
+//! A store in memory, with the limits and the failures of a real one.
+
+use orbweave_sqlite::{Reply, Store, StoreError};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::sleep;
+
+pub struct Memory {
+    pub bytes_max: u64,
+    pub values: Mutex<Values>,
+    /// The share of operations that fail in some way.
+    pub fault_percent: AtomicU64,
+    pub latency_ms: AtomicU64,
+    /// While set, swaps wait before they take effect.
+    pub holds_swaps: AtomicBool,
+    pub swap_count: AtomicU64,
+    pub read_bytes: AtomicU64,
+    rng: Mutex<fastrand::Rng>,
+}
+
+#[derive(Default)]
+pub struct Values {
+    pub map: BTreeMap<String, Vec<u8>>,
+    pub bytes: u64,
+    pub written_bytes: u64,
+}
+
+/// One node's access to the store.
+pub struct Link {
+    memory: Arc<Memory>,
+    pub is_cut: AtomicBool,
+}
+
+impl Memory {
+    pub fn new(bytes_max: u64, seed: u64) -> Arc<Self> {
+        let (values, fault_percent, latency_ms, holds_swaps, swap_count, read_bytes) = Default::default();
+        let rng = Mutex::new(fastrand::Rng::with_seed(seed));
+        Arc::new(Self {
+            bytes_max,
+            values,
+            fault_percent,
+            latency_ms,
+            holds_swaps,
+            swap_count,
+            read_bytes,
+            rng,
+        })
+    }
+
+    pub fn link(self: &Arc<Self>) -> Arc<Link> {
+        Arc::new(Link { memory: self.clone(), is_cut: AtomicBool::new(false) })
+    }
+
+    pub fn random(&self, below: u64) -> u64 {
+        self.rng.lock().unwrap().u64(..below)
+    }
+
+    pub fn put(&self, values: &mut Values, key: String, value: Option<Vec<u8>>) -> Result<(), StoreError> {
+        assert!(value.as_ref().is_none_or(|value| value.len() <= 512 << 10));
+        let size = |value: Option<&Vec<u8>>| value.map_or(0, |value| (key.len() + value.len() + 64) as u64);
+        let bytes = values.bytes - size(values.map.get(&key)) + size(value.as_ref());
+        if bytes > self.bytes_max && bytes > values.bytes {
+            return Err(StoreError::Full("the store is full".to_owned()));
+        }
+        (values.bytes, values.written_bytes) = (bytes, values.written_bytes + size(value.as_ref()));
+        match value {
+            Some(value) => values.map.insert(key, value),
+            None => values.map.remove(&key),
+        };
+        Ok(())
+    }
+}
+
+impl Link {
+    fn perform<T: Send + 'static>(
+        &self,
+        is_swap: bool,
+        effect: impl FnOnce(&Memory, &mut Values) -> Result<T, StoreError> + Send + 'static,
+    ) -> Reply<T> {
+        let (memory, is_cut) = (self.memory.clone(), self.is_cut.load(SeqCst));
+        let fault = (memory.random(100) < memory.fault_percent.load(SeqCst)).then(|| memory.random(5));
+        let delay = Duration::from_millis(memory.random(if memory.random(8) == 0 { 400 } else { 20 }));
+        Box::pin(async move {
+            let latency = Duration::from_millis(memory.latency_ms.load(SeqCst));
+            if !latency.is_zero() {
+                sleep(latency).await;
+            }
+            while is_swap && memory.holds_swaps.load(SeqCst) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            let apply = move || effect(&memory, &mut memory.values.lock().unwrap());
+            let lost = StoreError::Indeterminate("no response".to_owned());
+            match fault {
+                _ if is_cut => Err(StoreError::NotApplied("no quorum".to_owned())),
+                None => apply(),
+                Some(0) => Err(StoreError::NotApplied("refused".to_owned())),
+                Some(1) => Err(lost),
+                Some(2) => apply().and(Err(lost)),
+                Some(3) => {
+                    tokio::spawn(async move {
+                        sleep(delay).await;
+                        drop(apply());
+                    });
+                    Err(lost)
+                }
+                Some(_) => {
+                    let result = apply();
+                    sleep(delay / 4).await;
+                    result
+                }
+            }
+        })
+    }
+}
+
+impl Store for Link {
+    fn get(&self, keys: Vec<String>, _: Duration) -> Reply<Vec<Option<Vec<u8>>>> {
+        self.perform(false, move |memory, values| {
+            let found: Vec<_> = keys.iter().map(|key| values.map.get(key).cloned()).collect();
+            let bytes: usize = found.iter().flatten().map(Vec::len).sum();
+            assert!(keys.len() <= 256 && bytes < 16 << 20);
+            memory.read_bytes.fetch_add(bytes as u64, SeqCst);
+            Ok(found)
+        })
+    }
+
+    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Reply<()> {
+        assert!(changes.len() <= 256);
+        self.perform(false, move |memory, values| {
+            changes.into_iter().try_for_each(|(key, value)| memory.put(values, key, value))
+        })
+    }
+
+    fn swap(&self, key: String, expected: Option<Vec<u8>>, value: Vec<u8>, _: Duration) -> Reply<bool> {
+        self.memory.swap_count.fetch_add(1, SeqCst);
+        self.perform(true, move |memory, values| {
+            if values.map.get(&key) != expected.as_ref() {
+                return Ok(false);
+            }
+            memory.put(values, key, Some(value)).map(|()| true)
+        })
+    }
+
+    fn list(&self, after: Option<String>, _: Duration) -> Reply<(Vec<String>, Option<String>)> {
+        self.perform(false, move |_, values| {
+            let later = values.map.range(after.clone().unwrap_or_default()..).map(|(key, _)| key);
+            let keys: Vec<_> = later.filter(|key| Some(*key) != after.as_ref()).take(50).cloned().collect();
+            Ok((keys.clone(), keys.get(49).cloned()))
+        })
+    }
+}
