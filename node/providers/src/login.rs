@@ -38,6 +38,11 @@ impl LoginCredentials {
         if self.is_from_url && decoded != literal { vec![decoded, literal] } else { vec![literal] }
     }
 
+    /// Parses the `USER:PASSWORD` of a URL.
+    pub fn from_url_login(login: &str) -> Self {
+        Self { is_from_url: true, ..Self::from_user_password(login) }
+    }
+
     fn from_user_password(login: &str) -> Self {
         let (user, password) = login.split_once(':').unwrap_or(("", login));
         Self {
@@ -87,13 +92,31 @@ enum LoginFileProblem {
     ServerMismatch,
 }
 
-/// Describes the format of a login file, for error messages.
-fn login_file_format_help(servers: &[Server]) -> String {
-    let login = match servers.first().map(|server| server.scheme) {
-        Some(Scheme::Redis | Scheme::Rediss) => "redis://USER:PASSWORD@HOST:PORT",
-        Some(Scheme::Nats | Scheme::NatsTls) => "nats://USER:PASSWORD@HOST:PORT",
-        _ => "https://KEY:SECRET@HOST",
-    };
+/// The servers to which a login is to be sent.
+pub(crate) trait LoginScope: Send + 'static {
+    /// If `line` is a URL, returns its login, and whether the URL allows sending that to these servers.
+    fn match_url(&self, line: &str) -> Option<(LoginCredentials, bool)>;
+    /// Describes the format of a login file, for error messages.
+    fn format_help(&self) -> String;
+}
+
+impl LoginScope for Vec<Server> {
+    fn match_url(&self, line: &str) -> Option<(LoginCredentials, bool)> {
+        let (login, allowed) = parse_login_url(line)?;
+        Some((login, self.iter().all(|server| allowed.contains(server))))
+    }
+
+    fn format_help(&self) -> String {
+        format_help_for(match self.first().map(|server| server.scheme) {
+            Some(Scheme::Redis | Scheme::Rediss) => "redis://USER:PASSWORD@HOST:PORT",
+            Some(Scheme::Nats | Scheme::NatsTls) => "nats://USER:PASSWORD@HOST:PORT",
+            _ => "https://KEY:SECRET@HOST",
+        })
+    }
+}
+
+/// Describes a login file whose first line has the form `login`.
+pub(crate) fn format_help_for(login: &str) -> String {
     format!(
         "write `{login}` on the file's first line and `for:` with the workload names on its second line, \
          and set mode 0600"
@@ -105,19 +128,28 @@ fn login_file_format_help(servers: &[Server]) -> String {
 ///
 /// The error is shown to the guest. Details of problems with a file appear only in the node's log.
 pub(crate) async fn read_credentials(
-    (dir, name): &CredentialsRef,
+    secret: &CredentialsRef,
     servers: &[Server],
+    egress: &WorkloadEgress,
+) -> Result<LoginCredentials, String> {
+    read_scoped_credentials(secret, servers.to_vec(), egress).await
+}
+
+/// Like [`read_credentials`], for any kind of server.
+pub(crate) async fn read_scoped_credentials(
+    (dir, name): &CredentialsRef,
+    servers: impl LoginScope,
     egress: &WorkloadEgress,
 ) -> Result<LoginCredentials, String> {
     if let Some(secrets) = egress.secrets()
         && tokio::fs::symlink_metadata(dir.join(name)).await.is_err()
     {
         let value = secrets.wait(name).await?;
-        return parse_secret_value(&value, servers)
+        return parse_secret_value(&value, &servers)
             .ok_or_else(|| format!("the secret {name} is for another server"));
     }
     let refused = format!("the secret {name} cannot be used on this node");
-    let (dir, name, servers) = (dir.clone(), name.clone(), servers.to_vec());
+    let (dir, name) = (dir.clone(), name.clone());
     let workload = egress.workload_name.clone();
     let read = spawn_blocking(move || read_login_file(&dir, &name, &servers, &workload));
     read.await.map_err(|e| e.to_string())?.map_err(|reason| {
@@ -130,7 +162,7 @@ pub(crate) async fn read_credentials(
 fn read_login_file(
     dir: &Path,
     name: &str,
-    servers: &[Server],
+    servers: &impl LoginScope,
     workload: &str,
 ) -> Result<LoginCredentials, LoginFileError> {
     // The name comes from a record, so it is untrusted.
@@ -140,7 +172,7 @@ fn read_login_file(
     let path = dir.join(name);
     let unusable = |reason| LoginFileError::Unusable { path: path.clone(), problem: reason };
     let file = orbweave_platform::open_without_following(&path).map_err(|error| {
-        unusable(LoginFileProblem::OpenFailed { error, format_help: login_file_format_help(servers) })
+        unusable(LoginFileProblem::OpenFailed { error, format_help: servers.format_help() })
     })?;
     let metadata = file.metadata().map_err(|e| unusable(LoginFileProblem::MetadataUnreadable(e)))?;
     if !metadata.is_file() {
@@ -158,15 +190,16 @@ fn read_login_file(
         .map_err(|_| unusable(LoginFileProblem::NotUtf8))?;
     // Editors on Windows add a byte order mark.
     let mut lines = text.trim_start_matches('\u{feff}').lines();
-    let (login, allowed) = lines.next().and_then(parse_login_url).ok_or_else(|| {
-        unusable(LoginFileProblem::Malformed { format_help: login_file_format_help(servers) })
-    })?;
+    let (login, is_allowed) = lines
+        .next()
+        .and_then(|line| servers.match_url(line))
+        .ok_or_else(|| unusable(LoginFileProblem::Malformed { format_help: servers.format_help() }))?;
     let names = lines.next().and_then(|line| line.strip_prefix("for:"));
     let names = names.ok_or_else(|| unusable(LoginFileProblem::NoWorkloadsListed))?;
     if !names.split_whitespace().any(|name| name == "*" || name == workload) {
         return Err(unusable(LoginFileProblem::WorkloadNotListed));
     }
-    if !servers.iter().all(|server| allowed.contains(server)) {
+    if !is_allowed {
         return Err(unusable(LoginFileProblem::ServerMismatch));
     }
     Ok(LoginCredentials { raw_credentials_text: lines.collect::<Vec<_>>().join("\n"), ..login })
@@ -174,18 +207,15 @@ fn read_login_file(
 
 /// Parses a secret's value: `PASSWORD`, `USER:PASSWORD`, a provider's own format, or a URL. Returns `None`
 /// for a URL that does not list all of `servers`.
-fn parse_secret_value(value: &str, servers: &[Server]) -> Option<LoginCredentials> {
+pub(crate) fn parse_secret_value(value: &str, servers: &impl LoginScope) -> Option<LoginCredentials> {
     let (first, rest) = value.split_once('\n').unwrap_or((value, ""));
-    let Some((login, allowed)) = parse_login_url(first) else {
+    let Some((login, is_allowed)) = servers.match_url(first) else {
         return Some(LoginCredentials {
             raw_credentials_text: value.to_owned(),
             ..LoginCredentials::from_user_password(value)
         });
     };
-    servers
-        .iter()
-        .all(|server| allowed.contains(server))
-        .then(|| LoginCredentials { raw_credentials_text: rest.to_owned(), ..login })
+    is_allowed.then(|| LoginCredentials { raw_credentials_text: rest.to_owned(), ..login })
 }
 
 /// Parses `SCHEME://USER:PASSWORD@HOST:PORT,HOST:PORT`. The password may contain any character.
@@ -193,7 +223,7 @@ fn parse_login_url(line: &str) -> Option<(LoginCredentials, Vec<Server>)> {
     let (scheme, rest) = line.trim_end().split_once("://")?;
     let (login, hosts) = rest.rsplit_once('@').unwrap_or(("", rest));
     let servers = parse_servers(&format!("{scheme}://{}", hosts.split('/').next()?))?;
-    Some((LoginCredentials { is_from_url: true, ..LoginCredentials::from_user_password(login) }, servers))
+    Some((LoginCredentials::from_url_login(login), servers))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ pub(crate) mod redis;
 mod servers;
 
 pub use cursors::Cursors;
+pub(crate) use servers::TcpRoutes;
 
 use crate::limit;
 

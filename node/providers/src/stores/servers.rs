@@ -12,8 +12,8 @@ use crate::tls::TlsClient;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hyper_util::client::proxy::matcher::Intercept;
-use orbweave_model::Server;
 use orbweave_model::uses::Destination;
+use orbweave_model::{Scheme, Server};
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -166,6 +166,27 @@ impl StoreServers {
 
     fn lock_announced_servers(&self) -> MutexGuard<'_, Vec<Server>> {
         self.announced_servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reaches the servers of a protocol that has no [`Scheme`] on the same routes as those of a store.
+pub(crate) struct TcpRoutes(StoreServers);
+
+impl TcpRoutes {
+    pub fn new<'a>(
+        listed: impl Iterator<Item = (&'a str, u16)>,
+        network: (&Arc<WorkloadEgress>, &Arc<TlsClient>),
+    ) -> Self {
+        Self(StoreServers::new(listed.map(Self::server).collect(), None, network))
+    }
+
+    pub async fn connect(&self, host: &str, port: u16) -> Result<(TcpStream, ConnectionPermit), String> {
+        self.0.connect(&Self::server((host, port))).await.map_err(|fault| fault.reason().to_owned())
+    }
+
+    /// Routes do not depend on the scheme.
+    fn server((host, port): (&str, u16)) -> Server {
+        Server { scheme: Scheme::Https, host: host.to_owned(), port }
     }
 }
 
