@@ -16,7 +16,9 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Number of reading transactions that run concurrently. Others wait.
-const READERS_MAX: usize = 16;
+pub(crate) const READERS_MAX: usize = 16;
+/// Number of threads for writing: one for the writer, and the others for statements that are slow to stop.
+const WRITERS_MAX: usize = 4;
 
 /// A database. A node opens each one once; clones share their state.
 #[derive(Clone)]
@@ -50,6 +52,7 @@ pub(crate) struct Shared {
     pub limits: Limits,
     pub is_read_only: bool,
     pub readers: Arc<Semaphore>,
+    pub writers: Arc<Semaphore>,
     pub idle_workers: Mutex<Vec<Worker>>,
 }
 
@@ -72,6 +75,12 @@ impl Database {
         let Options { directory, limits, is_read_only, defect } = options;
         engine::initialise()?;
         std::fs::create_dir_all(&directory)?;
+        for entry in std::fs::read_dir(&directory)?.flatten() {
+            // The copy of an import that was interrupted.
+            if entry.file_name().to_string_lossy().starts_with(".tmp") {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
         let cache = Cache::open(&directory.join("pages"))?;
         let driver = Driver::start(Machine::new(limits, random_seed(), defect), store, cache);
         let readers = Arc::new(Semaphore::new(READERS_MAX));
@@ -81,6 +90,7 @@ impl Database {
             limits,
             is_read_only,
             readers,
+            writers: Arc::new(Semaphore::new(WRITERS_MAX)),
             idle_workers: Mutex::default(),
         })))
     }

@@ -1,6 +1,6 @@
 //! Runs SQLite on a version, and releases no result before a quorum has the data behind it.
 
-use crate::database::Shared;
+use crate::database::{READERS_MAX, Shared};
 use crate::driver::{Grant, blocking};
 use crate::engine::{Budget, Fault, Worker};
 use crate::protocol::{Changes, Commit, Failure, PAGE_BYTES, Version};
@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// Number of SQLite connections that are kept for reuse.
-const IDLE_WORKERS_MAX: usize = 8;
+/// Number of SQLite connections that are kept for reuse: all that can run concurrently.
+const IDLE_WORKERS_MAX: usize = READERS_MAX + 1;
 /// Growth beyond the limit that a deletion may cause, by splitting pages of an index.
 const DELETION_GROWTH_BYTES: u64 = 64 << 10;
 /// Number of times that a transaction is tried if the caller has seen nothing of it.
@@ -58,7 +58,7 @@ impl Transaction {
                 shared.driver.read().await?;
             }
             let (grant, version) = shared.driver.begin(mode == Mode::Exclusive).await?;
-            Ok((version, Some(grant), None))
+            Ok((version, Some(grant), shared.writers.clone().acquire_owned().await.ok().map(Arc::new)))
         };
         let (version, grant, permit) = within(deadline, start).await?;
         let (is_fresh, is_confirmed) = (matches!(mode, Mode::Read | Mode::Interactive), mode == Mode::Read);
@@ -155,6 +155,7 @@ impl Transaction {
 
     async fn commit(&mut self, commit: Commit, deadline: Instant) -> Result<(), Fault> {
         self.release_worker();
+        self.permit = None;
         let Some(grant) = self.grant.take().filter(|_| Instant::now() < deadline) else {
             return Err(Fault::timeout());
         };

@@ -48,7 +48,7 @@ const READABLE_PRAGMAS: &[&str] = &[
 const IGNORED_PRAGMAS: &[&str] =
     &["busy_timeout", "cache_size", "journal_mode", "mmap_size", "synchronous", "temp_store"];
 
-pub(super) fn restrict(connection: &Connection) -> Result<()> {
+pub(super) fn restricted(connection: Connection) -> Result<Connection> {
     connection.execute_batch(
         "PRAGMA journal_mode = MEMORY; PRAGMA temp_store = MEMORY; PRAGMA cell_size_check = ON",
     )?;
@@ -59,7 +59,7 @@ pub(super) fn restrict(connection: &Connection) -> Result<()> {
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
     connection.set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, SQL_BYTES_MAX)?;
     connection.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, LIKE_PATTERN_BYTES_MAX)?;
-    Ok(())
+    Ok(connection)
 }
 
 pub(super) fn authorise(context: &AuthContext<'_>, is_migration: bool) -> Authorization {

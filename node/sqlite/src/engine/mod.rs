@@ -1,5 +1,6 @@
 //! SQLite itself: runs untrusted statements on one version of a database, and collects the changed pages.
 
+mod costly;
 mod file;
 mod guard;
 mod heap;

@@ -1,7 +1,7 @@
 //! One SQLite connection, which serves one transaction at a time. All its methods block.
 
 use super::file::File;
-use super::{Fault, Kind, guard, heap, text, vfs};
+use super::{Fault, Kind, costly, guard, heap, text, vfs};
 use crate::driver::Driver;
 use crate::limits::Limits;
 use crate::protocol::{Commit, Version};
@@ -88,11 +88,12 @@ impl Worker {
         let context =
             Arc::new(Mutex::new(Context { budget, counters, is_migration: false, is_spoiled: false }));
         // The file is empty until it is attached, so nothing here parses a schema.
-        let mut connection = vfs::connect(&file)?;
-        guard::restrict(&connection)?;
+        let mut connection = guard::restricted(vfs::connect(&file)?)?;
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS_MAX);
         let shared = context.clone();
-        connection.progress_handler(PROGRESS_INSTRUCTIONS, Some(move || lock(&shared).budget.is_spent()))?;
+        let is_spent = move || lock(&shared).budget.is_spent();
+        costly::limit(&connection, is_spent.clone())?;
+        connection.progress_handler(PROGRESS_INSTRUCTIONS, Some(is_spent))?;
         let shared = context.clone();
         connection.authorizer(Some(move |action: AuthContext<'_>| {
             let mut context = lock(&shared);
@@ -183,6 +184,10 @@ impl Worker {
 
     /// Runs a statement of a migration, which may not end the transaction. Returns whether it disabled foreign keys.
     pub fn execute_migration(&self, sql: &str, counters: &mut Counters) -> Result<bool, Fault> {
+        if matches!(Kind::of(sql), Kind::Begin | Kind::BeginDeferred | Kind::Commit | Kind::Rollback) {
+            let message = "migrations already run in a transaction; remove BEGIN, COMMIT and ROLLBACK";
+            return Err(refusal(ffi::SQLITE_AUTH, message.to_owned()));
+        }
         let disables = text::disables_foreign_keys(sql);
         if let Some(is_disabled) = disables {
             self.enforce_foreign_keys(!is_disabled)?;

@@ -110,8 +110,9 @@ async fn run(seed: u64, fault_percent: u64, commits: u32, defect: Option<Defect>
     let client = async |number: usize| {
         while is_running() {
             let mut sql = nodes[number % 3].lock().unwrap().sql();
-            if fault_percent > 0 && memory.random(10) == 0 {
-                sql.1 = Duration::from_millis(memory.random(20));
+            if fault_percent > 0 {
+                // A client of a crashed node may wait for its whole timeout.
+                sql.1 = Duration::from_millis(if memory.random(10) == 0 { memory.random(20) } else { 3000 });
             }
             if number < 9 {
                 transfer(&sql, &memory, &history, number % 3).await;

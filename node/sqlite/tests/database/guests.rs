@@ -79,6 +79,11 @@ async fn memory_depth_and_results_are_limited() {
     assert_eq!(code(&format!("{ENDLESS} SELECT i FROM n")).await, 18);
     assert_eq!(code("SELECT zeroblob(1e8)").await, 18);
     assert_eq!(code(&format!("{ENDLESS} SELECT hex(zeroblob(1e5)) || i AS x FROM n ORDER BY x")).await, 7);
+    assert_eq!(code("SELECT trim(hex(zeroblob(1e6)), replace(hex(zeroblob(1e5)), 0, 1) || 0)").await, 1);
+    let functions = r#"SELECT instr('aéb', 'b') = 3 AND replace('aba', 'a', 1) = '1b1' AND trim(NULL, 'a') IS NULL
+        AND json_array(json_patch('{"a":1}', '{"b":2}')) = '[{"a":1,"b":2}]'"#;
+    assert_eq!(sql.number(functions).await, 1);
+    sql.ok("CREATE INDEX i ON t (rtrim(n, '0'))").await;
     let nested: String = (1..10_000).map(|i| format!(", v{i} AS (SELECT * FROM v{})", i - 1)).collect();
     code(&format!("WITH v0 AS (SELECT 1){nested} SELECT * FROM v9999")).await;
     let endless_insert =

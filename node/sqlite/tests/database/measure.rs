@@ -14,7 +14,9 @@ async fn throughput_and_failover() {
     let script = format!("PRAGMA synchronous = OFF; {TABLE}; {}", fill(rows, 1000));
     rusqlite::Connection::open(&file).unwrap().execute_batch(&script).unwrap();
     nodes[0].database.import(file, 10 * TIMEOUT).await.unwrap();
-    nodes[0].sql().ok("SELECT sum(n) FROM t").await;
+    for node in &nodes {
+        node.sql().ok("SELECT sum(n) FROM t").await;
+    }
     memory.latency_ms.store(1, SeqCst);
     let update = "UPDATE t SET n = n + 1 WHERE id = ?";
     for (statements, node_count) in [
@@ -51,4 +53,8 @@ async fn throughput_and_failover() {
     let started = Instant::now();
     Node::start(&memory).sql().ok("UPDATE t SET n = 0 WHERE id = 1").await;
     println!("next commit, on a node with no cache: {:?}", started.elapsed());
+    println!(
+        "the store, which is in this process, holds {} MB",
+        memory.values.lock().unwrap().bytes / 1_000_000
+    );
 }

@@ -159,7 +159,8 @@ impl Machine {
     }
 
     fn has_work(&self) -> bool {
-        self.writes.has_waiting() || self.writes.is_busy() || self.upkeep.has_step()
+        let is_between_steps = self.image.head.pass.is_some() && self.upkeep.is_deleting();
+        self.writes.has_waiting() || self.writes.is_busy() || self.upkeep.has_step() || is_between_steps
     }
 
     fn turn_ends_at(&self) -> Option<Duration> {

@@ -38,6 +38,10 @@ impl State {
         self.step.is_some()
     }
 
+    pub fn is_deleting(&self) -> bool {
+        self.is_deleting
+    }
+
     pub fn is_building(&self) -> bool {
         matches!(self.step, Some(StepState::Building))
     }
@@ -134,7 +138,7 @@ impl Machine {
         self.upkeep.garbage.iter_mut().for_each(|(due, _)| *due = Duration::ZERO);
         self.request_sweep();
         // A full store may also refuse the swap that starts an epoch.
-        if self.is_sweep_due() && !self.has_turn() {
+        if self.is_sweep_due() && self.head.is_current && !self.has_turn() {
             self.sweep();
         }
     }
