@@ -2,23 +2,17 @@
 
 use crate::cache::Cache;
 use crate::driver::Driver;
-use crate::engine::{self, Fault, Worker};
-use crate::limits::Limits;
-use crate::protocol::{Defect, Machine, PAGE_BYTES};
+use crate::engine;
+use crate::protocol::{Defect, Limits, Machine, PAGE_BYTES};
 use crate::session::Session;
+use crate::shared::Shared;
 use crate::store::Store;
 use crate::transaction::{deadline_after, within};
 use orbweave_sql::sqlite::{Connection, Error};
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-
-/// Number of reading transactions that run concurrently. Others wait.
-pub(crate) const READERS_MAX: usize = 16;
-/// Number of threads for writing: one for the writer, and the others for statements that are slow to stop.
-const WRITERS_MAX: usize = 4;
 
 /// A database. A node opens each one once; clones share their state.
 #[derive(Clone)]
@@ -44,16 +38,6 @@ pub struct Usage {
     pub database_bytes: u64,
     /// The size of the changes that are not compacted yet.
     pub log_bytes: u64,
-}
-
-pub(crate) struct Shared {
-    pub driver: Arc<Driver>,
-    pub directory: PathBuf,
-    pub limits: Limits,
-    pub is_read_only: bool,
-    pub readers: Arc<Semaphore>,
-    pub writers: Arc<Semaphore>,
-    pub idle_workers: Mutex<Vec<Worker>>,
 }
 
 impl Options {
@@ -83,16 +67,7 @@ impl Database {
         }
         let cache = Cache::open(&directory.join("pages"))?;
         let driver = Driver::start(Machine::new(limits, random_seed(), defect), store, cache);
-        let readers = Arc::new(Semaphore::new(READERS_MAX));
-        Ok(Self(Arc::new(Shared {
-            driver,
-            directory,
-            limits,
-            is_read_only,
-            readers,
-            writers: Arc::new(Semaphore::new(WRITERS_MAX)),
-            idle_workers: Mutex::default(),
-        })))
+        Ok(Self(Arc::new(Shared::new(driver, directory, limits, is_read_only))))
     }
 
     /// Opens a connection, which costs nothing until it runs a statement.
@@ -105,15 +80,6 @@ impl Database {
         let version = within(deadline_after(timeout), self.0.driver.read()).await?;
         let database_bytes = u64::from(version.page_count) * PAGE_BYTES as u64;
         Ok(Usage { database_bytes, log_bytes: version.image.head.log_bytes })
-    }
-}
-
-impl Shared {
-    pub fn full(&self) -> Fault {
-        let kib = self.limits.database_bytes >> 10;
-        Fault::Fatal(Error::Full(format!(
-            "the database is limited to {kib} KiB; delete rows, or raise its size"
-        )))
     }
 }
 

@@ -1,11 +1,12 @@
 //! Export to and import from an ordinary SQLite file.
 
-use crate::database::{Database, Shared, random_seed};
+use crate::database::{Database, random_seed};
 use crate::driver::{CHUNKS_PER_REQUEST, Driver, blocking};
 use crate::engine::{Fault, without_counters};
 use crate::protocol::{
     BlobId, CHUNK_BYTES, CHUNK_PAGES, Checkpoint, Commit, Failure, Image, Import, PAGE_BYTES,
 };
+use crate::shared::Shared;
 use crate::transaction::{deadline_after, within};
 use orbweave_sql::sqlite::Error;
 use rusqlite::config::DbConfig;

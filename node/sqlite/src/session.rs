@@ -1,7 +1,7 @@
 //! A guest's connection. It holds an SQLite connection only while a statement or a transaction lasts.
 
-use crate::database::Shared;
 use crate::engine::{Counters, Fault, Kind, Statement};
+use crate::shared::Shared;
 use crate::sync::lock;
 use crate::transaction::{Mode, Transaction, deadline_after, repeat};
 use futures::future::BoxFuture;

@@ -1,9 +1,9 @@
 //! Runs SQLite on a version, and releases no result before a quorum has the data behind it.
 
-use crate::database::{READERS_MAX, Shared};
 use crate::driver::{Grant, blocking};
 use crate::engine::{Budget, Fault, Worker};
 use crate::protocol::{Changes, Commit, Failure, PAGE_BYTES, Version};
+use crate::shared::{READERS_MAX, Shared};
 use crate::sync::lock;
 use orbweave_sql::sqlite::Error;
 use std::sync::Arc;

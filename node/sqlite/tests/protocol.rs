@@ -1,7 +1,6 @@
 //! The protocol's machines in virtual time, without SQLite. One seed replays a run exactly.
 
 use orbweave_sqlite::protocol::*;
-use orbweave_sqlite::{Limits, STORE_BYTES_MIN};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -3,8 +3,7 @@
 use super::file::File;
 use super::{Fault, Kind, costly, guard, heap, text, vfs};
 use crate::driver::Driver;
-use crate::limits::Limits;
-use crate::protocol::{Commit, Version};
+use crate::protocol::{Commit, Limits, Version};
 use crate::sync::lock;
 use orbweave_sql::sqlite::{Error, Rows, Value};
 use rusqlite::config::DbConfig;

@@ -17,6 +17,7 @@
 mod compaction;
 mod format;
 mod image;
+mod limits;
 mod loader;
 mod machine;
 mod patch;
@@ -26,6 +27,7 @@ mod tests;
 pub use compaction::{Checkpoint, Import, Step, Sweep};
 pub use format::{BlobId, HEAD_KEY, Head};
 pub use image::{Base, Image, Version};
+pub use limits::{Limits, STORE_BYTES_MAX, STORE_BYTES_MIN};
 pub use loader::Loader;
 pub use machine::{Commit, Lane, Machine, Output, Ticket};
 pub use patch::{Changes, Patch};

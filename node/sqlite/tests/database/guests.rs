@@ -86,6 +86,9 @@ async fn memory_depth_and_results_are_limited() {
     sql.ok("CREATE INDEX i ON t (rtrim(n, '0'))").await;
     let nested: String = (1..10_000).map(|i| format!(", v{i} AS (SELECT * FROM v{})", i - 1)).collect();
     code(&format!("WITH v0 AS (SELECT 1){nested} SELECT * FROM v9999")).await;
+    let views: String = (1..3000).map(|i| format!("CREATE VIEW v{i} AS SELECT * FROM v{};", i - 1)).collect();
+    sql.ok(&format!("BEGIN; CREATE VIEW v0 AS SELECT 1; {views} COMMIT")).await;
+    assert_eq!(code("SELECT * FROM v2999").await, 7);
     let endless_insert =
         sql.run(&format!("{ENDLESS} INSERT INTO t (data) SELECT zeroblob(1e5) FROM n")).await;
     assert!(matches!(endless_insert, Err(Error::Full(_) | Error::Statement(7, _))), "{endless_insert:?}");

@@ -6,9 +6,8 @@ mod upkeep;
 mod writes;
 
 use super::{
-    Changes, Checkpoint, Defect, Failure, Image, Request, Response, Step, StoreError, Sweep, Version,
+    Changes, Checkpoint, Defect, Failure, Image, Limits, Request, Response, Step, StoreError, Sweep, Version,
 };
-use crate::limits::Limits;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

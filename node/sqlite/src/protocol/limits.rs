@@ -1,6 +1,6 @@
 //! The limits of a database, which follow from the size of its store.
 
-use crate::protocol::{CHUNK_BYTES, PAGE_BYTES};
+use super::{CHUNK_BYTES, PAGE_BYTES};
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
