@@ -1,6 +1,7 @@
 //! The external resources that a workload's manifest allows it to use.
 
 mod container;
+mod database;
 mod files;
 mod listen;
 mod mqtt;
@@ -15,6 +16,8 @@ mod swap;
 pub use container::ContainerUse;
 #[doc(hidden)]
 pub use container::ProviderTrial;
+#[doc(hidden)]
+pub use database::{DatabaseKind, store_field_and_name};
 pub use files::{FileUse, is_guest_path, lies_in};
 #[doc(hidden)]
 pub use listen::{LISTEN_LABEL_PREFIX, LISTEN_PORTS_MAX, ListenPort};
@@ -78,7 +81,8 @@ pub struct Uses {
     #[n(2)]
     #[cbor(default)]
     pub tcp: Vec<Destination>,
-    /// Key-value stores, keyed by the name under which the workload opens them.
+    /// Key-value stores, keyed by the name under which the workload opens them, and SQL databases, keyed by
+    /// `sqlite:NAME` or `postgres:NAME`.
     #[n(3)]
     #[cbor(default)]
     pub stores: BTreeMap<String, StoreUse>,

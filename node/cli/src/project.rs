@@ -195,10 +195,11 @@ fn describes_jobs(path: &Path) -> bool {
 }
 
 fn bundled_files(uses: &Uses) -> impl Iterator<Item = &PathBuf> {
-    uses.files.values().filter_map(|source| match source {
+    let files = uses.files.values().filter_map(|source| match source {
         FileSource::Asset(path) => Some(path),
         FileSource::Scratch(_) => None,
-    })
+    });
+    files.chain(uses.migrations().map(|(_, dir)| dir))
 }
 
 fn detect_toolchain(dir: &Path) -> Result<Toolchain, Failure> {

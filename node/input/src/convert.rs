@@ -6,6 +6,7 @@
 
 mod assemble;
 mod draft;
+mod postgres;
 mod spin;
 mod wadm;
 mod workload;

@@ -1,6 +1,7 @@
 //! Tracks the resources currently granted to each workload on a node. Manifest changes also apply to running
 //! instances.
 
+mod databases;
 mod network;
 mod outages;
 mod plugins;
@@ -15,6 +16,7 @@ use crate::mesh_stores::{MeshStores, shared_entry_name};
 use crate::network::DestinationFilter;
 use crate::plugins::Plugins;
 use crate::policy::Policy;
+use crate::postgres::PostgresDatabases;
 use crate::resolve::{Resolve, SystemResolver};
 use crate::secrets::{self, Secrets};
 use crate::share::ConnectionLimiter;
@@ -31,7 +33,8 @@ use hyper_util::client::proxy::matcher::Matcher as ProxySettings;
 use orbweave_core::migration::Report;
 use orbweave_model::isolation::{JOB_PREFIX, SEPARATOR, full_name};
 use orbweave_model::uses::{
-    ContainerUse, ListenPort, MESH, PluginInterface, StoreUse, Uses, is_guest_path, name_at_site,
+    ContainerUse, DatabaseKind, ListenPort, MESH, PluginInterface, StoreUse, Uses, is_guest_path,
+    name_at_site,
 };
 use orbweave_wasm::{
     Config, Container, Containers, FileSpace, Files, HttpBody, HttpClient, HttpFailure, Mounts, Network,
@@ -133,6 +136,7 @@ struct WorkloadProviders {
 /// The state of a workload that is retained when its grants change.
 struct RetainedWorkloadState {
     egress: Arc<WorkloadEgress>,
+    mesh_stores: Option<Arc<dyn MeshStores>>,
     store_bindings: Mutex<BTreeMap<String, StoreBinding>>,
     /// The total size of the workload's in-memory stores.
     memory_store_usage: Arc<MemoryBudget>,
@@ -148,6 +152,7 @@ struct GrantedResources {
     udp_filter: DestinationFilter,
     stores: BTreeMap<String, Arc<StoreProviderSwitch>>,
     containers: BTreeMap<String, Arc<dyn Container>>,
+    postgres: PostgresDatabases,
     mounts: Arc<Mounts>,
     bucket_access_check: Option<BucketAccessCheck>,
 }
@@ -256,6 +261,7 @@ impl NodeProviders {
         let total = MemoryBudget::new(limit::MEMORY_BYTES_MAX, Some(Arc::clone(&self.0.memory_store_budget)));
         let retained = RetainedWorkloadState {
             egress,
+            mesh_stores: self.0.mesh_stores.clone(),
             store_bindings: Mutex::default(),
             memory_store_usage: Arc::new(total),
             next_generation: AtomicU64::new(0),
@@ -354,7 +360,7 @@ impl NodeProviders {
         };
         let mut stores = retained.lock_store_bindings();
         let mut previous = std::mem::take(&mut *stores);
-        for (name, used) in &uses.stores {
+        for (name, used) in uses.keyvalue_stores() {
             let migration = uses.migration.as_ref().filter(|migration| migration.store == *name);
             let context = (&open as _, egress.workload_name.as_str(), peers.as_ref());
             let binding =
@@ -362,7 +368,11 @@ impl NodeProviders {
             stores.extend(binding.map(|binding| (name.clone(), binding)));
         }
         let bucket = |used: &ContainerUse| blobs.open_bucket("", used, (egress, tls), secrets);
+        let postgres = uses.databases(DatabaseKind::Postgres);
+        let postgres =
+            postgres.filter_map(|(name, of)| Some((name, of.url.as_deref()?, of.secret.as_deref())));
         GrantedResources {
+            postgres: PostgresDatabases::new(postgres, (egress, tls), secrets),
             bucket_access_check: uses
                 .provider_trial
                 .as_ref()
@@ -402,6 +412,8 @@ impl WorkloadProviders {
         let mounted = files.map(|space| WorkloadFiles(Arc::clone(&self), Arc::clone(space)));
         providers.files = mounted.map(|mounted| Arc::new(mounted) as Arc<dyn Files>);
         providers.reuse = Some(Arc::clone(&self) as Arc<dyn ReusePolicy>);
+        providers.sqlite = Some(Arc::clone(&self) as _);
+        providers.postgres = Some(Arc::clone(&self) as _);
         providers.stores = Some(self as Arc<dyn Stores>);
         providers
     }

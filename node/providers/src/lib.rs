@@ -32,6 +32,7 @@ mod mesh_stores;
 mod network;
 mod plugins;
 mod policy;
+mod postgres;
 mod proxy;
 mod resolve;
 mod runtime_context;

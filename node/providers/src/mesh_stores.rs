@@ -12,6 +12,13 @@ pub trait MeshStores: Send + Sync {
 
     /// Opens the named object container of a workload.
     fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>>;
+
+    /// Opens a connection to the SQLite database that is kept in a workload's store, such as `sqlite:default`.
+    /// It is called on a guest's thread, so it must not block.
+    #[doc(hidden)]
+    fn sqlite(&self, _workload: &str, _store: &str) -> Option<Arc<dyn orbweave_sql::sqlite::Connection>> {
+        None
+    }
 }
 
 /// Returns the name under which the owner of a shared store has that store, or its mirror.

@@ -22,7 +22,8 @@ const SPIN_GUEST: &str = r#"
       (result (result (error $error)))))
     (export "[method]store.get-keys" (func (param "self" (borrow $store))
       (result (result (list string) (error $error)))))))
-  (import "fermyon:spin/sqlite@2.0.0" (instance $sqlite (export "open" (func))))
+  (import "fermyon:spin/sqlite@2.0.0" (instance (export "connection" (type (sub resource)))))
+  (import "fermyon:spin/mysql@2.0.0" (instance $mysql (export "open" (func))))
   (core module $heap
     (memory (export "memory") 1)
     (global $next (mut i32) (i32.const 1024))
@@ -36,7 +37,7 @@ const SPIN_GUEST: &str = r#"
   (core func $open (canon lower (func $kv "[static]store.open") (memory $memory) (realloc $realloc)))
   (core func $set (canon lower (func $kv "[method]store.set") (memory $memory) (realloc $realloc)))
   (core func $keys (canon lower (func $kv "[method]store.get-keys") (memory $memory) (realloc $realloc)))
-  (core func $query (canon lower (func $sqlite "open")))
+  (core func $query (canon lower (func $mysql "open")))
   (core module $m
     (import "" "memory" (memory 1))
     (import "" "get" (func $get (param i32 i32 i32)))
@@ -117,7 +118,7 @@ source = "guest.wasm"
 "#;
 
 /// Converts `source`, and returns the manifest and the differences, one per line.
-async fn convert(node: &Node, file: &Path, source: &str, flags: &[&str]) -> (String, String) {
+pub async fn convert(node: &Node, file: &Path, source: &str, flags: &[&str]) -> (String, String) {
     std::fs::write(file, source).unwrap();
     let args = [&["convert", file.to_str().unwrap(), "-o", "json"], flags].concat();
     let conversion: Value = node.run(&args).await.json();
@@ -128,7 +129,7 @@ async fn convert(node: &Node, file: &Path, source: &str, flags: &[&str]) -> (Str
 }
 
 #[track_caller]
-fn assert_contains(text: &str, parts: &[&str]) {
+pub fn assert_contains(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "{part:?} is missing from:\n{text}");
     }
@@ -147,13 +148,13 @@ async fn converted_spin_application_has_its_variables_and_shared_store() {
     std::fs::copy(component_path("hello-http"), dir.path().join("web.wasm")).unwrap();
     let file = dir.path().join("spin.toml");
     let (manifest, differences) = convert(node, &file, SPIN_APPLICATION, &[]).await;
-    assert!(!manifest.contains("hidden-default"), "{manifest}");
+    assert!(!manifest.contains("hidden-default") && manifest.contains("sqlite:"), "{manifest}");
     assert_contains(
         &differences,
         &[
-            "component.one.sqlite_databases: has no equivalent",
+            "component.one.sqlite_databases: the databases start empty",
             "component.one.variables.api_token: is secret",
-            "component.one: these imports are stubs that fail when called: fermyon:spin/sqlite@2.0.0\n",
+            "component.one: these imports are stubs that fail when called: fermyon:spin/mysql@2.0.0\n",
             "component.bare: the manifest grants nothing to these imports: fermyon:spin/variables@2.0.0, ",
             "trigger.redis: has no equivalent",
         ],
@@ -179,7 +180,7 @@ async fn converted_spin_application_has_its_variables_and_shared_store() {
     call("my-shop-one", "add", r#""my_cart", "apple""#).await.ok();
     assert_contains(&call("my-shop-two", "add", r#""my_cart", "pear""#).await.ok(), &["apple", "pear"]);
     call("my-shop-bare", "add", r#""my_cart", "pear""#).await.failed();
-    assert_contains(&call("my-shop-one", "query", "").await.failed(), &["fermyon:spin/sqlite@2.0.0#open"]);
+    assert_contains(&call("my-shop-one", "query", "").await.failed(), &["fermyon:spin/mysql@2.0.0#open"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -213,7 +214,7 @@ spec:
     let [greeter, web] = [("greeter", "greeter"), ("web", "welcome")]
         .map(|(name, guest)| format!("--component={name}={}", component_path(guest).display()));
     let (manifest, differences) = convert(node, &file, source, &[&greeter, &web]).await;
-    let expected = ["document 1: this Service", "imagePullPolicy: has no", "do not serve wasmcloud:postgres"];
+    let expected = ["document 1: this Service", "imagePullPolicy: has no", "names no server and database"];
     assert_contains(&differences, &expected);
     assert_eq!(differences.lines().count(), expected.len(), "{differences}");
     node.deploy(&manifest).await;

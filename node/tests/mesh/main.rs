@@ -16,6 +16,7 @@ mod contact_tools;
 mod conversion;
 mod damage;
 mod dashboard;
+mod database_grants;
 mod degraded;
 mod density;
 mod development;

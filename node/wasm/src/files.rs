@@ -5,6 +5,7 @@
 //! contents of scratch directories, the number of open files, and the host memory used for them.
 
 mod assets;
+mod migrations;
 mod open;
 mod own;
 pub(crate) mod replica;
@@ -15,6 +16,7 @@ mod task;
 
 pub(crate) use assets::PackedAssets;
 pub use assets::{AssetsError, pack_files};
+pub use migrations::{MIGRATIONS_DIR, bundled_migrations};
 pub use own::{OWN_MOUNTS_FILE, own_mounts};
 pub(crate) use replica::ReplicaFiles;
 pub use site::{SiteSettings, StaticSite};

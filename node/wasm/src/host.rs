@@ -14,4 +14,5 @@ mod otel;
 pub(crate) mod relative_requests;
 pub(crate) mod response_body;
 pub(crate) mod sockets;
+mod sql;
 pub(crate) mod stubs;

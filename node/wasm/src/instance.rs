@@ -13,5 +13,6 @@ pub(crate) mod run;
 pub(crate) mod shared;
 pub(crate) mod shedding;
 pub(crate) mod sockets;
+pub(crate) mod sql;
 pub(crate) mod state;
 mod survival;

@@ -64,7 +64,7 @@ pub use config::{InstanceLimits, RuntimeConfig, limit};
 pub use error::{CallError, LoadError, RuntimeError, StartError};
 pub use files::{AssetsError, FileSpace, Files, Mounts, pack_files};
 #[doc(hidden)]
-pub use files::{OWN_MOUNTS_FILE, own_mounts};
+pub use files::{MIGRATIONS_DIR, OWN_MOUNTS_FILE, bundled_migrations, own_mounts};
 #[doc(hidden)]
 pub use files::{SiteSettings, StaticSite, TaskFiles};
 pub use host::bindings::{HostBindings, Surroundings};

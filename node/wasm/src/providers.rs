@@ -39,6 +39,12 @@ pub struct Providers {
     pub containers: Option<Arc<dyn Containers>>,
     /// The workload's files.
     pub files: Option<Arc<dyn Files>>,
+    /// The workload's SQLite databases.
+    #[doc(hidden)]
+    pub sqlite: Option<Arc<dyn orbweave_sql::sqlite::Databases>>,
+    /// The workload's PostgreSQL databases.
+    #[doc(hidden)]
+    pub postgres: Option<Arc<dyn orbweave_sql::postgres::Databases>>,
     /// The settings for instance reuse. If `None`, every call gets a fresh instance.
     #[doc(hidden)]
     pub reuse: Option<Arc<dyn ReusePolicy>>,

@@ -225,6 +225,7 @@ impl Runtime {
         let component = loaded.release_name.clone();
         let missing = linker::describe_missing_imports(&loaded.component_summary.imports, &bindings);
         let stubbed = linker::stubbed_imports(&loaded.component_summary.imports, &bindings);
+        let sql_imports = linker::sql_imports_to_stub(&loaded.component_summary.imports, &bindings);
         let HostBindings { links, data, messaging, providers, .. } = bindings;
         if !missing.is_empty() {
             return Err(StartError::MissingImports {
@@ -248,17 +249,23 @@ impl Runtime {
         if crate::host::keyvalue::imports_spin_get_many(&loaded.code.component, &host.engine) {
             crate::host::keyvalue::link_spin_get_many(linker.to_mut()).map_err(link)?;
         }
-        if !stubbed.is_empty() {
-            stubs::link_stubs(linker.to_mut(), &loaded.code.component, &host.engine, &stubbed)
-                .map_err(link)?;
-        }
-        if !links.is_empty() {
-            linker = Cow::Owned(
-                links::linker_with_linked_imports(&linker, &loaded.code.component, &host.engine, links)
-                    .map_err(link)?,
-            );
-        }
-        let pre = linker.instantiate_pre(&loaded.code.component).map_err(link)?;
+        let component_code = &loaded.code.component;
+        let link_with = |stubbed: &BTreeSet<String>| {
+            let mut linker = Cow::Borrowed(&*linker);
+            if !stubbed.is_empty() {
+                stubs::link_stubs(linker.to_mut(), component_code, &host.engine, stubbed)?;
+            }
+            if !links.is_empty() {
+                let linked = links::linker_with_linked_imports(&linker, component_code, &host.engine, links)?;
+                linker = Cow::Owned(linked);
+            }
+            linker.instantiate_pre(component_code)
+        };
+        let pre = match link_with(&stubbed) {
+            Err(_) if !sql_imports.is_empty() => link_with(&(&stubbed | &sql_imports)),
+            linked => linked,
+        };
+        let pre = pre.map_err(link)?;
         let table = ExportTable::from_component(&loaded.code.component, &host.engine);
         let assets = loaded.assets.clone();
         let memories = loaded.code.needs.as_ref().map_or(1, |needs| needs.num_memories);

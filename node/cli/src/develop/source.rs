@@ -79,8 +79,9 @@ fn paths_of_job(job: &manifest::model::Job, dir: &Path) -> Vec<PathBuf> {
 }
 
 fn bundled_files(uses: &Uses) -> impl Iterator<Item = &PathBuf> {
-    uses.files.values().filter_map(|source| match source {
+    let files = uses.files.values().filter_map(|source| match source {
         FileSource::Asset(path) => Some(path),
         FileSource::Scratch(_) => None,
-    })
+    });
+    files.chain(uses.migrations().map(|(_, dir)| dir))
 }

@@ -147,6 +147,8 @@ impl<'a> Import<'a> {
             Some(Lacking::Config) => served(Some("uses.config")),
             Some(Lacking::Data) => served(Some("uses.keyvalue")),
             Some(Lacking::Containers) => served(Some("uses.blobstore")),
+            Some(Lacking::Sqlite) => served(Some("uses.sqlite")),
+            Some(Lacking::Postgres) => served(Some("uses.postgres")),
             Some(Lacking::Topics) => served(Some("messages")),
             Some(Lacking::Link) => Self { name, served: false, needs: Some("links"), problem: None },
             Some(Lacking::Version(versions)) => problem(&format!("nodes support version {versions}")),
@@ -173,11 +175,15 @@ fn needed_fields(interfaces: &Interfaces, unmet: &[UnmetImport]) -> Map<String, 
         true => (json!("memory"), json!({ "folder": "objects" })),
         false => (json!("mesh"), json!({ "mesh": "1Gi" })),
     };
+    let sqlite = if interfaces.is_command() { json!({ "shared": "example" }) } else { json!("mesh") };
+    let postgres = json!({ "url": "postgres://db.example.com/example", "secret": "db-login" });
     let has_handler = interfaces.exports.iter().any(|name| is_message_handler(name));
     let entries = [
         (lacks(Lacking::Config), "uses", "config", json!({ "example": "value" })),
         (lacks(Lacking::Data), "uses", "keyvalue", json!({ "default": store })),
         (lacks(Lacking::Containers), "uses", "blobstore", json!({ "example": container })),
+        (lacks(Lacking::Sqlite), "uses", "sqlite", json!({ "default": sqlite })),
+        (lacks(Lacking::Postgres), "uses", "postgres", json!({ "default": postgres })),
         (lacks(Lacking::Topics), "messages", "publish", json!(["example.out"])),
         (has_handler, "messages", "subscribe", json!(["example.in"])),
     ];

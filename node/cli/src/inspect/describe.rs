@@ -172,7 +172,7 @@ struct WorkloadDescription<'a> {
     /// The sums over all sites, if it runs in each site or on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     fleet: Option<&'a SiteCounts>,
-    /// The settings of messages, sockets and a bridge, by their path in the manifest.
+    /// The settings of messages, sockets, databases and a bridge, by their path in the manifest.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     settings: BTreeMap<String, String>,
     #[serde(skip)]
@@ -180,7 +180,14 @@ struct WorkloadDescription<'a> {
 }
 
 fn settings_by_field(options: &WorkloadOptions) -> BTreeMap<String, String> {
-    const SHOWN: [&str; 4] = ["spec.messages.", "spec.mqtt.", "spec.uses.udp", "spec.uses.listen"];
+    const SHOWN: [&str; 6] = [
+        "spec.messages.",
+        "spec.mqtt.",
+        "spec.uses.udp",
+        "spec.uses.listen",
+        "spec.uses.sqlite.",
+        "spec.uses.postgres.",
+    ];
     // The topics themselves are in `messages`.
     const OMITTED: [&str; 2] = ["spec.messages.publish", "spec.messages.subscribe"];
     let none = WorkloadOptions::default();
@@ -296,7 +303,7 @@ fn format_workload(
     for (what, text) in messaging::format_rows(described.options) {
         page.push_line(what, sanitise_for_terminal(&text));
     }
-    let sockets = described.options.uses.iter().flat_map(uses::format_socket_lines);
+    let sockets = described.options.uses.iter().flat_map(uses::format_socket_and_database_lines);
     for line in d.uses.iter().flat_map(uses::format_uses_lines).chain(sockets) {
         page.push_line("May use", line);
     }

@@ -276,7 +276,7 @@ impl JobSubmitter<'_> {
         if job.output_dir.is_some() {
             requires.and(EXTENSIONS_LABEL).map_err(fit::too_many_conditions)?;
         }
-        if job.uses.shared_stores().next().is_some() {
+        if job.uses.shared_stores().next().is_some() && requires.conditions().all(|of| of != SITE_LABEL) {
             requires.and(SITE_LABEL).map_err(fit::too_many_conditions)?;
         }
         if namespace.is_some() {
@@ -320,7 +320,7 @@ impl JobSubmitter<'_> {
         for used in job.uses.shared_stores() {
             let name = in_own_namespace(&used.name).unwrap_or_else(|| used.name.clone());
             if namespace.is_none_or(|own| name.namespace().as_str() == own) {
-                check_store_exists(client, &name, used.is_container).await?;
+                check_store_exists(client, &name, used).await?;
             }
         }
         options.expected_task_ms = self.planning.expect_time.map(|time| time.millis());

@@ -79,7 +79,7 @@ pub async fn choose_store_voters(
     if needs_voters && (spec.exclusive.is_some() || template.is_some_and(|of| of.lease_ms.is_some())) {
         let why = format!("{name} is exclusive, so it already has its own store in the mesh");
         return Err(Failure::new(why).fix(
-            "leave `mesh` out of `uses.keyvalue` and `uses.blobstore`, and open the store without a name",
+            "leave `mesh` out of `uses.keyvalue`, `uses.sqlite` and `uses.blobstore`, and open the store without a name",
         ));
     }
     // Each site chooses its own.

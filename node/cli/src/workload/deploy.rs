@@ -263,7 +263,7 @@ async fn prepare_workload(
             .as_ref()
             .is_some_and(|current| current.exclusive.is_some() && current_options.drops_stores != Some(true)),
     )?;
-    let component = component.with_files(&file.manifest.spec.uses.files, file.folder())?;
+    let component = component.with_files_and_migrations(&file.manifest.spec.uses, file.folder())?;
     component.mount_own_files(&mut file.manifest.spec.uses.files);
     component.tell();
     let bytes = component.bytes;

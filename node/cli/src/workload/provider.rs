@@ -125,7 +125,7 @@ pub fn format_outages(outages: &[OutageView]) -> Option<String> {
 
 fn provider_rows(uses: &Uses) -> Vec<ProviderRow> {
     let stores = uses.stores.iter().map(|(name, store)| ProviderRow {
-        name: format!("keyvalue.{name}"),
+        name: <[&str; 2]>::from(orbweave_model::uses::store_field_and_name(name)).join("."),
         provider: format_store_provider(store),
         manifest: uses.replaced.stores.get(name).map(format_store_provider),
         moving_to: uses

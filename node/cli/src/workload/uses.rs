@@ -5,7 +5,9 @@ use orbweave_api::uses::{ContainerView, StoreView, UsesView};
 use orbweave_core::workload::WorkloadOptions;
 use orbweave_input::manifest::quantity::Memory;
 use orbweave_input::words;
-use orbweave_model::uses::{ContainerUse, Destination, MESH, StoreUse, Uses};
+use orbweave_model::uses::{
+    ContainerUse, DatabaseKind, Destination, MESH, StoreUse, Uses, store_field_and_name,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Manifest path prefix of `wasi:config` values.
@@ -16,13 +18,16 @@ const SITES_PREFIX: &str = "spec.sites.";
 /// starts with a semicolon, or is empty if there are no resources.
 pub fn format_uses_summary(options: &WorkloadOptions) -> String {
     let Some(uses) = &options.uses else { return String::new() };
+    let databases = |kind| uses.databases(kind).map(|(name, _)| name.to_owned()).collect();
     let named = [
         ("config", uses.config.keys().cloned().collect::<Vec<_>>()),
         ("http", format_destinations(&uses.http)),
         ("tcp", format_destinations(&uses.tcp)),
         ("udp", format_destinations(&uses.udp)),
         ("listening ports", format_ports(uses)),
-        ("keyvalue", uses.stores.keys().cloned().collect()),
+        ("keyvalue", uses.keyvalue_stores().map(|(name, _)| name.clone()).collect()),
+        ("sqlite", databases(DatabaseKind::Sqlite)),
+        ("postgres", databases(DatabaseKind::Postgres)),
         ("blobstore", uses.containers.keys().cloned().collect()),
         ("files", uses.files.keys().cloned().collect()),
         ("secrets", uses.secrets.keys().cloned().collect()),
@@ -95,9 +100,13 @@ pub fn format_uses_lines(view: &UsesView) -> Vec<String> {
 }
 
 /// Formats the grants that [`UsesView`] lacks, like [`format_uses_lines`].
-pub fn format_socket_lines(uses: &Uses) -> Vec<String> {
+pub fn format_socket_and_database_lines(uses: &Uses) -> Vec<String> {
+    let databases = uses.stores.iter().filter_map(|(key, used)| {
+        let (kind, name) = DatabaseKind::of_store_key(key)?;
+        Some(format!("{} {name}: {}", kind.field(), format_store_provider(used)))
+    });
     let udp = uses.udp.iter().map(|to| format!("udp {to}"));
-    udp.chain(uses.listen.iter().map(|port| format!("listening port {port}"))).collect()
+    udp.chain(uses.listen.iter().map(|port| format!("listening port {port}"))).chain(databases).collect()
 }
 
 fn format_ports(uses: &Uses) -> Vec<String> {
@@ -147,9 +156,10 @@ fn manifest_fields(uses: &Uses) -> BTreeMap<String, String> {
         *callers.or_default() += &permission.caller;
     }
     let (stores, containers) = (uses.stores.iter(), uses.containers.iter());
-    fields.extend(
-        stores.map(|(name, used)| (format!("spec.uses.keyvalue.{name}"), format_store_provider(used))),
-    );
+    fields.extend(stores.map(|(key, used)| {
+        let (field, name) = store_field_and_name(key);
+        (format!("spec.uses.{field}.{name}"), format_store_provider(used))
+    }));
     fields.extend(
         containers
             .map(|(name, used)| (format!("spec.uses.blobstore.{name}"), format_container_provider(used))),

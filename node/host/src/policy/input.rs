@@ -4,8 +4,9 @@ use orbweave_core::job::ticket::{JobOptions, JobSpec};
 use orbweave_core::schedules::Schedule;
 use orbweave_core::workload::{RouteRule, WorkloadOptions, WorkloadSpec};
 use orbweave_model::uses::SharedStoreName;
-use orbweave_model::uses::{ContainerUse, Destination, StoreUse, Uses};
+use orbweave_model::uses::{ContainerUse, DatabaseKind, Destination, StoreUse, Uses};
 use orbweave_model::{Resources, Selector, limit, wire};
+use orbweave_sql::postgres::Address;
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Authority, Release, Strict};
 use serde_json::{Map, Value, json};
@@ -121,7 +122,8 @@ fn common_fields(
         |destinations: &[Destination]| destinations.iter().map(ToString::to_string).collect::<Value>();
     let store = |used: &StoreUse| json!(used.url.as_deref().unwrap_or("memory:"));
     let container = |used: &ContainerUse| json!({ "mesh": used.mesh, "folder": used.folder, "s3": used.s3 });
-    let mut stores: Map<_, _> = uses.stores.iter().map(|(name, used)| (name.clone(), store(used))).collect();
+    let mut stores: Map<_, _> =
+        uses.keyvalue_stores().map(|(name, used)| (name.clone(), store(used))).collect();
     if let Some(migration) = &uses.migration {
         let mut name = migration.store.clone();
         while stores.contains_key(&name) {
@@ -129,9 +131,16 @@ fn common_fields(
         }
         stores.insert(name, store(&migration.to));
     }
-    // Policies about TCP destinations must also cover a bridge's broker.
-    let tcp: Vec<Destination> =
-        uses.tcp.iter().chain(uses.mqtt.iter().map(|bridge| &bridge.broker)).cloned().collect();
+    let databases = |kind| -> Map<_, _> {
+        uses.databases(kind).map(|(name, used)| (name.to_owned(), store(used))).collect()
+    };
+    // Policies about TCP destinations must also cover a bridge's broker, and database servers.
+    let tcp = uses.tcp.iter().chain(uses.mqtt.iter().map(|bridge| &bridge.broker));
+    let addresses = uses
+        .databases(DatabaseKind::Postgres)
+        .filter_map(|(_, used)| Address::of_manifest(used.url.as_ref()?).ok());
+    let mut tcp: Vec<String> = tcp.map(ToString::to_string).collect();
+    tcp.extend(addresses.flat_map(|address| address.servers).map(|server| server.to_string()));
     json!({
         "name": name,
         "namespace": authority.access().namespaces().owner(name),
@@ -140,10 +149,12 @@ fn common_fields(
         "requires": requires.conditions().collect::<Value>(),
         "uses": {
             "http": texts(&uses.http),
-            "tcp": texts(&tcp),
+            "tcp": tcp,
             "udp": texts(&uses.udp),
             "listen": uses.listen.iter().map(ToString::to_string).collect::<Value>(),
             "keyvalue": stores,
+            "sqlite": databases(DatabaseKind::Sqlite),
+            "postgres": databases(DatabaseKind::Postgres),
             "blobstore": uses.containers.iter().map(|(name, used)| (name.clone(), container(used))).collect::<Map<_, _>>(),
             "secrets": uses.secret_names().collect::<Vec<_>>(),
             "plugins": uses.plugins,

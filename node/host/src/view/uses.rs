@@ -62,7 +62,7 @@ fn to_label((key, value): (&str, &str)) -> Label {
 pub fn allowed_resources_view(node: &Node, workload: &WorkloadName) -> Option<UsesView> {
     let uses = node.uses_of(workload).filter(|uses| !uses.is_empty())?;
     let texts = |destinations: &[Destination]| destinations.iter().map(ToString::to_string).collect();
-    let stores = uses.stores.iter().map(|(name, store)| {
+    let stores = uses.keyvalue_stores().map(|(name, store)| {
         (name.clone(), StoreView { url: store.url.clone(), secret: store.secret.clone() })
     });
     let containers = uses.containers.iter().map(|(name, container)| {

@@ -25,9 +25,15 @@ struct AssetFiles(BTreeMap<String, Option<(u64, PathBuf)>>);
 impl Component {
     /// Bundles the given files with the component. Source paths are relative to `base_dir`. All limits are
     /// checked before any file is read.
-    pub fn with_files(
+    pub fn with_files(self, files: &BTreeMap<String, FileSource>, base_dir: &Path) -> Result<Self, Failure> {
+        self.bundle(files, &BTreeMap::new(), base_dir)
+    }
+
+    /// Like [`Self::with_files`], and adds the files of `migrations` under their keys.
+    pub(super) fn bundle(
         mut self,
         files: &BTreeMap<String, FileSource>,
+        migrations: &BTreeMap<String, PathBuf>,
         base_dir: &Path,
     ) -> Result<Self, Failure> {
         let (mut all, mut guest_paths) = (AssetFiles::default(), Vec::new());
@@ -38,6 +44,8 @@ impl Component {
                 guest_paths.push(path.as_str());
             }
         }
+        migrations.iter().try_for_each(|(path, from)| all.add_recursively(path, from, 0))?;
+        guest_paths.extend((!migrations.is_empty()).then_some("migrations"));
         if guest_paths.is_empty() {
             return Ok(self);
         }

@@ -9,11 +9,13 @@ pub use deployed::check_replacement;
 pub use compat::{check, conditions, granted, idle_uses};
 
 use super::Component;
-use super::interfaces::{CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES};
+use super::interfaces::{
+    CONFIG_INTERFACES, Interfaces, KEYVALUE_INTERFACES, POSTGRES_INTERFACES, SQLITE_INTERFACES,
+};
 use super::unmet::{self, Role};
 use crate::manifest::model::{ManifestFile, Messaging, Uses};
 use orbweave_failure::Failure;
-use orbweave_model::uses::Uses as RecordedUses;
+use orbweave_model::uses::{DatabaseKind, Uses as RecordedUses};
 use orbweave_model::{LabelError, Selector, WorkloadName};
 use orbweave_wasm::Lacking;
 use std::path::Path;
@@ -158,7 +160,9 @@ pub fn granted_capabilities(uses: &Uses) -> Vec<Lacking> {
 fn capabilities_in_record(uses: &RecordedUses) -> Vec<Lacking> {
     let granted = [
         (uses.config.is_empty() && uses.secrets.is_empty(), Lacking::Config),
-        (uses.stores.is_empty(), Lacking::Data),
+        (uses.keyvalue_stores().next().is_none(), Lacking::Data),
+        (!uses.has_database(DatabaseKind::Sqlite), Lacking::Sqlite),
+        (!uses.has_database(DatabaseKind::Postgres), Lacking::Postgres),
         (uses.containers.is_empty(), Lacking::Containers),
     ];
     granted.into_iter().filter(|(is_empty, _)| !is_empty).map(|(_, capability)| capability).collect()
@@ -213,7 +217,7 @@ struct UsesField {
 }
 
 impl UsesField {
-    fn all(uses: &RecordedUses) -> [Self; 9] {
+    fn all(uses: &RecordedUses) -> [Self; 11] {
         let field = |name, is_empty: bool, imports: &'static [&'static str]| Self {
             name,
             is_set: !is_empty,
@@ -230,7 +234,9 @@ impl UsesField {
                 uses.listen.is_empty(),
                 &["wasi:sockets/tcp", "wasi:sockets/udp", "wasi:sockets/types"],
             ),
-            field("keyvalue", uses.stores.is_empty(), KEYVALUE_INTERFACES),
+            field("keyvalue", uses.keyvalue_stores().next().is_none(), KEYVALUE_INTERFACES),
+            field("sqlite", !uses.has_database(DatabaseKind::Sqlite), SQLITE_INTERFACES),
+            field("postgres", !uses.has_database(DatabaseKind::Postgres), POSTGRES_INTERFACES),
             field("blobstore", uses.containers.is_empty(), &["wasi:blobstore/blobstore"]),
             field("files", uses.files.is_empty(), &["wasi:filesystem/preopens"]),
         ]
@@ -282,6 +288,10 @@ mod tests {
         );
         let both = uses("{ config: { a: b }, keyvalue: { s: memory } }");
         assert_eq!(granted_capabilities(&both), [Lacking::Config, Lacking::Data]);
+        let database = uses("sqlite: { a: mesh }");
+        assert_eq!(granted_capabilities(&database), [Lacking::Sqlite]);
+        assert!(reject_idle_uses(&interfaces("fermyon:spin/sqlite@2.0.0"), &database).is_ok());
+        assert!(reject_idle_uses(&interfaces("wasi:keyvalue/store@0.2.0-draft"), &database).is_err());
     }
 
     #[test]

@@ -23,6 +23,17 @@ pub(crate) const CONFIG_INTERFACES: &[&str] =
 pub(crate) const KEYVALUE_INTERFACES: &[&str] =
     &["wasi:keyvalue/store", "fermyon:spin/key-value", "spin:key-value/key-value"];
 
+/// The interfaces through which a component opens the databases of `uses.sqlite`.
+pub(crate) const SQLITE_INTERFACES: &[&str] = &["spin:sqlite/sqlite", "fermyon:spin/sqlite"];
+
+/// The interfaces through which a component opens the databases of `uses.postgres`.
+pub(crate) const POSTGRES_INTERFACES: &[&str] = &[
+    "spin:postgres/postgres",
+    "fermyon:spin/postgres",
+    "wasmcloud:postgres/query",
+    "wasmcloud:postgres/prepared",
+];
+
 /// The exports that toolchains add for their own use. componentize-py initialises the interpreter through `exports`.
 const TOOLCHAIN_EXPORTS: &[&str] = &["exports"];
 

@@ -15,6 +15,7 @@ mod empty_io;
 pub(crate) mod file;
 pub mod fit;
 pub mod interfaces;
+mod migrations;
 mod module;
 mod own_files;
 mod preview0;

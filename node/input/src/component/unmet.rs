@@ -44,13 +44,17 @@ pub fn check_granted(component: &Component, role: Role<'_>, granted: &[Lacking])
         "the component cannot start because it imports {}",
         descriptions.collect::<Vec<_>>().join("; ")
     ));
-    if matches!(role, Role::Service { .. }) && unmet.iter().any(UnmetImport::is_unknown) {
-        return Err(failure.fix(
+    let is_sql = |import: &UnmetImport| matches!(import.lacks, Lacking::Sqlite | Lacking::Postgres);
+    Err(match role {
+        Role::Service { .. } if unmet.iter().any(UnmetImport::is_unknown) => failure.fix(
             "add the components that provide these to `compose.dependencies`, or, if the component never \
              calls them, set `stubUnknownImports: true`",
-        ));
-    }
-    Err(failure)
+        ),
+        // Spin's SDKs for interpreted languages import every interface.
+        Role::Service { .. } if unmet.iter().any(is_sql) => failure
+            .fix("add the database or, if the component never opens one, set `stubUnknownImports: true`"),
+        _ => failure,
+    })
 }
 
 /// Returns notes on the imports that [`check_granted`] would reject, for a service with `stubUnknownImports`.
@@ -121,6 +125,11 @@ fn explain_unmet_import(import: &UnmetImport, role: Role<'_>) -> String {
         (Lacking::Data, Role::Job) => {
             "the job's manifest declares no store: add `uses: { keyvalue: { default: memory } }` to a \
              manifest of `kind: Jobs`"
+                .to_owned()
+        }
+        (Lacking::Sqlite, Role::Job) => {
+            "the job's manifest names no SQLite database: add `uses: { sqlite: { default: { shared: NAME } } }` \
+             to a manifest of `kind: Jobs`"
                 .to_owned()
         }
         // Use the import's own message, without the import name that it starts with.

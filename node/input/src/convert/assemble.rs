@@ -27,6 +27,7 @@ struct Assembler<'a> {
 
 /// Returns the manifest's text and all differences.
 pub(super) fn assemble(mut draft: Draft) -> Result<(String, Vec<Difference>), Failure> {
+    super::postgres::propose_from_clues(&mut draft);
     let differences = std::mem::take(&mut draft.differences);
     let mut assembler =
         Assembler { draft: &draft, differences, routes: Vec::new(), is_routed: BTreeMap::new() };
@@ -155,7 +156,8 @@ impl<'a> Assembler<'a> {
         spec: &mut Yaml,
     ) -> Result<(), Failure> {
         let unmet = unmet_imports(&component.bytes).map_err(Failure::new)?;
-        for import in unmet.iter().filter(|import| import.lacks == Lacking::Link) {
+        for import in unmet.iter().filter(|import| matches!(import.lacks, Lacking::Link | Lacking::Postgres))
+        {
             let exporter =
                 self.draft.services.iter().filter(|other| other.name != service.name).find(|other| {
                     other

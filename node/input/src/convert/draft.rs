@@ -50,6 +50,7 @@ pub(super) struct Service {
     pub settings: Vec<Setting>,
     /// The component, if it could be read.
     pub component: Option<Component>,
+    pub postgres: super::postgres::Clues,
 }
 
 /// The place from which `deploy` reads a component.
@@ -111,6 +112,7 @@ impl Draft {
             location,
             settings: Vec::new(),
             component: None,
+            postgres: Default::default(),
         });
         Ok(self.services.len() - 1)
     }

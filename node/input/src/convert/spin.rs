@@ -212,12 +212,16 @@ fn convert_component(
     draft: &mut Draft,
 ) {
     for (field, value) in component.texts("environment") {
+        draft.services[service].postgres.note_value(value);
         draft.set(service, field, &["env", &field.key], value.into());
     }
     // Version 1 calls them `config`.
     for (field, template) in ["variables", "config"].into_iter().flat_map(|key| component.texts(key)) {
         match expand(root, template) {
-            Some(value) => draft.set(service, field, &["uses", "config", &field.key], Yaml::Text(value)),
+            Some(value) => {
+                draft.services[service].postgres.note_value(&value);
+                draft.set(service, field, &["uses", "config", &field.key], Yaml::Text(value));
+            }
             None => {
                 draft.push(service, field, &["uses", "secrets"], &field.key);
                 if let Some(name) = undeclared_variable(root, template) {
@@ -235,17 +239,31 @@ fn convert_component(
     }
     for (field, template) in component.texts("allowed_outbound_hosts") {
         match expand(root, template) {
+            Some(address) if draft.services[service].postgres.allow(field, &address) => {}
             Some(address) => routes::allow_host(service, field, &address, draft),
-            None => draft
-                .differ(field, "depends on a variable without a public default: add the host to `uses.http`"),
+            None => {
+                let list = if template.starts_with("postgres://") { "postgres" } else { "http" };
+                draft.differ(
+                    field,
+                    format!("depends on a variable without a public default: add the host to `uses.{list}`"),
+                );
+            }
         }
     }
     for (field, host) in component.texts("allowed_http_hosts") {
         routes::allow_host(service, field, if host == "insecure:allow-all" { "*" } else { host }, draft);
     }
-    for (field, label) in component.texts("key_value_stores") {
-        let shared = shares_stores.then(|| format!("{}-{label}", draft.name));
-        draft.add_store(service, field, "keyvalue", label, shared.as_deref());
+    for (key, kind) in [("key_value_stores", "keyvalue"), ("sqlite_databases", "sqlite")] {
+        for (field, label) in component.texts(key) {
+            let shared = shares_stores.then(|| format!("{}-{label}", draft.name));
+            draft.add_store(service, field, kind, label, shared.as_deref());
+        }
+    }
+    if let Some(databases) = component.at("sqlite_databases").filter(|list| !list.children("").is_empty()) {
+        draft.differ_at(
+            &databases.path,
+            "the databases start empty: name the files of `spin up --sqlite` as their `migrations`",
+        );
     }
     files::convert(component, service, draft);
 }

@@ -110,6 +110,17 @@ fn convert_component_link(link: &Field, service: usize, draft: &mut Draft) {
         ["wasi", "http"] => draft.allow_host(service, link, "*"),
         ["wasmcloud", "messaging"] => draft.push(service, link, &["messages", "publish"], ">"),
         ["wasi", "config" | "logging"] => {}
+        ["wasmcloud", "postgres"] => {
+            let mut values = config_values(link, "target.config", draft);
+            values.extend(config_values(link, "target_config", draft));
+            let value =
+                |key: &str| values.iter().find(|field| field.key == format!("POSTGRES_{key}"))?.text("");
+            let url = value("HOST").zip(value("DATABASE")).map(|(host, database)| {
+                let mode = if value("TLS_REQUIRED") == Some("false") { "disable" } else { "require" };
+                format!("postgres://{host}:{}/{database}?sslmode={mode}", value("PORT").unwrap_or("5432"))
+            });
+            super::postgres::propose_default(draft, service, link, url.as_deref());
+        }
         _ => draft
             .differ(link, format!("nodes do not serve {namespace}:{name}; a plugin or a linked service can")),
     }

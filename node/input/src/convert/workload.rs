@@ -145,6 +145,13 @@ fn convert_interface(
                 draft.subscribe(service, subjects);
             }
         }
+        ["wasmcloud", "postgres"] => {
+            // Without a URL, the server is a setting of the host.
+            let at_example =
+                interface.text("config.database").map(|name| format!("postgres://db.example/{name}"));
+            let url = interface.text("config.url").or(at_example.as_deref());
+            super::postgres::propose_default(draft, service, interface, url);
+        }
         ["wasi", "logging" | "cli" | "clocks" | "random" | "io" | "filesystem"] => {}
         [namespace, package] => {
             draft.differ(

@@ -11,6 +11,7 @@ pub mod composition;
 mod confusables;
 pub mod contacts;
 mod containers;
+mod databases;
 mod de;
 mod delivery;
 mod error;

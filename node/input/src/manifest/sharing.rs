@@ -6,7 +6,7 @@ use super::quantity::Span;
 use super::types::Manifest;
 use super::uses::{StoreSource, Uses};
 use orbweave_model::isolation::SEPARATOR;
-use orbweave_model::uses::SharedStoreName;
+use orbweave_model::uses::{DatabaseKind, SHARED_STORE_ENTRY_NAME, STORES_MAX, SharedStoreName};
 use orbweave_model::{Namespace, WorkloadName};
 use serde::de::{Deserialize, Deserializer, Error};
 use std::collections::BTreeSet;
@@ -20,6 +20,8 @@ pub struct SharedStoreUse {
     pub name: SharedStoreName,
     /// Whether the shared store is an object container. Otherwise it is a key-value store.
     pub is_container: bool,
+    /// Whether the key-value store holds a SQLite database.
+    pub is_database: bool,
     /// The size limit, from the `mesh` field.
     pub bytes_max: Option<u64>,
     /// The lifetime of values in milliseconds, from the `ttl` field.
@@ -32,6 +34,16 @@ pub struct SharedStoreUse {
     pub mirror_to: Option<String>,
     /// Whether each site has its own store of this name.
     pub is_per_site: bool,
+}
+
+impl SharedStoreUse {
+    /// Returns the name under which the store's owner lists the data.
+    pub fn entry_name(&self) -> String {
+        match self.is_database {
+            true => DatabaseKind::Sqlite.store_key(SHARED_STORE_ENTRY_NAME),
+            false => SHARED_STORE_ENTRY_NAME.to_owned(),
+        }
+    }
 }
 
 /// The fields of a `mesh` store or container that decide where its data is.
@@ -104,7 +116,7 @@ impl Sharing {
 impl Uses {
     /// Returns the shared stores and containers.
     pub fn shared_stores(&self) -> impl Iterator<Item = &SharedStoreUse> {
-        let stores = self.keyvalue.values().filter_map(|source| match source {
+        let stores = self.stores_and_databases().filter_map(|source| match source {
             StoreSource::Shared(store) => Some(store),
             _ => None,
         });
@@ -114,8 +126,12 @@ impl Uses {
         }))
     }
 
+    fn stores_and_databases(&self) -> impl Iterator<Item = &StoreSource> {
+        self.keyvalue.values().chain(self.sqlite.values().map(|source| &source.store))
+    }
+
     fn private_stores(&self) -> impl Iterator<Item = &Sharing> {
-        let stores = self.keyvalue.values().filter_map(|source| match source {
+        let stores = self.stores_and_databases().filter_map(|source| match source {
             StoreSource::Mesh(_, sharing) => Some(sharing),
             _ => None,
         });
@@ -167,6 +183,11 @@ pub(super) fn resolve_references(
     (namespace, application, is_per_site): (&Namespace, Option<&WorkloadName>, bool),
     locate: impl Fn(ManifestError, &[&str]) -> ManifestError,
 ) -> Result<(), ManifestError> {
+    let count = uses.keyvalue.len() + uses.sqlite.len() + uses.postgres.len();
+    if count > STORES_MAX {
+        let error = format!("there are {count} stores and databases, but the limit is {STORES_MAX}");
+        return Err(locate(ManifestError::new(error).help("remove some"), &["uses"]));
+    }
     let resolve = |section: &str, key: &str, sharing: &Sharing, bytes_max, value_ttl_ms| {
         let Some(shared) = sharing.shared.as_ref().or(sharing.mirror.as_ref()) else { return Ok(None) };
         let is_mirror = sharing.mirror.is_some();
@@ -183,6 +204,7 @@ pub(super) fn resolve_references(
         Ok(Some(SharedStoreUse {
             name,
             is_container: section == "blobstore",
+            is_database: section == "sqlite",
             bytes_max,
             value_ttl_ms,
             spreads_across_zones: sharing.across_zones,
@@ -191,10 +213,12 @@ pub(super) fn resolve_references(
             is_per_site: !is_mirror && sharing.per_site.unwrap_or(is_per_site),
         }))
     };
-    for (key, source) in &mut uses.keyvalue {
+    let stores = uses.keyvalue.iter_mut().map(|(key, source)| ("keyvalue", key, source));
+    let databases = uses.sqlite.iter_mut().map(|(key, source)| ("sqlite", key, &mut source.store));
+    for (section, key, source) in stores.chain(databases) {
         if let StoreSource::Mesh(store, sharing) = source
             && let Some(shared) =
-                resolve("keyvalue", key, sharing, store.size.map(|size| size.0), store.ttl.map(Span::millis))?
+                resolve(section, key, sharing, store.size.map(|size| size.0), store.ttl.map(Span::millis))?
         {
             *source = StoreSource::Shared(shared);
         }

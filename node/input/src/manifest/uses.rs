@@ -1,6 +1,7 @@
 //! The `uses` section of a manifest, which grants a component access to external resources.
 
 use super::containers::{ContainerSource, deserialize_blobstore};
+use super::databases::{PostgresSource, SqliteSource, deserialize_databases};
 use super::field::{self, EnvValue, parsed_list, parsed_option};
 use super::files::{FileSource, deserialize_files};
 use super::plugins::PluginInterfaces;
@@ -62,6 +63,14 @@ pub struct Uses {
     #[serde(deserialize_with = "deserialize_keyvalue_stores")]
     #[schemars(with = "BTreeMap<String, StoreSource>", extend("maxProperties" = STORES_MAX))]
     pub keyvalue: BTreeMap<String, StoreSource>,
+    /// The SQLite databases, by name. The mesh keeps them.
+    #[serde(deserialize_with = "deserialize_databases")]
+    #[schemars(extend("maxProperties" = STORES_MAX))]
+    pub sqlite: BTreeMap<String, SqliteSource>,
+    /// The databases on PostgreSQL servers, by name.
+    #[serde(deserialize_with = "deserialize_databases")]
+    #[schemars(extend("maxProperties" = STORES_MAX))]
+    pub postgres: BTreeMap<String, PostgresSource>,
     /// The `wasi:blobstore` containers, by name.
     #[serde(deserialize_with = "deserialize_blobstore")]
     #[schemars(with = "BTreeMap<String, ContainerSource>", extend("maxProperties" = CONTAINERS_MAX))]
@@ -132,7 +141,7 @@ struct StoreFields {
     per_site: Option<bool>,
 }
 
-fn deserialize_store_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
+pub(super) fn deserialize_store_size<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Memory>, D::Error> {
     let Some(text) = Option::<String>::deserialize(d)? else { return Ok(None) };
     let size = Memory::of_many(&text).map_err(D::Error::custom)?;
     if size.0 == 0 {
@@ -220,8 +229,8 @@ impl Uses {
         if self.http.iter().any(Destination::is_any_host) {
             all.and(EXTENSIONS_LABEL)?;
         }
-        // The nodes that support sites also support these sockets.
-        if !self.udp.is_empty() || !self.listen.is_empty() {
+        // The nodes that support sites also support these sockets, and databases.
+        if !self.udp.is_empty() || !self.listen.is_empty() || self.databases_as_agreed().next().is_some() {
             all.and(SITE_LABEL)?;
         }
         self.listen.iter().try_for_each(|port| all.and(&port.label()))?;
@@ -240,6 +249,7 @@ impl Uses {
         (uses.udp, uses.listen) = (self.udp.clone(), self.listen.clone());
         let stores = self.keyvalue.iter();
         uses.stores = stores.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
+        uses.stores.extend(self.databases_as_agreed());
         let containers = self.blobstore.iter();
         uses.containers = containers.map(|(name, source)| (name.clone(), source.as_agreed())).collect();
         let files = self.files.iter();
@@ -320,8 +330,14 @@ pub(super) fn deserialize_job_uses<'de, D: Deserializer<'de>>(d: D) -> Result<Us
              service's container with only `{{ shared: NAME }}`"
         )));
     }
-    let is_own_store = |(_, source): &(&String, &StoreSource)| matches!(source, StoreSource::Mesh(store, sharing) if *store != MeshStore::default() || !sharing.is_plain_reference());
-    match uses.keyvalue.iter().find(is_own_store) {
+    let is_own_store = |source: &StoreSource| matches!(source, StoreSource::Mesh(store, sharing) if *store != MeshStore::default() || !sharing.is_plain_reference());
+    if uses.sqlite.values().any(|source| is_own_store(&source.store)) || uses.migrations().next().is_some() {
+        return Err(D::Error::custom(
+            "jobs cannot have a SQLite database of their own: open a service's database with only \
+             `{ shared: NAME }`",
+        ));
+    }
+    match uses.keyvalue.iter().find(|(_, source)| is_own_store(source)) {
         None => Ok(uses),
         Some((name, _)) => Err(D::Error::custom(format!(
             "jobs cannot have a `mesh` store: write `{name}: memory`, specify a server, or open a service's \

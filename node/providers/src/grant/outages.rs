@@ -113,6 +113,7 @@ impl NodeProviders {
                 .get(vec![PROBE_KEY.to_owned()], PROBE_TIMEOUT)
                 .map(drop)
                 .boxed(),
+            ("postgres", name) => grants.postgres.probe(name)?,
             (_, name) => {
                 let (used, network) = (
                     grants.declared_uses.containers.get(name)?,
@@ -134,7 +135,7 @@ impl NodeProviders {
 impl WorkloadProviders {
     fn outages(&self) -> Vec<Outage> {
         let (grants, egress) = (self.granted_resources.load(), &self.retained_state.egress);
-        let stores = grants.declared_uses.stores.iter().map(|(name, used)| ("keyvalue", name, &used.url));
+        let stores = grants.declared_uses.keyvalue_stores().map(|(name, used)| ("keyvalue", name, &used.url));
         let containers =
             grants.declared_uses.containers.iter().map(|(name, used)| ("blobstore", name, &used.s3));
         let outage = |(kind, name, url): (&str, &String, &Option<String>)| {
@@ -145,6 +146,11 @@ impl WorkloadProviders {
             ProviderHealth::find(&egress.provider_health, broker::PROVIDER_NAME, &bridge.url())?
                 .current_outage(&egress.workload_name)
         });
-        stores.chain(containers).filter_map(outage).chain(of_broker).collect()
+        stores
+            .chain(containers)
+            .filter_map(outage)
+            .chain(of_broker)
+            .chain(grants.postgres.outages())
+            .collect()
     }
 }

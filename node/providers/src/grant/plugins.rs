@@ -3,7 +3,7 @@
 use super::NodeProviders;
 use crate::plugins::PluginHealth;
 use crate::runtime_context::with_runtime_context;
-use orbweave_model::uses::Uses;
+use orbweave_model::uses::{DatabaseKind, Uses};
 use orbweave_wasm::{Answer, Answered, ImportedFunction, Link};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,11 @@ impl NodeProviders {
     /// and sockets the calls then use.
     pub fn plugin_links(&self, workload: &str, uses: &Uses) -> Vec<Link> {
         // A new grant does not restart replicas, so a plugin must already take the place of a stub.
-        let instead_of_stubs =
-            self.0.plugins.interfaces().filter(|_| uses.stubs_unknown_imports == Some(true));
+        let is_granted_database = |interface: &str| {
+            interface.starts_with("wasmcloud:postgres/") && uses.has_database(DatabaseKind::Postgres)
+        };
+        let instead_of_stubs = (self.0.plugins.interfaces())
+            .filter(|interface| uses.stubs_unknown_imports == Some(true) && !is_granted_database(interface));
         let interfaces: BTreeSet<&String> = uses.plugins.iter().chain(instead_of_stubs).collect();
         let link = |interface: &String| Link {
             import: interface.clone(),

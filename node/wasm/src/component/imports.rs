@@ -1,6 +1,6 @@
 //! Lists the imports that the host provides, and explains how to satisfy the others.
 
-use super::interfaces::{blobstore, config, keyvalue, logging, messaging, otel, spin};
+use super::interfaces::{blobstore, config, keyvalue, logging, messaging, otel, spin, sql};
 use super::outline::{ComponentSummary, Import, ImportKind, ImportsError};
 use super::release_candidate::RELEASE_CANDIDATE;
 use crate::error::truncate_text;
@@ -99,7 +99,7 @@ struct FixedVersionInterfaces {
     required_capability: Option<Lacking>,
 }
 
-static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 12] = [
+static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 17] = [
     FixedVersionInterfaces {
         interfaces: &[logging::LOGGING_INTERFACE],
         versions: logging::LOGGING_VERSIONS,
@@ -160,6 +160,31 @@ static FIXED_VERSION_INTERFACES: [FixedVersionInterfaces; 12] = [
         versions: &[spin::KEY_VALUE_3.1],
         required_capability: Some(Lacking::Data),
     },
+    FixedVersionInterfaces {
+        interfaces: &[sql::SQLITE_2.0],
+        versions: sql::SQLITE_2.1,
+        required_capability: Some(Lacking::Sqlite),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[sql::SQLITE_3.0],
+        versions: sql::SQLITE_3.1,
+        required_capability: Some(Lacking::Sqlite),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[sql::POSTGRES_2.0],
+        versions: sql::POSTGRES_2.1,
+        required_capability: Some(Lacking::Postgres),
+    },
+    FixedVersionInterfaces {
+        interfaces: &[sql::POSTGRES_3.0],
+        versions: sql::POSTGRES_3.1,
+        required_capability: Some(Lacking::Postgres),
+    },
+    FixedVersionInterfaces {
+        interfaces: &sql::WASMCLOUD_POSTGRES,
+        versions: &sql::WASMCLOUD_POSTGRES_VERSIONS,
+        required_capability: Some(Lacking::Postgres),
+    },
 ];
 
 /// Maximum length of an import name in an error message.
@@ -196,6 +221,12 @@ pub enum Lacking {
     Host,
     /// The import is not part of an interface, and only interfaces can be linked.
     Interface,
+    /// The import needs a SQLite database in the manifest.
+    #[doc(hidden)]
+    Sqlite,
+    /// The import needs a PostgreSQL database in the manifest.
+    #[doc(hidden)]
+    Postgres,
 }
 
 /// Returns the imports of a component that nodes do not provide by default, without duplicates. The component
@@ -296,6 +327,15 @@ impl fmt::Display for UnmetImport {
                 f,
                 "the manifest has no configuration values: add `uses: {{ config: {{ region: eu-central }} \
                  }}`"
+            )?,
+            Lacking::Sqlite => write!(
+                f,
+                "the manifest names no SQLite database: add `uses: {{ sqlite: {{ default: mesh }} }}`"
+            )?,
+            Lacking::Postgres => write!(
+                f,
+                "the manifest names no PostgreSQL database: add `uses: {{ postgres: {{ default: {{ url: \
+                 \"postgres://HOST/DATABASE\", secret: LOGIN }} }} }}`"
             )?,
             Lacking::Topics => {
                 write!(f, "the manifest names no topic: add `messages: {{ publish: [orders.new] }}`")?

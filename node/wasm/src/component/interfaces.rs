@@ -60,6 +60,20 @@ pub(crate) mod spin {
     pub(crate) const VARIABLES_3: (&str, &str) = ("spin:variables/variables", "3.0.0");
 }
 
+/// Names and versions of the SQL interfaces.
+pub(crate) mod sql {
+    pub(crate) const SQLITE_2: (&str, &[&str]) = ("fermyon:spin/sqlite", &["2.0.0"]);
+    pub(crate) const SQLITE_3: (&str, &[&str]) = ("spin:sqlite/sqlite", &["3.0.0", "3.1.0"]);
+    pub(crate) const POSTGRES_2: (&str, &[&str]) = ("fermyon:spin/postgres", &["2.0.0"]);
+    /// The first version has other types than the later ones.
+    pub(crate) const POSTGRES_3: (&str, &[&str]) =
+        ("spin:postgres/postgres", &["3.0.0", "4.0.0", "4.1.0", "4.2.0"]);
+    pub(crate) const WASMCLOUD_POSTGRES: [&str; 2] =
+        ["wasmcloud:postgres/query", "wasmcloud:postgres/prepared"];
+    /// The functions of the second version are async.
+    pub(crate) const WASMCLOUD_POSTGRES_VERSIONS: [&str; 2] = ["0.1.1-draft", "0.2.0"];
+}
+
 /// Returns the name under which a component imports `interface`. An empty `version` is left out.
 pub(crate) fn import_name(interface: &str, version: &str) -> String {
     if version.is_empty() { interface.to_owned() } else { format!("{interface}@{version}") }

@@ -35,7 +35,7 @@ pub(super) fn keep_own_files(
     files
 }
 
-fn bundled(component: &[u8]) -> Option<Bundled<'_>> {
+pub(super) fn bundled(component: &[u8]) -> Option<Bundled<'_>> {
     let assets = ComponentSummary::parse(component).ok()?.assets?;
     minicbor::decode(component.get(assets.byte_range)?).ok()
 }

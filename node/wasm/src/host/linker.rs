@@ -40,6 +40,7 @@ pub(crate) fn build_linker(engine: &Engine, concurrent: bool) -> Result<Linker<I
     otel::add_to_linker(l)?;
     keyvalue::add_to_linker(l, concurrent)?;
     blobstore::add_to_linker(l)?;
+    super::sql::add_to_linker(l, concurrent)?;
     messaging::add_to_linker(l, concurrent)?;
     Ok(linker)
 }
@@ -51,6 +52,9 @@ fn is_capability_provided(lacks: &Lacking, bindings: &HostBindings<'_>) -> bool 
         Lacking::Config => bindings.providers.config.is_some(),
         Lacking::Data => bindings.providers.stores.is_some(),
         Lacking::Containers => bindings.providers.containers.is_some(),
+        // With stubs, a component may import these without having a database.
+        Lacking::Sqlite => bindings.providers.sqlite.is_some() || bindings.stubs_unknown_imports,
+        Lacking::Postgres => bindings.providers.postgres.is_some() || bindings.stubs_unknown_imports,
         _ => false,
     }
 }
@@ -69,6 +73,14 @@ fn unmet_imports(imports: &[Import], bindings: &HostBindings<'_>) -> Vec<UnmetIm
 pub(crate) fn stubbed_imports(imports: &[Import], bindings: &HostBindings<'_>) -> BTreeSet<String> {
     let unmet = if bindings.stubs_unknown_imports { unmet_imports(imports, bindings) } else { Vec::new() };
     unmet.into_iter().filter(UnmetImport::is_unknown).map(|import| import.name).collect()
+}
+
+/// Returns the SQL imports that stubs replace if the component cannot be linked otherwise. Earlier releases
+/// stubbed them whatever their types, so a component that was built against a draft must still start.
+pub(crate) fn sql_imports_to_stub(imports: &[Import], bindings: &HostBindings<'_>) -> BTreeSet<String> {
+    let is_sql = |import: &UnmetImport| matches!(import.lacks, Lacking::Sqlite | Lacking::Postgres);
+    let imports = imports.iter().filter(|_| bindings.stubs_unknown_imports);
+    imports.filter_map(UnmetImport::from_import).filter(is_sql).map(|import| import.name).collect()
 }
 
 /// Describes each import that is not granted, linked or stubbed, with advice on how to fix it.

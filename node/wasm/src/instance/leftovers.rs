@@ -36,6 +36,10 @@ pub(crate) enum Leftover {
     Socket,
     #[error("its call left an upload or a compare-and-swap unfinished")]
     StoreOperation,
+    #[error("its call left an SQL statement running, or its rows unread")]
+    SqlStatement,
+    #[error("it keeps too many database connections or prepared statements")]
+    SqlHandles,
     #[error("its call left a task running")]
     Task,
     #[error("it keeps too many files or streams open")]

@@ -12,6 +12,7 @@ use super::outbound::{OutboundHttpAccess, OutboundHttpHooks};
 use super::quotas::{CompareAndSwapMemoryUsage, UploadBudget};
 use super::shared::ServiceState;
 use super::sockets::SocketPermits;
+use super::sql::SqlState;
 use crate::cpu::slice;
 use crate::error::CallError;
 use crate::limit;
@@ -54,6 +55,8 @@ struct HostState {
     opened_stores_and_containers: OpenedStoresAndContainers,
     /// The limits shared by the instance's object uploads. Created when the guest writes its first object.
     upload_budget: Option<Arc<UploadBudget>>,
+    /// Created when the guest first uses a database.
+    sql: Option<Box<SqlState>>,
     // Created on first use, because most calls of a custom interface never use WASI.
     wasi_ctx: Option<Box<WasiCtx>>,
     /// A program's standard streams, which replace the service's log.
@@ -160,6 +163,10 @@ impl InstanceState {
 
     pub(crate) fn compare_and_swap_memory(&mut self) -> &mut CompareAndSwapMemoryUsage {
         &mut self.host_state().compare_and_swap_memory
+    }
+
+    pub(crate) fn sql(&mut self) -> &mut SqlState {
+        self.host_state().sql.get_or_insert_default()
     }
 
     pub(crate) fn message_buffer_permits(&mut self) -> &mut Option<Arc<Semaphore>> {

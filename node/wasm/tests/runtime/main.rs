@@ -16,4 +16,5 @@ mod programs;
 mod responses;
 mod reuse;
 mod sockets;
+mod sql;
 mod support;

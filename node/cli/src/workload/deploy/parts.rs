@@ -139,7 +139,7 @@ pub(super) async fn compose(
     let publishers = Publishers::fetch(client).await?;
     let (manifest, compose) = (&file.manifest, &file.manifest.spec.compose);
     if let Some(release) = main_release {
-        let signed = main.clone().with_files(&manifest.spec.uses.files, file.folder())?;
+        let signed = main.clone().with_files_and_migrations(&manifest.spec.uses, file.folder())?;
         publishers.read_verified(
             release,
             &manifest.metadata.name,

@@ -16,7 +16,7 @@ use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
 use orbweave_input::manifest::SharedStoreUse;
 use orbweave_input::words;
-use orbweave_model::uses::{MESH, PerSite, SHARED_STORE_ENTRY_NAME, SharedStoreName};
+use orbweave_model::uses::{DatabaseKind, MESH, PerSite, SHARED_STORE_ENTRY_NAME, SharedStoreName};
 use orbweave_model::{Selector, WorkloadName};
 use std::collections::BTreeSet;
 
@@ -56,9 +56,10 @@ impl SharedStoreRecord {
     }
 }
 
-fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 5] {
-    let uses = options.uses.as_ref();
+fn list_store_settings(options: &WorkloadOptions) -> [(&'static str, Option<String>); 6] {
+    let (uses, database) = (options.uses.as_ref(), DatabaseKind::Sqlite.store_key(SHARED_STORE_ENTRY_NAME));
     [
+        ("sqlite", uses.and_then(|uses| uses.stores.get(&database)).map(format_store_provider)),
         (
             "keyvalue",
             uses.and_then(|uses| uses.stores.get(SHARED_STORE_ENTRY_NAME)).map(format_store_provider),
@@ -144,7 +145,7 @@ pub async fn prepare_shared_stores(
             written.name == used.name || (written.is_per_site && of_site)
         };
         if !all().any(is_source) {
-            check_store_exists(client, &used.name, used.is_container).await?;
+            check_store_exists(client, &used.name, used).await?;
         }
     }
     let mut owners = Vec::new();
@@ -206,12 +207,15 @@ pub async fn prepare_shared_stores(
 pub async fn check_store_exists(
     client: &Client,
     name: &SharedStoreName,
-    is_container: bool,
+    used: &SharedStoreUse,
 ) -> Result<(), Failure> {
     let uses = fetch_workload_options(client, name.owner_workload()).await?.uses.unwrap_or_default();
-    let (exists, kind) = match is_container {
+    let (exists, kind) = match used.is_container {
         true => (uses.containers.contains_key(SHARED_STORE_ENTRY_NAME), "container"),
-        false => (uses.stores.contains_key(SHARED_STORE_ENTRY_NAME), "store"),
+        false => (
+            uses.stores.contains_key(&used.entry_name()),
+            if used.is_database { "database" } else { "store" },
+        ),
     };
     if exists {
         return Ok(());
@@ -257,11 +261,13 @@ fn merge_store_settings(
         _ => specified.or(current),
     };
     let mut uses = current.uses.clone().unwrap_or_default();
-    if !stores.is_empty() {
+    // A key-value store and a database may have the same shared name.
+    for entry in stores.iter().map(|used| used.entry_name()).collect::<BTreeSet<_>>() {
+        let stores: Vec<_> = stores.iter().filter(|used| used.entry_name() == entry).collect();
         let bytes_max = consistent_setting_value(name, "mesh", stores.iter().map(|used| used.bytes_max))?;
         let lifetime_ms = consistent_setting_value(name, "ttl", stores.iter().map(|used| used.value_ttl_ms))?;
-        let exists = uses.stores.contains_key(SHARED_STORE_ENTRY_NAME);
-        let store = uses.stores.entry(SHARED_STORE_ENTRY_NAME.to_owned()).or_default();
+        let exists = uses.stores.contains_key(&entry);
+        let store = uses.stores.entry(entry).or_default();
         if exists && !is_sole_user && lifetime_ms.is_some() && lifetime_ms != store.lifetime_ms {
             let ttl =
                 store.lifetime_ms.map_or("no ttl".to_owned(), |ms| format!("a ttl of {}", words::age(ms)));

@@ -32,6 +32,10 @@ impl Target {
         let (scheme, rest) = provider.split_once(':').unwrap_or((provider, ""));
         // Convert the provider to manifest syntax, so that the manifest's rules apply.
         let source = match (kind, scheme.to_ascii_lowercase().trim_end_matches("+sentinel")) {
+            ("sqlite" | "postgres", _) => {
+                return Err(Failure::new("the provider of a database cannot be swapped")
+                    .fix(format!("change `uses.{kind}` in the manifest, and deploy it")));
+            }
             _ if provider.starts_with('{') => provider.to_owned(),
             (_, word @ ("mesh" | "memory")) if rest.is_empty() => word.to_owned(),
             (_, "mesh") => json!({ "mesh": rest }).to_string(),
@@ -59,7 +63,8 @@ impl Target {
                     source => source.as_agreed(),
                 };
                 store.secret = login(store.url.is_some() && !store.is_of_mesh(), store.secret)?;
-                let name = select_store_name(&uses.stores, kind, name)?;
+                let stores = uses.keyvalue_stores().map(|(name, _)| (name.clone(), ())).collect();
+                let name = select_store_name(&stores, kind, name)?;
                 ensure_not_shared(kind, &name, uses.stores[&name].shared_store_name())?;
                 Ok(Self::Store(name, store))
             }
@@ -132,6 +137,7 @@ mod tests {
     fn a_provider_is_parsed_with_the_manifest_rules() {
         let mut uses = Uses::default();
         uses.stores.insert("carts".into(), StoreUse::default());
+        uses.stores.insert("sqlite:a".into(), StoreUse::default());
         let read =
             |text, secret: Option<&str>| Target::parse_argument(text, secret.map(str::to_owned), &uses);
         for (text, secret, manifest) in [
@@ -149,6 +155,8 @@ mod tests {
             ("keyvalue=redis://c", Some("battery staple"), "not a valid secret name"),
             ("keyvalue=mesh", Some("login"), "omit --secret"),
             ("keyvalue.cart=mesh", None, "write `keyvalue.carts=`"),
+            ("keyvalue.sqlite:a=memory", None, "write `keyvalue.carts=`"),
+            ("sqlite.a=mesh", None, "change `uses.sqlite`"),
             ("blobstore=mesh", None, "`uses.blobstore`"),
         ] {
             let error = read(text, secret).unwrap_err().to_string();

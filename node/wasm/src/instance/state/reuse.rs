@@ -55,6 +55,7 @@ impl HostState {
         if has_upload || self.compare_and_swap_memory.is_in_use() {
             return Err(Leftover::StoreOperation);
         }
+        self.sql.as_mut().map_or(Ok(()), |sql| sql.end_call(&mut self.resource_table))?;
         self.resource_table.set_max_capacity(limit::RESOURCES_MAX + kept_handles);
         self.opened_stores_and_containers = Default::default();
         (self.pending_response, self.message) = (None, None);
