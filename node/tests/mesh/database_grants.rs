@@ -56,7 +56,7 @@ async fn databases_get_stores_of_their_own_and_are_visible_to_plans_and_policies
 
     let policy = write("policy.rego", POLICY);
     let judged = node.run(&["policy", "set", "databases", "-f", &policy]).await.failed();
-    assert_contains(&judged, &["shop", "seen"]);
+    assert_contains(&judged, &["the policy was not published, because these workloads"]);
     let moved = node.run(&["provider", "set", "shop", "keyvalue.sqlite:own=memory"]).await.failed();
     assert_contains(&moved, &["has no keyvalue.sqlite:own"]);
 
