@@ -19,6 +19,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-simnet",
         &[
+            "orbweave-pages",
             "orbweave-model",
             "orbweave-trust",
             "orbweave-contact",
@@ -30,15 +31,30 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("orbweave-net", &["orbweave-model", "orbweave-trust", "orbweave-links", "orbweave-paths"]),
-    ("orbweave-wasm", &["orbweave-platform", "orbweave-model", "orbweave-trust"]),
-    ("orbweave-providers", &["orbweave-platform", "orbweave-model", "orbweave-core", "orbweave-wasm"]),
-    ("orbweave-telemetry", &["orbweave-platform", "orbweave-model", "orbweave-wasm"]),
+    ("orbweave-wasm", &["orbweave-sql", "orbweave-platform", "orbweave-model", "orbweave-trust"]),
+    (
+        "orbweave-providers",
+        &[
+            "orbweave-postgres",
+            "orbweave-sql",
+            "orbweave-platform",
+            "orbweave-model",
+            "orbweave-core",
+            "orbweave-wasm",
+        ],
+    ),
+    ("orbweave-telemetry", &["orbweave-sql", "orbweave-platform", "orbweave-model", "orbweave-wasm"]),
+    ("orbweave-pages", &["orbweave-model"]),
+    ("orbweave-sql", &[]),
+    ("orbweave-sqlite", &["orbweave-pages", "orbweave-sql"]),
+    ("orbweave-postgres", &["orbweave-sql"]),
     ("orbweave-mqtt", &["orbweave-model"]),
     ("orbweave-failure", &[]),
     ("orbweave-platform", &[]),
     (
         "orbweave-input",
         &[
+            "orbweave-sql",
             "orbweave-platform",
             "orbweave-failure",
             "orbweave-model",
@@ -63,6 +79,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-data",
         &[
+            "orbweave-sql",
+            "orbweave-sqlite",
             "orbweave-platform",
             "orbweave-model",
             "orbweave-core",
@@ -92,6 +110,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-host",
         &[
+            "orbweave-sql",
+            "orbweave-sqlite",
             "orbweave-telemetry",
             "orbweave-platform",
             "orbweave-failure",
@@ -131,6 +151,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "orbweave-cli",
         &[
+            "orbweave-sqlite",
             "orbweave-telemetry",
             "orbweave-platform",
             "orbweave-dir",

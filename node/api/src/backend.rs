@@ -161,6 +161,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         let queues = self.messages();
         async { queues.await.into_iter().map(QueueDetails::from).collect() }
     }
+    /// Returns this node's measurements of SQLite databases.
+    #[doc(hidden)]
+    fn database_metrics(&self) -> Vec<crate::databases::DatabaseMetrics> {
+        Vec::new()
+    }
     /// Returns the use of this node's storage for messages.
     #[doc(hidden)]
     fn message_storage(&self) -> impl Future<Output = MessageStorageView> + Send {

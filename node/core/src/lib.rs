@@ -155,7 +155,7 @@ pub use compat::{
 pub use io::ExecutorEvent;
 pub use links::{fleet, standing};
 #[doc(hidden)]
-pub use node::{ContactProfileError, MirrorReport, SiteReport, ZoneMembers};
+pub use node::{ContactProfileError, DataHistory, MirrorReport, OwnMirror, SiteReport, ZoneMembers};
 pub use node::{ContainerReport, Node, NodeConfig, Restored, RoundTrip, StartError};
 pub use orbweave_state::sync::WireVersion;
 pub use protocol::stored_value::STORE_ENTRIES;

@@ -1,12 +1,14 @@
 //! The interface between the store drivers and the node that runs them.
 
+use crate::databases::Databases;
 use crate::files::Files;
 use futures::future::BoxFuture;
-use orbweave_core::Node;
 use orbweave_core::durability::StoreError;
 use orbweave_core::register::{StoreOutcome, StoreRequest};
+use orbweave_core::{DataHistory, Node};
 use orbweave_model::{NodeId, UploadId, Wall};
 use orbweave_net::Net;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -21,6 +23,24 @@ pub struct Operation {
     /// The nodes that have durably stored the uploaded object. Set only for operations that are passed to
     /// [`Node::finish_upload`].
     pub upload_holders: Option<Vec<NodeId>>,
+    /// If set, the operation starts only while the workload's stores have this history.
+    pub history: Option<DataHistory>,
+}
+
+impl Operation {
+    /// Checks the precondition. The host calls this immediately before it passes the operation to the core.
+    pub fn check(&self, node: &Node) -> Result<(), StoreError> {
+        match self.history {
+            Some(history) if node.data_history(&self.request.workload) != Some(history) => {
+                Err(Self::other_history_error())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn other_history_error() -> StoreError {
+        StoreError::NotApplied("the store was deleted, replaced or recovered meanwhile".to_owned())
+    }
 }
 
 /// Access to the running node, as needed by the store drivers.
@@ -48,12 +68,18 @@ struct Inner {
     node_id: NodeId,
     net: Net,
     files: Arc<Files>,
+    databases: Databases,
 }
 
 impl StoreDriver {
-    /// Creates the driver for node `id`.
-    pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>) -> Self {
-        Self(Arc::new(Inner { host: Box::new(host), node_id: id, net, files }))
+    /// Creates the driver for node `id`, within a Tokio runtime.
+    pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>, database_dir: PathBuf) -> Self {
+        let databases = Databases::new(database_dir, files.check_space);
+        Self(Arc::new(Inner { host: Box::new(host), node_id: id, net, files, databases }))
+    }
+
+    pub(crate) fn databases(&self) -> &Databases {
+        &self.0.databases
     }
 
     /// Returns the object files on this node's disk.

@@ -86,7 +86,7 @@ pub type SpaceCheck = fn(&Path, u64) -> Result<(), String>;
 /// The object files of all containers on this node.
 pub struct Files {
     root: PathBuf,
-    check_space: SpaceCheck,
+    pub(crate) check_space: SpaceCheck,
     containers: Mutex<BTreeMap<Place, ContainerFiles>>,
     /// Whether any container's disk usage has exceeded its size limit, or a damaged file was removed. The
     /// cleanup task clears the flag when reading it.

@@ -41,7 +41,7 @@ impl SharedStore {
         let Inner { driver, workload, store_name: store, .. } = &*self.0;
         let request =
             StoreRequest { workload: workload.clone(), store: store.clone(), operation, within: timeout };
-        driver.host().execute(Operation { request, upload_holders: holders }).await
+        driver.host().execute(Operation { request, upload_holders: holders, history: None }).await
     }
 
     /// Returns the values of `keys`, in the same order.

@@ -3,6 +3,7 @@
 #![doc(hidden)]
 
 pub mod archive;
+mod databases;
 mod driver;
 mod files;
 mod keyvalue;
@@ -10,6 +11,8 @@ mod objects;
 mod page;
 mod provider;
 
+pub use databases::{DatabaseId, DatabaseProblem, DatabaseReport, MigrationError, MirrorCopy, OpenDatabase};
+pub use databases::Console;
 pub use driver::{Host, Operation, Question, StoreDriver};
 pub use files::{Files, Place};
 pub use keyvalue::SharedStore;

@@ -1,5 +1,6 @@
 //! Connects this crate to `orbweave-providers`: the `mesh` provider, and the membership that provider swaps need.
 
+use crate::databases::DatabaseId;
 use crate::driver::{Host, StoreDriver};
 use crate::keyvalue::SharedStore;
 use crate::objects::MeshContainer;
@@ -7,6 +8,7 @@ use futures::FutureExt;
 use orbweave_core::Node;
 use orbweave_core::migration::{Member, Writers};
 use orbweave_providers::{MeshStores, Peers};
+use orbweave_sql::sqlite::Connection;
 use orbweave_wasm::{Container, Later, Store};
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -18,6 +20,14 @@ impl MeshStores for StoreDriver {
 
     fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>> {
         Some(Arc::new(MeshContainer::new(self, workload.parse().ok()?, container.to_owned())))
+    }
+
+    fn sqlite(&self, workload: &str, store: &str) -> Option<Arc<dyn Connection>> {
+        Some(self.connect(DatabaseId {
+            workload: workload.parse().ok()?,
+            store: store.to_owned(),
+            is_read_only: false,
+        }))
     }
 }
 

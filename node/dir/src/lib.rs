@@ -255,6 +255,12 @@ impl StateDir {
         self.root.join("ended")
     }
 
+    /// Returns the directory of the caches of SQLite databases, and of the copies of mirrored ones.
+    #[doc(hidden)]
+    pub fn databases(&self) -> PathBuf {
+        self.root.join("databases")
+    }
+
     /// Returns the directory of the saved events and guest logs.
     #[doc(hidden)]
     pub fn journal(&self) -> PathBuf {

@@ -254,10 +254,13 @@ impl Actor {
                 self.handle_input(Input::SlotStore { id, workload, slot, operation });
             }
             Message::Store(operation, reply) => {
+                if let Err(error) = operation.check(&self.node) {
+                    return drop(reply.send(Err(error)));
+                }
                 self.last_command_id += 1;
                 let id = CommandId(self.last_command_id);
                 self.pending_store_operations.insert(id, reply);
-                let orbweave_data::Operation { request, upload_holders: holders } = *operation;
+                let orbweave_data::Operation { request, upload_holders: holders, .. } = *operation;
                 let request = Box::new(request);
                 self.handle_input(match holders {
                     Some(holders) => Input::FinishUpload { id, request, holders },

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) struct Session(Arc<Inner>);
+/// A connection to a database.
+pub struct Session(Arc<Inner>);
 
 struct Inner {
     shared: Arc<Shared>,
@@ -32,9 +33,14 @@ enum State {
 }
 
 impl Session {
-    pub fn new(shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
         let (counters, state, generation) = Default::default();
         Self(Arc::new(Inner { shared, counters, state, generation }))
+    }
+
+    /// Returns whether the next statement would run outside a transaction.
+    pub fn is_idle(&self) -> bool {
+        matches!(*lock(&self.0.state), State::Idle)
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Keys, object names, paths and error texts are not recorded, because they are the application's data.
 
+mod sql;
+
 use crate::span::{Span, SpanKind, method_label, read_traceparent, write_traceparent};
 use crate::workload::WorkloadTelemetry;
 use futures::future::BoxFuture;
@@ -40,6 +42,8 @@ impl WorkloadTelemetry {
         providers.usage = Arc::clone(&self.usage);
         providers.stores = providers.stores.take().map(|inner| self.observe("", inner) as _);
         providers.containers = providers.containers.take().map(|inner| self.observe("", inner) as _);
+        providers.sqlite = providers.sqlite.take().map(|inner| self.observe("", inner) as _);
+        providers.postgres = providers.postgres.take().map(|inner| self.observe("", inner) as _);
         providers.http = providers.http.take().map(|inner| self.observe("", inner) as _);
         bindings.data = bindings.data.take().map(|inner| self.observe("default", inner) as _);
         bindings.messaging = bindings.messaging.take().map(|inner| self.observe("", inner) as _);

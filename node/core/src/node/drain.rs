@@ -415,3 +415,13 @@ impl Node {
         staying
     }
 }
+
+impl DrainReport {
+    /// Adds copies that the driver keeps, and that no other node can take, to the drained node's own report.
+    #[doc(hidden)]
+    pub fn add_lone_copies(&mut self, subjects: impl Iterator<Item = String>) {
+        if let Some(lone) = &mut self.lone_copies {
+            lone.extend(subjects.take(REPORTED_NAMES_MAX.saturating_sub(lone.len())));
+        }
+    }
+}

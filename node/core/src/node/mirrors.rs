@@ -378,7 +378,7 @@ impl Node {
     }
 
     /// Returns whether reads of a mirror go to the store itself, because this is its home.
-    fn reads_home_as_mirror(&self, name: &WorkloadName) -> bool {
+    pub(super) fn reads_home_as_mirror(&self, name: &WorkloadName) -> bool {
         self.is_at_home(name) || self.votes_on_stores(name)
     }
 }
@@ -507,7 +507,7 @@ impl Node {
     }
 }
 
-fn current_data_id(desired: &DesiredWorkload) -> Option<Wall> {
+pub(super) fn current_data_id(desired: &DesiredWorkload) -> Option<Wall> {
     desired
         .store_voters
         .as_ref()

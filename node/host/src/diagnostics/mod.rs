@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub mod contacts;
 pub(crate) mod copies;
+pub(crate) mod databases;
 pub mod diagnosis;
 mod expiry;
 pub mod memory;
@@ -75,6 +76,7 @@ pub struct Diagnostics {
     pub secrets: SecretsHandle,
     pub certificates: crate::certificates::CertificatesHandle,
     pub providers: ProviderQueries,
+    pub stores: orbweave_data::StoreDriver,
     pub activity: ActivityQueries,
     pub policies: crate::policy::Policies,
     pub audit: Arc<crate::audit::AuditLog>,
@@ -286,6 +288,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     }
     found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
+    found.extend(databases::findings(&handle.stores, now));
     found.extend(
         facts.integrity_findings.iter().chain(&facts.schedule_findings).chain(&facts.copy_findings).cloned(),
     );

@@ -176,6 +176,10 @@ impl Backend for NodeHandle {
         self.ask(queues::queue_details).await.unwrap_or_default()
     }
 
+    fn database_metrics(&self) -> Vec<orbweave_api::databases::DatabaseMetrics> {
+        crate::diagnostics::databases::metrics(&self.0.store_driver)
+    }
+
     async fn message_storage(&self) -> MessageStorageView {
         self.ask(queues::storage_view).await.unwrap_or_default()
     }

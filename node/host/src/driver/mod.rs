@@ -323,7 +323,7 @@ async fn run_node(
     );
     node.handle_input(now, Input::Addresses { addresses });
     let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
-    let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files);
+    let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files, dir.databases());
     provider_options.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();
@@ -394,6 +394,7 @@ async fn run_node(
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(crate::keys::watch_held_keys(parts.actor.clone(), dir));
     tokio::spawn(stores.clone().run_scrubber());
+    tokio::spawn(stores.clone().maintain_databases());
     tokio::spawn(stores.run_sweeper());
     tokio::spawn(parts.diagnostics.policies.clone().monitor(parts.actor.clone()));
     if let Some(links) = links {

@@ -175,6 +175,7 @@ impl NodeParts {
             contacts_file_fault: SharedFailureReason::default(),
             journal_fault: SharedFailureReason::default(),
             memory_findings: Arc::default(),
+            stores: stores.clone(),
         };
         Self {
             ingress,
@@ -186,6 +187,7 @@ impl NodeParts {
                 secrets: secrets.clone(),
                 zones: zones.clone(),
                 dir: resources.dir,
+                stores: stores.clone(),
             },
             logs: Arc::new(GuestLogBuffer::new(RETAINED_LOG_BYTES_MAX)),
             mesh_name: resources.mesh_name,
@@ -263,6 +265,7 @@ impl NodeParts {
             local_replicas: self.local_replicas.clone(),
             ingress: self.ingress.clone(),
             logs: self.logs.clone(),
+            stores: self.store_driver.clone(),
             uplink: Arc::clone(&self.network.state.uplink),
             blob_dir: self.authorizer.large_files(),
         }

@@ -3,7 +3,7 @@
 use super::data::SlotStoreHandle;
 use super::leases::ExclusiveInstances;
 use super::messaging::Messages;
-use super::{ReplicaContext, health, links, load_component, logs, report_event};
+use super::{ReplicaContext, health, links, load_component, logs, migrations, report_event};
 use crate::policy::StartCheck;
 use crate::secrets;
 use futures::FutureExt;
@@ -55,6 +55,7 @@ impl InstancePlan {
         let pins = secrets::acquire_replica_secrets(&context.secrets, &self.uses).await?;
         let log_sink = logs::create_log_sink(context, start, pins);
         let service = self.create_service(&loaded, Arc::clone(&log_sink)).await?;
+        Box::pin(migrations::apply(&self)).await?;
         if start.exclusive {
             let to_end = service.clone();
             if !exclusive.insert(start.instance, move || to_end.end()) {

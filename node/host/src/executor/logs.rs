@@ -44,6 +44,12 @@ pub fn create_line_writer(handle: &ReplicaContext, start: &Start) -> impl Fn(Str
     }
 }
 
+/// Creates the function that adds one of the node's own lines to the replica's log.
+pub fn create_host_line_writer(handle: &ReplicaContext, start: &Start) -> impl Fn(String) + use<> {
+    let (logs, new_line) = (Arc::clone(&handle.logs), line_factory(handle, start));
+    move |text| logs.push(new_line(types::LogStream::Host, text).into())
+}
+
 fn line_factory(
     handle: &ReplicaContext,
     start: &Start,

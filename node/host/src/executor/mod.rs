@@ -12,6 +12,7 @@ pub mod leases;
 mod links;
 mod logs;
 pub mod messaging;
+mod migrations;
 mod program;
 pub mod reclaim;
 mod static_files;
@@ -35,7 +36,7 @@ use orbweave_model::uses::Uses;
 use orbweave_model::{Hash, InstanceId, NodeId, WorkloadName};
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
-use orbweave_trust::Release;
+use orbweave_trust::{Release, Component};
 use orbweave_wasm::{Loaded, Runtime};
 use program::ProgramSlots;
 use std::collections::BTreeMap;
@@ -60,6 +61,7 @@ pub struct ReplicaContext {
     /// The ingress, through which replicas call other workloads.
     pub ingress: IngressHandle,
     pub logs: Arc<GuestLogBuffer>,
+    pub stores: orbweave_data::StoreDriver,
     pub uplink: Arc<crate::peers::uplink::Uplink>,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,
@@ -208,6 +210,11 @@ async fn report_event(handle: &ReplicaContext, instance: InstanceId, event: Exec
 /// Loads a component from the blob store and compiles it. Verifies the component's bytes against the release,
 /// and any cached compiled code against its MAC.
 pub async fn load_component(runtime: &Runtime, net: &Net, release: &Release) -> Result<Loaded, String> {
+    let component = read_component(net, release).await?;
+    runtime.load(&component).await.map_err(|e| compiling::format_load_error(&e))
+}
+
+async fn read_component(net: &Net, release: &Release) -> Result<Component, String> {
     let hash = release.statement().blake3;
     let bytes = net.blob(hash).await.map_err(|e| format!("cannot read component {}: {e}", hash.short()))?;
     let bytes = bytes.ok_or_else(|| {
@@ -220,6 +227,5 @@ pub async fn load_component(runtime: &Runtime, net: &Net, release: &Release) -> 
     let checked = tokio::task::spawn_blocking(move || release.check_component(&bytes[..]))
         .await
         .map_err(|e| e.to_string())?;
-    let component = checked.map_err(|e| e.to_string())?;
-    runtime.load(&component).await.map_err(|e| compiling::format_load_error(&e))
+    checked.map_err(|e| e.to_string())
 }

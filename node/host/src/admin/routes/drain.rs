@@ -44,6 +44,7 @@ pub struct DrainQueries {
     pub secrets: SecretsHandle,
     pub zones: ZoneQueries,
     pub dir: StateDir,
+    pub stores: orbweave_data::StoreDriver,
 }
 
 pub fn read_routes() -> Router<DrainQueries> {
@@ -69,7 +70,10 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
             components.push(component);
         }
     }
-    handle.actor.query_node(move |node| node.drain_report(drained, components, secrets)).await
+    let mut report =
+        handle.actor.query_node(move |node| node.drain_report(drained, components, secrets)).await?;
+    report.add_lone_copies(crate::diagnostics::databases::irreplaceable_copies(&handle.stores));
+    Some(report)
 }
 
 /// Returns the nodes of this zone, and those of other zones as they were last reported.

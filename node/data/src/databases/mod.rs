@@ -1,0 +1,258 @@
+//! The SQLite databases that a node has open. `orbweave-sqlite` implements them on `mesh` stores.
+//!
+//! The directory has a cache for each open database, which is deleted with it, the [copies](mirrors) of mirrored
+//! databases, and a record of the [`migrations`] that have run.
+
+mod connection;
+mod health;
+mod migrations;
+mod mirrors;
+mod operator;
+mod store;
+
+pub use health::{DatabaseProblem, DatabaseReport};
+pub use migrations::MigrationError;
+pub use mirrors::MirrorCopy;
+pub use operator::Console;
+
+use crate::driver::StoreDriver;
+use crate::files::SpaceCheck;
+use connection::NodeConnection;
+use health::Health;
+use orbweave_core::register::STORE_BYTES;
+use orbweave_core::{DataHistory, Node};
+use orbweave_model::WorkloadName;
+use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, is_plain_name};
+use orbweave_sql::sqlite::{Connection, Error};
+use orbweave_sqlite::{Database, Options, Store};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use store::{HomeStore, MirrorStore};
+use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which an unused database is closed, and its cache is deleted.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(900);
+/// The free space, beyond the node's reserve, below which caches are emptied.
+const CACHE_HEADROOM_BYTES: u64 = 64 << 20;
+
+/// A database, and the way in which it is opened.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DatabaseId {
+    /// The workload that owns it.
+    pub workload: WorkloadName,
+    /// Its store: `sqlite:NAME`, optionally followed by `@mirror`, `@restore` or the `@ID` of data that was set aside.
+    pub store: String,
+    /// Whether writes are refused. They always are on a mirror, and on data that was set aside.
+    pub is_read_only: bool,
+}
+
+/// An open database. It stays usable while it is held, but fails once its store is replaced or recovered.
+pub struct OpenDatabase {
+    /// The database.
+    pub database: Database,
+    settings: Settings,
+    health: Arc<Health>,
+    /// Whether new work should open the database again.
+    is_retired: AtomicBool,
+    used_at: Mutex<Instant>,
+    cache: TempDir,
+}
+
+/// The facts on which an open database depends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Settings {
+    /// `None` for a mirror, and for data that was set aside.
+    history: Option<DataHistory>,
+    store_bytes: u64,
+}
+
+/// The databases of one node.
+pub(crate) struct Databases {
+    root: PathBuf,
+    check_space: SpaceCheck,
+    runtime: Handle,
+    open: Mutex<BTreeMap<DatabaseId, Arc<OpenDatabase>>>,
+    mirrors: Arc<mirrors::Copies>,
+}
+
+impl DatabaseId {
+    /// Returns the ID under which a workload opens its own database `name`.
+    pub fn new(workload: WorkloadName, name: &str) -> Self {
+        Self { workload, store: DatabaseKind::Sqlite.store_key(name), is_read_only: false }
+    }
+
+    /// Returns the name in the manifest, and the suffix.
+    fn name_and_suffix(&self) -> Option<(&str, &str)> {
+        let (DatabaseKind::Sqlite, rest) = DatabaseKind::of_store_key(&self.store)? else { return None };
+        Some(rest.split_at(rest.find('@').unwrap_or(rest.len()))).filter(|(name, _)| is_plain_name(name))
+    }
+
+    fn settings(&self, node: &Node) -> Option<Settings> {
+        let (name, suffix) = self.name_and_suffix()?;
+        let uses = node.uses_of_data(&self.workload)?;
+        let declared = uses.mesh_store(&DatabaseKind::Sqlite.store_key(name));
+        let history = match suffix {
+            "" | RESTORE_SUFFIX => Some(node.data_history(&self.workload)?),
+            _ => None,
+        };
+        Some(Settings { history, store_bytes: declared.and_then(|of| of.bytes_max).unwrap_or(STORE_BYTES) })
+    }
+}
+
+impl Databases {
+    /// Deletes the caches of the previous process. Must be called within a Tokio runtime.
+    pub fn new(root: PathBuf, check_space: SpaceCheck) -> Self {
+        remove_directory(&root.join("cache"));
+        let mirrors = Arc::new(mirrors::Copies::open(root.join("mirrors")));
+        Self { root, check_space, runtime: Handle::current(), open: Mutex::default(), mirrors }
+    }
+
+    fn find(&self, id: &DatabaseId) -> Option<Arc<OpenDatabase>> {
+        lock(&self.open).get(id).cloned()
+    }
+
+    fn all(&self) -> Vec<(DatabaseId, Arc<OpenDatabase>)> {
+        lock(&self.open).iter().map(|(id, open)| (id.clone(), Arc::clone(open))).collect()
+    }
+
+    fn retire(&self, id: &DatabaseId, open: &Arc<OpenDatabase>) {
+        open.is_retired.store(true, Relaxed);
+        let mut all = lock(&self.open);
+        if all.get(id).is_some_and(|current| Arc::ptr_eq(current, open)) {
+            all.remove(id);
+        }
+    }
+}
+
+impl OpenDatabase {
+    fn is_current(&self) -> bool {
+        !self.is_retired.load(Relaxed) && !self.health.is_replaced()
+    }
+}
+
+impl StoreDriver {
+    /// Returns a connection that opens the database with its first statement, and again after its settings have
+    /// changed. It needs no Tokio runtime.
+    pub fn connect(&self, id: DatabaseId) -> Arc<dyn Connection> {
+        Arc::new(NodeConnection::new(self.clone(), id))
+    }
+
+    /// Opens a database, unless it is open with its current settings. It does not contact the store.
+    pub async fn open_database(&self, id: &DatabaseId) -> Result<Arc<OpenDatabase>, Error> {
+        let queried = id.clone();
+        let settings = self.query_node(move |node| queried.settings(node)).await;
+        let settings = settings.ok_or_else(stopping_error)?.ok_or_else(|| {
+            Error::NotApplied(format!("this node does not know the store of the database {}", id.store))
+        })?;
+        match self.databases().find(id) {
+            Some(open) if open.settings == settings && open.is_current() => return Ok(open),
+            Some(outdated) => self.databases().retire(id, &outdated),
+            None => {}
+        }
+        let (driver, opened) = (self.clone(), id.clone());
+        let open = self.databases().runtime.spawn_blocking(move || driver.create_database(&opened, settings));
+        let open = open.await.map_err(|_| stopping_error())?.map_err(|error| {
+            let root = self.databases().root.display();
+            Error::NotApplied(format!("cannot create the database's cache in {root}: {error}"))
+        })?;
+        // Of concurrent calls, the first wins.
+        Ok(Arc::clone(lock(&self.databases().open).entry(id.clone()).or_insert_with(|| Arc::new(open))))
+    }
+
+    fn create_database(&self, id: &DatabaseId, settings: Settings) -> std::io::Result<OpenDatabase> {
+        let (caches, health) = (self.databases().root.join("cache"), Arc::new(Health::default()));
+        fs::create_dir_all(&caches)?;
+        let cache = TempDir::with_prefix_in(format!("{}.", id.workload), caches)?;
+        let home = HomeStore::new(self, id, settings.history, Arc::clone(&health));
+        let store: Arc<dyn Store> = match id.name_and_suffix() {
+            Some((name, MIRROR_SUFFIX)) => {
+                let copies = Arc::clone(&self.databases().mirrors);
+                Arc::new(MirrorStore {
+                    copies,
+                    workload: id.workload.clone(),
+                    name: name.to_owned(),
+                    mirror: home,
+                })
+            }
+            _ => Arc::new(home),
+        };
+        let mut options = Options::new(cache.path(), settings.store_bytes);
+        options.is_read_only = id.is_read_only || settings.history.is_none();
+        let (database, used_at) = (Database::open(store, options)?, Mutex::new(Instant::now()));
+        Ok(OpenDatabase { database, settings, health, is_retired: AtomicBool::new(false), used_at, cache })
+    }
+
+    /// Closes outdated and idle databases, measures the others, and keeps the copies of mirrors current, until the
+    /// node stops.
+    pub async fn maintain_databases(self) {
+        let mut cleanup_at = Instant::now();
+        while self.review_open_databases().await.and(self.follow_mirrors().await).is_some() {
+            if Instant::now() >= cleanup_at {
+                self.forget_deleted_migrations().await;
+                cleanup_at = Instant::now() + 20 * MAINTENANCE_INTERVAL;
+            }
+            tokio::time::sleep(MAINTENANCE_INTERVAL).await;
+        }
+        // Open databases refer to this driver.
+        lock(&self.databases().open).clear();
+    }
+
+    async fn review_open_databases(&self) -> Option<()> {
+        let (databases, all) = (self.databases(), self.databases().all());
+        if all.is_empty() {
+            return Some(());
+        }
+        let ids: Vec<DatabaseId> = all.iter().map(|(id, _)| id.clone()).collect();
+        let current = self.query_node(move |node| ids.iter().map(|id| id.settings(node)).collect::<Vec<_>>());
+        let is_disk_full = (databases.check_space)(&databases.root, CACHE_HEADROOM_BYTES).is_err();
+        for ((id, open), settings) in all.into_iter().zip(current.await?) {
+            let is_idle = lock(&open.used_at).elapsed() > IDLE_TIME_MAX && !open.health.has_problem();
+            if settings != Some(open.settings) || is_idle {
+                databases.retire(&id, &open);
+                spawn_blocking(move || drop(open));
+            } else if is_disk_full {
+                spawn_blocking(move || empty_cache(open.cache.path()));
+            } else if open.settings.history.is_some() {
+                health::measure_if_due(open);
+            }
+        }
+        Some(())
+    }
+}
+
+/// Frees the space of a cache, so that it cannot keep the node's own database from growing.
+fn empty_cache(directory: &Path) {
+    if let Err(error) = fs::File::options().write(true).truncate(true).open(directory.join("pages")) {
+        tracing::debug!(%error, "cannot empty the cache of a database");
+    }
+}
+
+fn remove_directory(path: &Path) {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!("cannot delete {}: {error}", path.display());
+        }
+        _ => {}
+    }
+}
+
+/// Returns the entries of a directory whose names can be parsed.
+fn entries<T: std::str::FromStr>(directory: &Path) -> Vec<(T, PathBuf)> {
+    let all = fs::read_dir(directory).into_iter().flatten().flatten();
+    all.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path()))).collect()
+}
+
+fn stopping_error() -> Error {
+    Error::NotApplied("the node is stopping".to_owned())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

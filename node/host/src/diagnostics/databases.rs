@@ -1,0 +1,94 @@
+//! Findings about, and measurements of, the SQLite databases that this node uses or mirrors.
+
+use orbweave_api::databases::DatabaseMetrics;
+use orbweave_api::finding::Finding;
+use orbweave_data::{DatabaseProblem, DatabaseReport, MirrorCopy, StoreDriver};
+use orbweave_input::words::{age, bytes};
+use orbweave_model::uses::SharedStoreName;
+use orbweave_model::{Wall, WorkloadName};
+use std::time::Duration;
+
+/// Time for which a copy may lag behind its mirror without a finding, as it does while the mirror catches up.
+const COPY_LAG_MAX: Duration = Duration::from_secs(60);
+
+pub(super) fn findings(stores: &StoreDriver, now: Wall) -> Vec<Finding> {
+    let open = stores.database_reports().into_iter().filter_map(database_finding);
+    open.chain(stores.mirror_copies().into_iter().filter_map(|copy| copy_finding(&copy, now))).collect()
+}
+
+pub fn metrics(stores: &StoreDriver) -> Vec<DatabaseMetrics> {
+    let open = stores.database_reports().into_iter().map(|of| DatabaseMetrics {
+        workload: of.workload,
+        name: of.name,
+        used_bytes: of.used_bytes,
+        limit_bytes: Some(of.limit_bytes),
+        is_damaged: Some(of.problem == Some(DatabaseProblem::Damaged)),
+        mirror_as_of_ms: None,
+    });
+    let copies = stores.mirror_copies().into_iter().filter(|of| of.has_mirror).map(|of| DatabaseMetrics {
+        workload: of.workload,
+        name: of.name,
+        used_bytes: None,
+        limit_bytes: None,
+        is_damaged: None,
+        mirror_as_of_ms: of.as_of.map(|as_of| as_of.0),
+    });
+    open.chain(copies).collect()
+}
+
+/// Names the copies that other nodes cannot rebuild from this node's mirrors.
+pub fn irreplaceable_copies(stores: &StoreDriver) -> impl Iterator<Item = String> {
+    let is_stalled =
+        |copy: &MirrorCopy| copy.behind_since.is_some_and(|since| since.elapsed() > COPY_LAG_MAX / 6);
+    let copies = stores.mirror_copies().into_iter();
+    copies
+        .filter(move |copy| copy.as_of.is_some() && is_stalled(copy))
+        .map(|copy| format!("the last whole version of {}", subject(&copy.workload, &copy.name)))
+}
+
+fn subject(workload: &WorkloadName, name: &str) -> String {
+    format!("the database {name} of {}", SharedStoreName::format_workload_or_store_name(workload))
+}
+
+fn database_finding(report: DatabaseReport) -> Option<Finding> {
+    let subject = subject(&report.workload, &report.name);
+    let owner = SharedStoreName::format_workload_or_store_name(&report.workload);
+    Some(match report.problem? {
+        DatabaseProblem::Damaged => Finding::error(
+            "database-damaged",
+            format!("a part of {subject} is missing from its store, so some statements fail"),
+            format!("restore an export with `orbweave store import {owner} FILE --replace`"),
+        ),
+        DatabaseProblem::MigrationsWait(reason) => Finding::warning(
+            "database-migrations",
+            format!("a replica cannot start until it has checked the migrations of {subject}: {reason}"),
+            format!("see `orbweave voters {owner}`"),
+        ),
+        DatabaseProblem::NearlyFull => Finding::warning(
+            "database-full",
+            format!("{subject} uses {} of {}", bytes(report.used_bytes?), bytes(report.limit_bytes)),
+            "delete rows, or raise its size in `uses.sqlite` and deploy".to_owned(),
+        ),
+    })
+}
+
+fn copy_finding(copy: &MirrorCopy, now: Wall) -> Option<Finding> {
+    copy.behind_since.filter(|since| copy.has_mirror && since.elapsed() > COPY_LAG_MAX)?;
+    let subject = subject(&copy.workload, &copy.name);
+    let state = match copy.as_of {
+        Some(as_of) => format!("queries see a version that is {} old", age(now.0.saturating_sub(as_of.0))),
+        None => "queries may fail".to_owned(),
+    };
+    Some(match &copy.failure {
+        Some(reason) => Finding::error(
+            "database-mirror",
+            format!("this node cannot update its copy of {subject}, and {state}: {reason}"),
+            "check this node's disk; the copy continues by itself".to_owned(),
+        ),
+        None => Finding::warning(
+            "database-mirror",
+            format!("the mirror of {subject} lacks a part of its newest version, so {state}"),
+            "wait for the mirror to catch up (`orbweave sites`)".to_owned(),
+        ),
+    })
+}
