@@ -7,6 +7,7 @@ pub(crate) mod contact_setup;
 mod contact_transfers;
 mod control;
 pub(crate) mod data;
+mod database;
 mod event;
 mod exclusive_counters;
 pub(crate) mod messages;
@@ -36,6 +37,7 @@ use adversary::Adversary;
 use contact_setup::JobShape;
 use contact_transfers::ContactTransfers;
 use data::StorageClients;
+use database::DatabaseClients;
 use event::HostEvent;
 use exclusive_counters::ExclusiveWorkCounters;
 use messages::MessageLog;
@@ -139,6 +141,8 @@ pub struct Cluster {
     pub(crate) store_history: SharedStoreHistory,
     /// The storage clients, in runs with a `[data]` table.
     pub(crate) storage_clients: Option<Box<StorageClients>>,
+    /// The clients of the database, in runs that have deployed one.
+    pub(crate) database_clients: Option<Box<DatabaseClients>>,
     /// The responses of stores, by command, in runs whose clients are outside the cluster.
     pub(crate) store_responses: Option<BTreeMap<u64, Result<StoreOutcome, StoreError>>>,
     /// If set, no other zone has an admission key.
@@ -213,6 +217,7 @@ impl Cluster {
             message_log: MessageLog::default(),
             store_history: SharedStoreHistory::default(),
             storage_clients: None,
+            database_clients: None,
             store_responses: None,
             admitting_zone: None,
             event_queues: queues,

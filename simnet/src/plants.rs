@@ -109,6 +109,7 @@ impl Defect {
                 .iter()
                 .chain(DataDefect::OF_SITES)
                 .chain(DataDefect::OF_MESSAGES)
+                .chain(DataDefect::OF_DATABASES)
                 .copied()
                 .map(Self::StoredData),
         )
@@ -146,6 +147,11 @@ impl Defect {
             Self::StoredData(DataDefect::MessageOnOneDisk | DataDefect::OrderEndsAtFailover) => ("order", ""),
             Self::StoredData(DataDefect::QueueNotTakenOver) => ("loss", ""),
             Self::StoredData(DataDefect::OfflineSiteSkipped) => ("every-site", ""),
+            Self::StoredData(DataDefect::LostSwapCountsAsFailed) => ("repeated-transaction", ""),
+            Self::StoredData(DataDefect::ReadSkipsHead) => ("stale-read", ""),
+            Self::StoredData(DataDefect::UnconfirmedPagesRevealed) => ("dirty-read", ""),
+            Self::StoredData(DataDefect::SweepIgnoresEpoch) => ("missing-blob", ""),
+            Self::StoredData(DataDefect::CompactionDropsNewerLog) => ("partial-transaction", ""),
             Self::StoredData(_) => (DATA_CHECKER_NAME, "a read returned None"),
         };
         Sign { checker, words }
@@ -170,7 +176,12 @@ impl Defect {
             Self::General(plant) => return search(plant, start, seeds_max, options),
             Self::StoredData(defect) => defect,
         };
-        let run = |seed| Run::from_scenario(Scenario::generate_with_stored_data(seed, &options.faults), seed);
+        let generate = if DataDefect::OF_DATABASES.contains(&defect) {
+            Scenario::generate_with_database
+        } else {
+            Scenario::generate_with_stored_data
+        };
+        let run = |seed| Run::from_scenario(generate(seed, &options.faults), seed);
         DataDefect::inject(Some(defect));
         let sign = self.expected_violation();
         let in_sites =
@@ -329,13 +340,14 @@ mod tests {
     fn each_defect_names_an_existing_checker() {
         let known: Vec<&str> =
             check::invariants_and_liveness().iter().map(|checker| checker.name()).collect();
-        let is_of_sites = |defect: &Defect| {
+        let has_own_checkers = |defect: &Defect| {
             DataDefect::OF_SITES
                 .iter()
                 .chain(DataDefect::OF_MESSAGES)
+                .chain(DataDefect::OF_DATABASES)
                 .any(|of| *defect == Defect::StoredData(*of))
         };
-        for defect in Defect::all().filter(|defect| !is_of_sites(defect)) {
+        for defect in Defect::all().filter(|defect| !has_own_checkers(defect)) {
             let Sign { checker, .. } = defect.expected_violation();
             let is_known = [TRACE_CHECKER_NAME, EXPECTATION_CHECKER_NAME, DATA_CHECKER_NAME]
                 .contains(&checker)

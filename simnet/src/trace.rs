@@ -3,11 +3,14 @@
 
 use orbweave_core::interface::{Event, Output};
 use orbweave_core::io::Write;
+use orbweave_core::register::StoreOutcome;
 use orbweave_model::{Hash, Mono};
 
 /// Number of bytes to buffer before hashing. BLAKE3 only processes data in parallel when given many kilobytes
 /// at a time.
 const HASH_BUFFER_BYTES: usize = 128 << 10;
+/// Size above which a store's value is hashed directly, because formatting it is slow.
+const FORMATTED_VALUE_BYTES_MAX: usize = 1 << 10;
 
 /// A running hash of all node outputs so far, which shows whether two runs behaved identically.
 #[derive(Debug, Default)]
@@ -130,6 +133,12 @@ impl OutputHasher {
                 self.add_u64(transfer.bytes_max);
             }
             Output::Audit(record) => drop(self.add_tag(26).add_id(record.digest().as_bytes())),
+            Output::StoreResult { id, result: Ok(StoreOutcome::Values(values)) }
+                if values.iter().flatten().any(|value| value.len() > FORMATTED_VALUE_BYTES_MAX) =>
+            {
+                self.add_tag(27).add_u64(id.0);
+                values.iter().for_each(|value| self.add_optional(value.as_deref(), Self::add_bytes));
+            }
             other => self.add_tag(24).add_bytes(format!("{other:?}").as_bytes()),
         }
         self.flush_if_full();

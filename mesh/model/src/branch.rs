@@ -49,6 +49,16 @@ branches! {
     VoterJoinedLate,
     VoterRosterMerged,
     VoterStateLost,
+    DatabaseLoadRestarted,
+    DatabaseSegmentsAbandoned,
+    DatabaseStepDiscarded,
+    DatabaseStoreFull,
+    DatabaseStrayFound,
+    DatabaseSwapFoundApplied,
+    DatabaseSwapFoundLost,
+    DatabaseSwapUnresolved,
+    DatabaseTransactionRevoked,
+    DatabaseWriterReplaced,
 }
 
 thread_local! {

@@ -219,6 +219,16 @@ pub enum DataDefect {
     OrderEndsAtFailover,
     /// Injected defect: a message for every site is not kept for those that are out of reach.
     OfflineSiteSkipped,
+    /// Injected defect: a database's commit whose response was lost counts as not applied.
+    LostSwapCountsAsFailed,
+    /// Injected defect: a read of a database uses the last known head.
+    ReadSkipsHead,
+    /// Injected defect: a transaction reveals the changes of its predecessor before a quorum has them.
+    UnconfirmedPagesRevealed,
+    /// Injected defect: a sweep also deletes the blobs of the current epoch, which a later head may refer to.
+    SweepIgnoresEpoch,
+    /// Injected defect: a compaction also drops the part of the log that was written while it ran.
+    CompactionDropsNewerLog,
 }
 
 impl DataDefect {
@@ -241,6 +251,15 @@ impl DataDefect {
         Self::QueueNotTakenOver,
         Self::OrderEndsAtFailover,
         Self::OfflineSiteSkipped,
+    ];
+
+    /// The defects that runs with databases expose.
+    pub const OF_DATABASES: &[Self] = &[
+        Self::LostSwapCountsAsFailed,
+        Self::ReadSkipsHead,
+        Self::UnconfirmedPagesRevealed,
+        Self::SweepIgnoresEpoch,
+        Self::CompactionDropsNewerLog,
     ];
 
     /// All other variants of this enum.
@@ -279,6 +298,11 @@ impl DataDefect {
             Self::OfflineSiteSkipped => "offline-site-skipped",
             Self::WipedVoterCountsAsCopy => "wiped-voter-counts-as-copy",
             Self::ExclusiveWorkNeedsNoQuorum => "exclusive-work-needs-no-quorum",
+            Self::LostSwapCountsAsFailed => "lost-swap-counts-as-failed",
+            Self::ReadSkipsHead => "read-skips-head",
+            Self::UnconfirmedPagesRevealed => "unconfirmed-pages-revealed",
+            Self::SweepIgnoresEpoch => "sweep-ignores-epoch",
+            Self::CompactionDropsNewerLog => "compaction-drops-newer-log",
         }
     }
 

@@ -248,10 +248,12 @@ impl Churn {
 
     fn check_traffic_budget(&mut self, cluster: &Cluster) -> Result<(), String> {
         let now = cluster.time;
-        // The budget is for direct links: a relay also carries the traffic of others.
+        // The budget is for direct links: a relay also carries the traffic of others. The clients of a
+        // database keep reading all of it.
         if cluster.calm_for() < STABLE_TIME_MIN * 2
             || !cluster.is_honest()
             || cluster.path_network.is_some()
+            || cluster.database_clients.is_some()
             || now < self.measure_traffic_from
         {
             self.traffic_window = None;

@@ -82,6 +82,7 @@ impl Cluster {
         self.report_files(i, first);
         self.open_endpoint(i);
         self.start_storage_client(i);
+        self.start_database_client(i);
         self.observe(i, &Observed::Started);
         self.drain_outputs(i);
     }

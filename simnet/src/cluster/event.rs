@@ -1,5 +1,6 @@
 //! The events that a host schedules for itself. [`step`](super::step) dispatches them when they are due.
 
+use super::database::DatabaseStep;
 use orbweave_core::contacts::Transfer;
 use orbweave_core::copies::SpareFetch;
 use orbweave_core::durability::{FetchOutcome, StoreError};
@@ -37,6 +38,8 @@ pub(crate) enum HostEvent {
     StoreOperationDue(InstanceId),
     /// A scheduled step of the host's simulated storage client.
     DataClientStep(Box<StorageClientStep>),
+    /// A scheduled step of the host's database client.
+    DatabaseStep(Box<DatabaseStep>),
     /// An instance has finished handling a message.
     MessageHandled(Box<Delivery>),
     /// A batch of a job has finished.

@@ -159,6 +159,7 @@ impl Cluster {
             HostEvent::IncrementCounter(instance) => self.increment_counter(i, instance),
             HostEvent::StoreOperationDue(instance) => self.run_store_operation(i, instance),
             HostEvent::DataClientStep(step) => self.run_storage_client_step(i, *step),
+            HostEvent::DatabaseStep(step) => self.run_database_step(i, *step),
             HostEvent::MessageHandled(handling) => self.finish_delivery(i, *handling),
             HostEvent::BatchFinished((job, batch_index), outcome) => {
                 if self.hosts[i].lots.remove(&(job.clone(), batch_index)).is_none() {

@@ -168,6 +168,9 @@ impl Cluster {
         if let Some(responses) = &mut self.store_responses {
             return drop(responses.insert(id.0, result));
         }
+        if let Some(job) = self.take_database_job(id) {
+            return self.queue_database_response(i, job, result);
+        }
         let Some((instance, key, index)) = self.store_history.pending_calls_by_command.remove(&id.0) else {
             return self.queue_storage_response(i, id, result);
         };

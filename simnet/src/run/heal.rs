@@ -147,6 +147,7 @@ impl ActiveRun {
         self.check_no_pending_action()?;
         check::whole(&self.cluster)?;
         check::check_data_fully_replicated(&self.cluster)?;
+        self.cluster.check_database_progress()?;
         check::messages_arrived(&self.cluster)
     }
 }

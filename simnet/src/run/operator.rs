@@ -56,6 +56,7 @@ impl ActiveRun {
             matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. } | DataAction::Settle(_))
         });
         self.cluster.storage_clients.iter_mut().for_each(|data| data.begin_audit());
+        self.cluster.database_clients.iter_mut().for_each(|clients| clients.begin_audit());
     }
 
     /// Repeats the deploy commands that were rejected because of outdated voters, which match neither the
@@ -335,8 +336,9 @@ impl ActiveRun {
                 .stores
                 .as_ref()
                 .map_or(new_data_id(self.cluster.wall(), None, &voters), |stores| stores.since);
-            (options.uses, options.stores) =
-                (Some(mesh_storage_declaration()), Some(StoreVoters { voters, since }));
+            let mut uses = mesh_storage_declaration();
+            self.cluster.declare_database(name, &mut uses);
+            (options.uses, options.stores) = (Some(uses), Some(StoreVoters { voters, since }));
             options.spread_voters_across_zones = across_zones.then_some(true);
             if let Some(data) = &mut self.cluster.storage_clients {
                 data.written_by_workload.entry(name.clone()).or_default();

@@ -8,6 +8,9 @@ use orbweave_model::WorkloadName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+/// The workload that also has an SQLite database. Its name selects that, because [`DataKind`] is released.
+pub(crate) const DATABASE_WORKLOAD: &str = "sqlite";
+
 /// The `[data]` table of a scenario, which configures tests of stored data. If the table is present, every
 /// host writes and reads keys and objects in the stores of the table's workloads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,6 +30,7 @@ mod validate;
 pub use crate::link::WeatherLine;
 pub use action::{Action, Deploy, PublishLine, RolloutLine, ServiceLine, StoresLine, Timed, TopicsLine};
 #[doc(hidden)]
+pub(crate) use data::DATABASE_WORKLOAD;
 pub use data::{DataAction, DataKind, DiskFault, StaleCommand, StorageTestPlan, TimedOperatorAction};
 pub use file::ScenarioError;
 pub use kind::Kind;

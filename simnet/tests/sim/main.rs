@@ -10,6 +10,7 @@ mod coordinates;
 mod cost;
 mod crash;
 mod data;
+mod databases;
 mod each_node;
 mod exclusive;
 mod hostile;

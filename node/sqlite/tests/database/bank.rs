@@ -1,9 +1,9 @@
 //! Transfers between accounts from three nodes, with a checker outside them.
 
+use crate::memory::Defect;
 use crate::{Memory, Node, Sql, TABLE, integer, until};
 use futures::future::join_all;
 use orbweave_sql::sqlite::Error;
-use orbweave_sqlite::Defect;
 use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom, Write};
 use std::sync::atomic::Ordering::SeqCst;
@@ -97,12 +97,13 @@ async fn run(seed: u64, fault_percent: u64, commits: u32, defect: Option<Defect>
     let memory = Memory::new(64 << 20, seed);
     let start = || {
         Arc::new(Node::with(&memory, |options| {
-            (options.limits.log_bytes, options.limits.step_chunks, options.defect) = (96 << 10, 3, defect);
+            (options.limits.log_bytes, options.limits.step_chunks) = (96 << 10, 3);
         }))
     };
     let (nodes, history) = ([(); 3].map(|()| Mutex::new(start())), Mutex::new(History::default()));
     Node::start(&memory).sql().ok(SCHEMA).await;
     memory.fault_percent.store(fault_percent, SeqCst);
+    memory.values.lock().unwrap().defect = defect;
     let is_running = || {
         let history = history.lock().unwrap();
         history.violations.is_empty() && history.commits_by_node.iter().any(|count| *count < commits)
@@ -171,12 +172,11 @@ async fn contending_nodes_mostly_succeed_and_none_starves() {
     assert!(history.commits_by_node.iter().all(|count| *count < 500), "{:?}", history.commits_by_node);
 }
 
-#[cfg(debug_assertions)]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_checker_finds_the_injected_defects() {
     for (defect, symptoms) in [
         (Defect::LostSwapCountsAsFailed, &["repeated transfer", "failed transfer was applied"][..]),
-        (Defect::ReadSkipsHead, &["lost transfer or stale read"]),
+        (Defect::StaleHead, &["lost transfer or stale read"]),
     ] {
         let found = run(1, 15, 1000, Some(defect)).await.violations;
         assert!(found.iter().any(|found| symptoms.contains(&found.as_str())), "{defect:?}: {found:?}");

@@ -1,5 +1,6 @@
 //! A store in memory, with the limits and the failures of a real one.
 
+use orbweave_sqlite::protocol::HEAD_KEY;
 use orbweave_sqlite::{Reply, Store, StoreError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -25,6 +26,17 @@ pub struct Values {
     pub map: BTreeMap<String, Vec<u8>>,
     pub bytes: u64,
     pub written_bytes: u64,
+    pub defect: Option<Defect>,
+    previous_head: Option<Vec<u8>>,
+}
+
+/// A way in which the store breaks its contract, to show that a checker works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Defect {
+    /// A swap whose response was lost reports that it had no effect.
+    LostSwapCountsAsFailed,
+    /// Some reads of the head miss the last swap.
+    StaleHead,
 }
 
 /// One node's access to the store.
@@ -90,8 +102,12 @@ impl Link {
             while is_swap && memory.holds_swaps.load(SeqCst) {
                 sleep(Duration::from_millis(1)).await;
             }
+            let denies =
+                is_swap && memory.values.lock().unwrap().defect == Some(Defect::LostSwapCountsAsFailed);
             let apply = move || effect(&memory, &mut memory.values.lock().unwrap());
-            let lost = StoreError::Indeterminate("no response".to_owned());
+            let lost = if denies { StoreError::NotApplied } else { StoreError::Indeterminate }(
+                "no response".to_owned(),
+            );
             match fault {
                 _ if is_cut => Err(StoreError::NotApplied("no quorum".to_owned())),
                 None => apply(),
@@ -118,6 +134,9 @@ impl Link {
 impl Store for Link {
     fn get(&self, keys: Vec<String>, _: Duration) -> Reply<Vec<Option<Vec<u8>>>> {
         self.perform(false, move |memory, values| {
+            if values.defect == Some(Defect::StaleHead) && keys == [HEAD_KEY] && memory.random(2) == 0 {
+                return Ok(vec![values.previous_head.clone()]);
+            }
             let found: Vec<_> = keys.iter().map(|key| values.map.get(key).cloned()).collect();
             let bytes: usize = found.iter().flatten().map(Vec::len).sum();
             assert!(keys.len() <= 256 && bytes < 16 << 20);
@@ -138,6 +157,9 @@ impl Store for Link {
         self.perform(true, move |memory, values| {
             if values.map.get(&key) != expected.as_ref() {
                 return Ok(false);
+            }
+            if key == HEAD_KEY {
+                values.previous_head = expected;
             }
             memory.put(values, key, Some(value)).map(|()| true)
         })

@@ -9,6 +9,7 @@ pub enum ScenarioKind {
     General,
     NetworkPaths,
     StoredData,
+    Database,
 }
 
 /// A generator that derives a random scenario from a seed.
@@ -24,6 +25,7 @@ impl ScenarioGenerator {
             ScenarioKind::General => Schedule::draw_with_messages(seed, *nodes, faults).into(),
             ScenarioKind::NetworkPaths => Scenario::generate_with_paths(seed, *nodes, faults),
             ScenarioKind::StoredData => Scenario::generate_with_stored_data(seed, faults),
+            ScenarioKind::Database => Scenario::generate_with_database(seed, faults),
         }
     }
 }

@@ -64,7 +64,7 @@ enum Command {
     /// Reduce a failing seed to a short scenario
     Shrink {
         /// A scenario file that fails with the seed; defaults to the seed's random scenario
-        #[arg(conflicts_with_all = ["nodes", "faults_s", "options", "paths", "stores"])]
+        #[arg(conflicts_with_all = ["nodes", "faults_s", "options", "paths", "stores", "databases"])]
         file: Option<PathBuf>,
         #[command(flatten)]
         seeded: SeedArguments,
@@ -174,6 +174,9 @@ struct ScenarioGeneratorArguments {
     /// nodes
     #[arg(long, conflicts_with_all = ["paths", "nodes"])]
     stores: bool,
+    /// Like --stores, while every node also commits to an SQLite database
+    #[arg(long, conflicts_with_all = ["paths", "nodes", "stores"])]
+    databases: bool,
 }
 
 impl ScenarioGeneratorArguments {
@@ -185,6 +188,7 @@ impl ScenarioGeneratorArguments {
         let mode = match (self.paths, self.stores) {
             (true, _) => ScenarioKind::NetworkPaths,
             (_, true) => ScenarioKind::StoredData,
+            _ if self.databases => ScenarioKind::Database,
             _ => ScenarioKind::General,
         };
         let source = ScenarioGenerator { options: RunOptions { nodes: self.nodes, faults }, kind: mode };

@@ -3,8 +3,8 @@
 use super::{ScheduleGenerator, choose_fault_kinds, rng_stream};
 use crate::dice::Dice;
 use crate::schedule::{
-    Action, DataAction, DataKind, DiskFault, FaultOptions, Hosts, Kind, Medium, Net, Scenario, Schedule,
-    StaleCommand, StorageTestPlan, Timed, TimedOperatorAction,
+    Action, DATABASE_WORKLOAD, DataAction, DataKind, DiskFault, FaultOptions, Hosts, Kind, Medium, Net,
+    Scenario, Schedule, StaleCommand, StorageTestPlan, Timed, TimedOperatorAction,
 };
 use orbweave_core::durability::TARGET_COPY_COUNT;
 use std::time::Duration;
@@ -20,6 +20,8 @@ const REPLACEMENT_JOIN_OFFSET_MAX_MS: u64 = 30_000;
 /// Time for which faults can still affect a machine after its removal was requested.
 const FAULT_WINDOW_AFTER_REMOVAL_MS: u64 = 30_000;
 const INITIAL_DEPLOY_AT_MS: u64 = 8_000;
+/// Clients of keys and objects are slower in runs with a database, which gets most of the time.
+const BESIDE_DATABASE_OPERATION_EVERY_MS: u64 = 2_000;
 const EXCLUSIVE_WORKLOAD_NAME: &str = "counter";
 
 /// Generator of the simulated operator's actions, such as deploys and machine replacements.
@@ -38,10 +40,25 @@ struct OperatorPlanGenerator {
 impl Scenario {
     /// Generates a scenario with a `[data]` table. The seed determines the number of nodes.
     pub fn generate_with_stored_data(seed: u64, options: &FaultOptions) -> Self {
+        Self::generate_with_main_workload(seed, options, "accounts")
+    }
+
+    /// Generates such a scenario in which every host also uses an SQLite database.
+    #[doc(hidden)]
+    pub fn generate_with_database(seed: u64, options: &FaultOptions) -> Self {
+        let mut scenario = Self::generate_with_main_workload(seed, options, DATABASE_WORKLOAD);
+        scenario
+            .data
+            .iter_mut()
+            .for_each(|plan| plan.operation_every_ms = BESIDE_DATABASE_OPERATION_EVERY_MS);
+        scenario
+    }
+
+    fn generate_with_main_workload(seed: u64, options: &FaultOptions, workload: &'static str) -> Self {
         let (dice, options) = (Dice::new(seed), without_unrelated_faults(options));
         let mut operator =
             OperatorPlanGenerator::new(dice.child(rng_stream::DATA_RNG_STREAM), options.faults_s * 1_000);
-        operator.generate_plan(options.quiet_s * 1_000);
+        operator.generate_plan(options.quiet_s * 1_000, workload);
         let mut events = generate_faults(&dice, &operator, &options);
         let OperatorPlanGenerator {
             rng: mut dice, hosts, events: joins, operator_actions: mut actions, ..
@@ -141,7 +158,7 @@ impl OperatorPlanGenerator {
         }
     }
 
-    fn generate_plan(&mut self, quiet_ms: u64) {
+    fn generate_plan(&mut self, quiet_ms: u64, main_workload: &'static str) {
         let layout = self.rng.pick(&ZONE_LAYOUTS).copied().unwrap_or_default();
         let grows = self.rng.chance(400_000);
         let mut at = quiet_ms;
@@ -157,7 +174,7 @@ impl OperatorPlanGenerator {
             .get(TARGET_COPY_COUNT - 1)
             .filter(|_| grows)
             .map(|times| times.0);
-        self.workloads.push(("accounts", DataKind::Stores));
+        self.workloads.push((main_workload, DataKind::Stores));
         for other in [("photos", DataKind::StoresAcrossZones), (EXCLUSIVE_WORKLOAD_NAME, DataKind::Exclusive)]
         {
             self.workloads.extend(self.rng.chance(500_000).then_some(other));

@@ -6,8 +6,9 @@ mod upkeep;
 mod writes;
 
 use super::{
-    Changes, Checkpoint, Defect, Failure, Image, Limits, Request, Response, Step, StoreError, Sweep, Version,
+    Changes, Checkpoint, Failure, Image, Limits, Request, Response, Step, StoreError, Sweep, Version,
 };
+use orbweave_model::plant::DataDefect;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,6 @@ pub enum Commit {
 #[derive(Debug)]
 pub struct Machine {
     limits: Limits,
-    defect: Option<Defect>,
     rng: fastrand::Rng,
     /// Identifies this incarnation as a writer.
     me: u64,
@@ -87,11 +87,10 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a machine that knows nothing yet. No two machines may have the same seed.
-    pub fn new(limits: Limits, seed: u64, defect: Option<Defect>) -> Self {
+    pub fn new(limits: Limits, seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
         Self {
             limits,
-            defect,
             me: rng.u64(..),
             rng,
             now: Duration::ZERO,
@@ -113,7 +112,7 @@ impl Machine {
 
     /// Requests a confirmed version that has every commit that finished before this call.
     pub fn read(&mut self, ticket: Ticket) {
-        if self.has_defect(Defect::ReadSkipsHead) && self.head.is_current {
+        if DataDefect::ReadSkipsHead.is_on() && self.head.is_current {
             return self.reply([ticket], Ok(()));
         }
         self.head.next_readers.push(ticket);
@@ -165,10 +164,6 @@ impl Machine {
     fn next_sequence(&mut self) -> u64 {
         self.last_sequence += 1;
         self.last_sequence
-    }
-
-    fn has_defect(&self, defect: Defect) -> bool {
-        cfg!(debug_assertions) && self.defect == Some(defect)
     }
 }
 

@@ -3,6 +3,8 @@
 use super::format::{INDEX_CHUNKS, Pass, encode};
 use super::image::Index;
 use super::{Base, BlobId, CHUNK_BYTES, CHUNK_PAGES, Image, PAGE_BYTES, Version};
+use orbweave_model::Branch;
+use orbweave_model::plant::DataDefect;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,21 +26,21 @@ pub struct Step {
 pub struct Checkpoint {
     /// The chunks.
     pub base: Arc<Base>,
-    pub(super) epoch: u64,
-    pub(super) effect: Effect,
-    pub(super) written: Vec<BlobId>,
-    pub(super) replaced: Vec<BlobId>,
+    pub(crate) epoch: u64,
+    pub(crate) effect: Effect,
+    pub(crate) written: Vec<BlobId>,
+    pub(crate) replaced: Vec<BlobId>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Continues(Pass),
     Completes(Pass),
     ReplacesAll { page_count: u32 },
 }
 
 impl Step {
-    pub(super) fn plan(image: Arc<Image>, sequence: u64, chunks_max: usize, seed: u64) -> Self {
+    pub(crate) fn plan(image: Arc<Image>, sequence: u64, chunks_max: usize, seed: u64) -> Self {
         let head = &image.head;
         let mut pass =
             head.pass.unwrap_or(Pass { log_end: head.log_end, log_bytes: head.log_bytes, next_chunk: 0 });
@@ -120,13 +122,15 @@ pub struct Sweep {
 }
 
 impl Sweep {
-    pub(super) fn new(image: &Image, spared: impl Iterator<Item = BlobId>) -> Self {
+    pub(crate) fn new(image: &Image, spared: impl Iterator<Item = BlobId>) -> Self {
         Self { epoch: image.head.epoch, kept: image.blobs().chain(spared).collect() }
     }
 
     /// Returns whether a key may be deleted, now or at any later time.
     pub fn is_garbage(&self, key: &str) -> bool {
-        BlobId::from_key(key).is_some_and(|id| id.epoch < self.epoch && !self.kept.contains(&id))
+        let is_closed = |id: BlobId| id.epoch < self.epoch || DataDefect::SweepIgnoresEpoch.is_on();
+        let stray = BlobId::from_key(key).filter(|id| is_closed(*id) && !self.kept.contains(id));
+        stray.inspect(|_| Branch::DatabaseStrayFound.mark()).is_some()
     }
 }
 

@@ -2,9 +2,11 @@
 
 use super::head::Proposal;
 use super::{ATTEMPTS_MAX, Commit, Lane, Machine, Output, Ticket, Timers, retry_delay};
-use crate::protocol::format::{PREVIOUS_SEGMENTS, SEGMENT_BYTES, Segment, encode};
-use crate::protocol::image::Layer;
-use crate::protocol::{BlobId, Changes, Checkpoint, Failure, Patch, Request, Response, StoreError, Version};
+use crate::format::{PREVIOUS_SEGMENTS, SEGMENT_BYTES, Segment, encode};
+use crate::image::Layer;
+use crate::{BlobId, Changes, Checkpoint, Failure, Patch, Request, Response, StoreError, Version};
+use orbweave_model::Branch;
+use orbweave_model::plant::DataDefect;
 use std::collections::VecDeque;
 use std::mem::take;
 use std::time::Duration;
@@ -111,7 +113,11 @@ impl Machine {
     /// Requests a reply for when a quorum has the version on which a transaction started.
     pub fn confirm(&mut self, ticket: Ticket) {
         match self.writes.active.as_mut().filter(|active| active.ticket == ticket) {
-            Some(active) if active.sequence > self.sequence => active.awaits_confirmation = true,
+            Some(active)
+                if active.sequence > self.sequence && !DataDefect::UnconfirmedPagesRevealed.is_on() =>
+            {
+                active.awaits_confirmation = true
+            }
             Some(_) => self.reply([ticket], Ok(())),
             None => self.reply([ticket], Err(Failure::Conflict)),
         }
@@ -163,6 +169,7 @@ impl Machine {
             return;
         }
         if self.blocking_ends_at().is_some_and(|at| self.now >= at) {
+            Branch::DatabaseTransactionRevoked.mark();
             self.revoke_active(&Failure::Conflict);
         }
         if self.writes.sending.is_none() && self.head.is_idle() {
@@ -270,6 +277,7 @@ impl Machine {
         sending.failures += 1;
         sending.retry_at = self.now + retry_delay(sending.failures);
         if sending.failures >= ATTEMPTS_MAX {
+            Branch::DatabaseSegmentsAbandoned.mark();
             self.discard_unsent(&Failure::Conflict);
             self.discard_batch(Failure::before_commit(error));
         }

@@ -1,15 +1,14 @@
 //! Reads and swaps the head, one operation at a time. Each operation also serves the readers that arrived before it.
 
 use super::{ATTEMPTS_MAX, Lane, Machine, Output, Ticket, Timers, retry_delay};
-use crate::protocol::format::{Receipt, Turn};
-use crate::protocol::{
-    BlobId, Defect, Failure, HEAD_KEY, Head, Image, Loader, Request, Response, StoreError,
-};
+use crate::format::{RECEIPTS_MAX, Receipt, Turn};
+use crate::{BlobId, Failure, HEAD_KEY, Head, Image, Loader, Request, Response, StoreError};
+use orbweave_model::Branch;
+use orbweave_model::plant::DataDefect;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-const RECEIPTS_MAX: usize = 16;
 /// Time after which a swap without a response is left unresolved.
 const DOUBT_TIME_MAX: Duration = Duration::from_secs(30);
 /// Limit on one measurement of latency, so that an outage does not prolong the timeouts much.
@@ -132,6 +131,7 @@ impl Machine {
             self.add_batch(&mut proposal);
             self.add_upkeep(&mut proposal);
         } else if self.image.head.turn.is_some_and(|turn| !turn.is_offer) {
+            Branch::DatabaseWriterReplaced.mark();
             self.request_sweep();
         }
         self.head.swap_count += 1;
@@ -184,7 +184,7 @@ impl Machine {
         let mut doubted_at = None;
         if let Operation::Swap(proposal) | Operation::Resolve(proposal) = &mut operation {
             if matches!(error, StoreError::Indeterminate(_)) {
-                if self.has_defect(Defect::LostSwapCountsAsFailed) {
+                if DataDefect::LostSwapCountsAsFailed.is_on() {
                     return self.lose_head(Failure::Conflict);
                 }
                 proposal.doubted_at.get_or_insert(self.now);
@@ -218,10 +218,12 @@ impl Machine {
             && receipts.len() >= RECEIPTS_MAX
             && receipts.iter().all(|receipt| receipt.revision > proposal.image.head.revision);
         if own == proposal.image.head.receipts.last() {
+            Branch::DatabaseSwapFoundApplied.mark();
             self.adopt(proposal);
         } else if is_forgotten {
             self.leave_unresolved("too many other nodes have written since".to_owned());
         } else {
+            Branch::DatabaseSwapFoundLost.mark();
             self.lose_head(Failure::Conflict);
         }
     }
@@ -272,7 +274,10 @@ impl Machine {
                 (self.image, self.head.is_current) = (Arc::new(image), true);
                 self.serve_readers();
             }
-            Err(Failure::Missing(_)) if self.head.reloads < RELOADS_MAX => self.head.reloads += 1,
+            Err(Failure::Missing(_)) if self.head.reloads < RELOADS_MAX => {
+                Branch::DatabaseLoadRestarted.mark();
+                self.head.reloads += 1;
+            }
             Err(failure) => {
                 self.head.reloads = 0;
                 self.fail_callers(&failure);
@@ -291,6 +296,7 @@ impl Machine {
 
     /// Stops waiting for a swap. It may still take effect, so its blobs stay until a sweep.
     fn leave_unresolved(&mut self, reason: String) {
+        Branch::DatabaseSwapUnresolved.mark();
         self.head.is_current = false;
         self.discard_unsent(&Failure::Conflict);
         self.forget_batch(Failure::Store(StoreError::Indeterminate(reason)));

@@ -1,22 +1,26 @@
 //! The keys and values in the store. Each value is a format number, a checksum and a body.
 
-use super::{CHUNK_BYTES, Changes, Failure};
+use super::{CHUNK_BYTES, Changes, Failure, Patch};
 use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The key whose swap commits.
 pub const HEAD_KEY: &str = "head";
 /// The key that lists the writers that wait for a turn.
-pub(super) const QUEUE_KEY: &str = "queue";
+pub(crate) const QUEUE_KEY: &str = "queue";
 /// Number of chunks in an index.
-pub(super) const INDEX_CHUNKS: usize = 1024;
+pub(crate) const INDEX_CHUNKS: usize = 1024;
 /// Number of earlier segments that a segment names, and so the number that one request can fetch.
-pub(super) const PREVIOUS_SEGMENTS: usize = 32;
+pub(crate) const PREVIOUS_SEGMENTS: usize = 32;
 /// Size of the patches at which a segment ends.
-pub(super) const SEGMENT_BYTES: u64 = 256 << 10;
+pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;
+/// Number of writers whose last swap the head records.
+pub(crate) const RECEIPTS_MAX: usize = 16;
 
 const FORMAT: u8 = 1;
 const BODY_BYTES_MAX: usize = 2 * SEGMENT_BYTES as usize;
+/// The largest encoding of a head without its tail, with all receipts.
+const HEAD_FIELDS_BYTES_MAX: usize = 640;
 const PAGE_COUNT_MAX: u32 = 1 << 24;
 const SEGMENT_COUNT_MAX: u64 = 1 << 16;
 /// Limit on stored counters, so that adding to them cannot overflow.
@@ -33,43 +37,43 @@ pub struct Head {
     #[n(1)]
     pub epoch: u64,
     #[n(2)]
-    pub(super) turn: Option<Turn>,
+    pub(crate) turn: Option<Turn>,
     /// The last swap of each recent writer, oldest first.
     #[n(3)]
-    pub(super) receipts: Vec<Receipt>,
+    pub(crate) receipts: Vec<Receipt>,
     #[n(4)]
-    pub(super) root: Option<BlobId>,
+    pub(crate) root: Option<BlobId>,
     /// The number of the first segment of the log.
     #[n(5)]
-    pub(super) log_start: u64,
+    pub(crate) log_start: u64,
     /// The number of the next segment.
     #[n(6)]
-    pub(super) log_end: u64,
+    pub(crate) log_end: u64,
     #[n(7)]
-    pub(super) last_segment: Option<BlobId>,
+    pub(crate) last_segment: Option<BlobId>,
     /// The size of the patches in the segments.
     #[n(8)]
     pub log_bytes: u64,
     /// The changes after the last segment.
     #[n(9)]
-    pub(super) tail: Changes,
+    pub(crate) tail: Changes,
     /// The number of pages.
     #[n(10)]
     pub page_count: u32,
     /// A random number that changes with the schema. SQLite's own counter recurs after a failed commit.
     #[n(11)]
-    pub(super) schema_id: u64,
+    pub(crate) schema_id: u64,
     /// A random number that changes with the contents.
     #[n(12)]
-    pub(super) content_id: u64,
+    pub(crate) content_id: u64,
     #[n(13)]
-    pub(super) pass: Option<Pass>,
+    pub(crate) pass: Option<Pass>,
 }
 
 /// The writer that others let work undisturbed. Safety does not depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     #[n(0)]
     pub writer: u64,
     /// The previous writer has passed the turn on, and this one has not used it yet.
@@ -80,7 +84,7 @@ pub(super) struct Turn {
 /// Tells a writer whether a swap without a response took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Receipt {
+pub(crate) struct Receipt {
     #[n(0)]
     pub writer: u64,
     /// The writer's own count of its swaps.
@@ -93,7 +97,7 @@ pub(super) struct Receipt {
 /// The progress of a compaction, which any writer can continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(array)]
-pub(super) struct Pass {
+pub(crate) struct Pass {
     /// The segments before this one are dropped at the end.
     #[n(0)]
     pub log_end: u64,
@@ -106,7 +110,7 @@ pub(super) struct Pass {
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]
-pub(super) struct Segment {
+pub(crate) struct Segment {
     /// The segments before this one, newest first.
     #[n(0)]
     pub previous: Vec<BlobId>,
@@ -127,9 +131,14 @@ pub struct BlobId {
 }
 
 impl Head {
-    /// Returns the value of the head key.
+    /// Returns the value of the head key. It is padded, so that only a longer tail makes it grow: a full store
+    /// must accept the swaps that take the turn and start an epoch, or its strays could never be deleted.
     pub fn to_value(&self) -> Vec<u8> {
-        seal(0, &encode(self))
+        let padded_bytes =
+            HEAD_FIELDS_BYTES_MAX + self.tail.values().map(Patch::size_bytes).sum::<u64>() as usize;
+        let mut body = encode(self);
+        body.resize(body.len().max(padded_bytes), 0);
+        seal(0, &body)
     }
 
     /// Parses the value of the head key. A database without one is empty.
@@ -149,7 +158,7 @@ impl Head {
 }
 
 impl BlobId {
-    pub(super) fn random(epoch: u64, rng: &mut fastrand::Rng) -> Self {
+    pub(crate) fn random(epoch: u64, rng: &mut fastrand::Rng) -> Self {
         Self { epoch, nonce: rng.u64(..) }
     }
 
@@ -176,12 +185,12 @@ impl BlobId {
         if pages.len() == CHUNK_BYTES { Ok(pages) } else { Err(Failure::Unreadable(self.key())) }
     }
 
-    pub(super) fn decode<T: for<'b> Decode<'b, ()>>(self, value: Option<&[u8]>) -> Result<T, Failure> {
+    pub(crate) fn decode<T: for<'b> Decode<'b, ()>>(self, value: Option<&[u8]>) -> Result<T, Failure> {
         minicbor::decode(&self.body(value, BODY_BYTES_MAX)?).map_err(|_| Failure::Unreadable(self.key()))
     }
 
     /// Returns the change that stores a body under this name.
-    pub(super) fn write(self, body: &[u8]) -> (String, Option<Vec<u8>>) {
+    pub(crate) fn write(self, body: &[u8]) -> (String, Option<Vec<u8>>) {
         let compressed = zstd::bulk::compress(body, 1).expect("compression into memory cannot fail");
         (self.key(), Some(seal(self.nonce, &compressed)))
     }
@@ -193,16 +202,16 @@ impl BlobId {
     }
 }
 
-pub(super) fn encode_queue(writers: &[u64]) -> Vec<u8> {
+pub(crate) fn encode_queue(writers: &[u64]) -> Vec<u8> {
     seal(0, &encode(&writers))
 }
 
 /// An unreadable queue counts as empty, because its writers add themselves again.
-pub(super) fn decode_queue(value: Option<&[u8]>) -> Vec<u64> {
+pub(crate) fn decode_queue(value: Option<&[u8]>) -> Vec<u64> {
     value.and_then(|value| minicbor::decode(unseal(0, value)?).ok()).unwrap_or_default()
 }
 
-pub(super) fn encode(value: &impl Encode<()>) -> Vec<u8> {
+pub(crate) fn encode(value: &impl Encode<()>) -> Vec<u8> {
     minicbor::to_vec(value).expect("encoding into memory cannot fail")
 }
 

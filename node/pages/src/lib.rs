@@ -1,5 +1,5 @@
-//! The commit and compaction protocol. It performs no I/O, knows no SQL, and takes time and randomness as
-//! arguments.
+//! The commit and compaction protocol of SQLite databases. Internal to Orbweave. It performs no I/O, knows no
+//! SQL, and takes time and randomness as arguments. `simnet swarm --databases` tests it.
 //!
 //! A database is an array of pages. One small key, the *head*, is replaced by compare-and-swap. It holds the
 //! newest changes, and refers to *blobs*, which are written once under a random name:
@@ -13,6 +13,18 @@
 //! A blob's name has the head's *epoch*, and only a swap from a head of that epoch may add a reference to it.
 //! An unreferenced blob of an earlier epoch is therefore garbage for ever, however late a write or a deletion
 //! takes effect.
+//!
+//! ```
+//! use orbweave_pages::{Limits, Machine, Output, Request, Response, Ticket};
+//! use std::time::Duration;
+//!
+//! let (mut machine, now) = (Machine::new(Limits::for_store(64 << 20), 1), Duration::ZERO);
+//! machine.read(Ticket(0));
+//! let Some(Output::Store(lane, Request::Get(_))) = machine.poll(now) else { panic!() };
+//! machine.handle_response(now, lane, Ok(Response::Values(vec![None])));
+//! assert!(matches!(machine.poll(now), Some(Output::Reply(Ticket(0), Ok(empty))) if empty.page_count == 0));
+//! ```
+#![doc(hidden)]
 
 mod compaction;
 mod format;
@@ -105,13 +117,4 @@ impl Failure {
             definite => Self::Store(definite),
         }
     }
-}
-
-/// An injected defect, which shows that a checker works. It has no effect without debug assertions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Defect {
-    /// A swap whose response was lost counts as not applied.
-    LostSwapCountsAsFailed,
-    /// A read uses the last known head.
-    ReadSkipsHead,
 }

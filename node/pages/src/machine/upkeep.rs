@@ -2,8 +2,10 @@
 
 use super::head::Proposal;
 use super::{Lane, Machine, Output, Ticket, Timers};
-use crate::protocol::compaction::Effect;
-use crate::protocol::{BlobId, Checkpoint, Failure, Request, Step, StoreError, Sweep};
+use crate::compaction::Effect;
+use crate::{BlobId, Checkpoint, Failure, Request, Step, StoreError, Sweep};
+use orbweave_model::Branch;
+use orbweave_model::plant::DataDefect;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -135,6 +137,7 @@ impl Machine {
     }
 
     pub(super) fn on_store_full(&mut self) {
+        Branch::DatabaseStoreFull.mark();
         self.upkeep.garbage.iter_mut().for_each(|(due, _)| *due = Duration::ZERO);
         self.request_sweep();
         // A full store may also refuse the swap that starts an epoch.
@@ -151,6 +154,7 @@ impl Machine {
     pub(super) fn forget_step(&mut self) -> Option<Checkpoint> {
         let built = self.upkeep.step.take_if(|step| matches!(step, StepState::Built(..)));
         let Some(StepState::Built(ticket, checkpoint)) = built else { return None };
+        Branch::DatabaseStepDiscarded.mark();
         self.reply([ticket], Err(Failure::Conflict));
         Some(checkpoint)
     }
@@ -215,7 +219,12 @@ impl Proposal {
         match checkpoint.effect {
             Effect::Continues(pass) => image.head.pass = Some(pass),
             Effect::Completes(pass) => {
-                self.dropped_segments = image.drop_segments_before(pass.log_end);
+                let end = if DataDefect::CompactionDropsNewerLog.is_on() {
+                    image.head.log_end
+                } else {
+                    pass.log_end
+                };
+                self.dropped_segments = image.drop_segments_before(end);
                 (image.head.pass, image.head.log_bytes) =
                     (None, image.head.log_bytes.saturating_sub(pass.log_bytes));
             }

@@ -1,6 +1,7 @@
-use super::format::{Pass, Receipt, Segment, Turn, decode_queue, encode, encode_queue};
+use super::format::{Pass, RECEIPTS_MAX, Receipt, Segment, Turn, decode_queue, encode, encode_queue};
 use super::*;
 use orbweave_golden::pinned;
+use std::time::Duration;
 
 #[test]
 fn merged_patches_have_the_effect_of_their_parts() {
@@ -28,6 +29,56 @@ fn a_patch_beyond_its_page_and_a_damaged_value_are_refused() {
     let mut value = Head::default().to_value();
     value[12] ^= 1;
     assert_eq!(Head::from_value(Some(&value)), Err(Failure::Unreadable("head".to_owned())));
+}
+
+/// Concurrent writes can take a store beyond its limit. It then refuses every value that grows.
+#[test]
+fn an_overfull_store_gets_rid_of_the_strays_of_its_current_epoch() {
+    let stray = BlobId { epoch: 23, nonce: 1 }.key();
+    let mut head = Some(Head { revision: 255, epoch: 23, ..Head::default() }.to_value());
+    let mut machine = Machine::new(Limits::for_store(STORE_BYTES_MIN), 1);
+    for second in 0..10 {
+        let now = Duration::from_secs(second);
+        machine.begin(Ticket(second), false);
+        while let Some(output) = machine.poll(now) {
+            let (lane, response) = match output {
+                Output::Sweep(sweep) if sweep.is_garbage(&stray) => return,
+                Output::Store(Lane::Head, Request::Get(_)) => {
+                    (Lane::Head, Ok(Response::Values(vec![head.clone()])))
+                }
+                Output::Store(Lane::Head, Request::Swap(_, Some(old), new)) if new.len() <= old.len() => {
+                    head = Some(new);
+                    (Lane::Head, Ok(Response::Swapped(true)))
+                }
+                Output::Store(lane, _) => (lane, Err(StoreError::Full(String::new()))),
+                _ => continue,
+            };
+            machine.handle_response(now, lane, response);
+        }
+    }
+    panic!("the store stays full");
+}
+
+#[test]
+fn the_largest_head_without_a_tail_is_no_longer_than_the_first() {
+    let (id, most) = (Some(BlobId { epoch: u64::MAX, nonce: u64::MAX }), u64::MAX);
+    let largest = Head {
+        revision: most,
+        epoch: most,
+        turn: Some(Turn { writer: most, is_offer: true }),
+        receipts: vec![Receipt { writer: most, swap: most, revision: most }; RECEIPTS_MAX],
+        root: id,
+        log_start: most,
+        log_end: most,
+        last_segment: id,
+        log_bytes: most,
+        tail: Changes::new(),
+        page_count: u32::MAX,
+        schema_id: most,
+        content_id: most,
+        pass: Some(Pass { log_end: most, log_bytes: most, next_chunk: u32::MAX }),
+    };
+    assert_eq!(largest.to_value().len(), Head::default().to_value().len());
 }
 
 #[test]

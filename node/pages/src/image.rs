@@ -6,14 +6,14 @@ use rpds::RedBlackTreeMapSync;
 use std::sync::Arc;
 
 /// The patches of transactions that no quorum has confirmed yet.
-pub(super) type Layer = RedBlackTreeMapSync<u32, Patch>;
+pub(crate) type Layer = RedBlackTreeMapSync<u32, Patch>;
 
 /// The contents that a transaction sees.
 #[derive(Debug, Clone)]
 pub struct Version {
     /// The confirmed part.
     pub image: Arc<Image>,
-    pub(super) unconfirmed: Vec<Layer>,
+    pub(crate) unconfirmed: Vec<Layer>,
     /// Identifies the contents on this node. It grows, and is not used again after a failed commit.
     pub sequence: u64,
     /// The number of pages.
@@ -31,24 +31,24 @@ pub struct Image {
     pub value: Option<Vec<u8>>,
     /// The chunks.
     pub base: Arc<Base>,
-    pub(super) segments: Arc<Vec<BlobId>>,
+    pub(crate) segments: Arc<Vec<BlobId>>,
     /// The merged patches of the segments, each with the number of its last segment.
-    pub(super) log: RedBlackTreeMapSync<u32, (u64, Patch)>,
+    pub(crate) log: RedBlackTreeMapSync<u32, (u64, Patch)>,
 }
 
 /// The names of a database's chunks.
 #[derive(Debug, Clone, Default)]
 pub struct Base {
-    pub(super) root: Option<BlobId>,
-    pub(super) indexes: Vec<Index>,
+    pub(crate) root: Option<BlobId>,
+    pub(crate) indexes: Vec<Index>,
     /// Shared by the bases that this node derived from each other by compaction.
-    pub(super) family: u64,
+    pub(crate) family: u64,
     /// The sequence number of the newest version that compaction wrote into this family.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Index {
+pub(crate) struct Index {
     pub id: BlobId,
     pub chunks: Arc<Vec<Option<BlobId>>>,
 }
@@ -92,7 +92,7 @@ impl Image {
         self.base.blobs().chain(self.segments.iter().copied())
     }
 
-    pub(super) fn push_segment(&mut self, number: u64, id: BlobId, changes: &Changes) {
+    pub(crate) fn push_segment(&mut self, number: u64, id: BlobId, changes: &Changes) {
         Arc::make_mut(&mut self.segments).push(id);
         for (page, patch) in changes {
             let merged = patch.after(self.log.get(page).map(|(_, earlier)| earlier));
@@ -102,7 +102,7 @@ impl Image {
 
     /// Drops and returns the segments before `start`. A merged patch may keep some of their bytes, which equal
     /// the chunk's.
-    pub(super) fn drop_segments_before(&mut self, start: u64) -> Vec<BlobId> {
+    pub(crate) fn drop_segments_before(&mut self, start: u64) -> Vec<BlobId> {
         let count = (start.saturating_sub(self.head.log_start) as usize).min(self.segments.len());
         self.head.log_start = start;
         if count == 0 {
@@ -121,7 +121,7 @@ impl Base {
         *self.indexes.get(number / INDEX_CHUNKS)?.chunks.get(number % INDEX_CHUNKS)?
     }
 
-    pub(super) fn blobs(&self) -> impl Iterator<Item = BlobId> {
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = BlobId> {
         self.root.into_iter().chain(self.indexes.iter().flat_map(Index::blobs))
     }
 }

@@ -4,8 +4,8 @@
 //! writer offers the turn to the first of them, and loses it if the head stops changing.
 
 use super::{Lane, Machine, Output, Timers};
-use crate::protocol::format::{QUEUE_KEY, Turn, decode_queue, encode_queue};
-use crate::protocol::{Request, Response, StoreError};
+use crate::format::{QUEUE_KEY, Turn, decode_queue, encode_queue};
+use crate::{Request, Response, StoreError};
 use std::time::Duration;
 
 /// Time for which a busy writer keeps the turn while others wait.
