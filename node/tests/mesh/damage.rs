@@ -21,7 +21,7 @@ struct Subject {
     last_number: u64,
 }
 
-fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub fn files_in(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let files = paths.flat_map(|path| if path.is_file() { vec![path] } else { files_in(&path) });
     files.collect::<BTreeSet<_>>().into_iter().collect()
@@ -132,7 +132,7 @@ impl Subject {
     }
 }
 
-fn damage(file: &Path, mut bytes: Vec<u8>, rng: &mut SeededRng) -> &'static str {
+pub fn damage(file: &Path, mut bytes: Vec<u8>, rng: &mut SeededRng) -> &'static str {
     // Most of a database file is empty.
     let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
     let Some(&at) = used.get(rng.below(used.len().max(1) as u64) as usize).filter(|_| rng.below(10) > 0)
@@ -159,7 +159,7 @@ fn damage(file: &Path, mut bytes: Vec<u8>, rng: &mut SeededRng) -> &'static str 
 }
 
 /// Starts a node, and follows its advice if it refuses. Returns what was done.
-async fn start_by_its_advice(node: &mut Node, (file, original): (&Path, &[u8])) -> &'static str {
+pub async fn start_by_its_advice(node: &mut Node, (file, original): (&Path, &[u8])) -> &'static str {
     let logged = node.output().len();
     node.spawn(&["up"]);
     if node.starts().await {
