@@ -144,10 +144,10 @@ async fn exclusive_work_is_recovered_from_its_third_copy_after_two_voters_are_wi
     };
     // In the second round, the voters have grown from the recovered copy.
     for _ in 0..2 {
+        // A write needs only two voters, so the survivor is certain to have one only while another voter is down.
+        fleet["b"].kill();
         let before = next_number(&fleet["a"]).await;
-        for name in ["b", "c"] {
-            fleet[name].kill();
-        }
+        fleet["c"].kill();
         for name in ["b", "c"] {
             fleet[name].spawn(&["up", "--fresh-store"]);
             fleet[name].wait_until_ready().await;
@@ -159,7 +159,7 @@ async fn exclusive_work_is_recovered_from_its_third_copy_after_two_voters_are_wi
         .await;
         wait_for_health(&fleet["a"], "unavailable").await;
         fleet["a"].run(&["store", "recover", "till", "--yes"]).await.ok();
-        assert!(next_number(&fleet["a"]).await >= before);
+        assert!(next_number(&fleet["a"]).await > before);
         wait_for_health(&fleet["a"], "healthy").await;
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Lease {
     ballot_to_exceed_by_voter: BTreeMap<NodeId, u64>,
     /// Whether the vote is split: another node has some of the grants, and neither node has a majority.
     is_vote_split: bool,
+    /// The ballot that `take_new_ballot` last returned.
+    taken_ballot: u64,
     next_request_at: Mono,
     expires_at: Mono,
 }
@@ -151,6 +153,27 @@ impl Leases {
     pub(super) fn granted_ballot(&self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<u64> {
         let lease = self.held_leases.get(key).filter(|lease| lease.expires_at > ctx.now.mono)?;
         lease.majority_ballot(self.exclusive_voters(&key.0)?, ctx.now.mono)
+    }
+
+    /// Like [`Self::granted_ballot`], but returns each ballot only once.
+    pub(super) fn take_new_ballot(&mut self, ctx: &Context, key: &(WorkloadName, u32)) -> Option<u64> {
+        let (ballot, lease) = (self.granted_ballot(ctx, key)?, self.held_leases.get_mut(key)?);
+        (std::mem::replace(&mut lease.taken_ballot, ballot) != ballot).then_some(ballot)
+    }
+
+    /// Returns the voters of the newest set that currently grant a slot to this node under `ballot`.
+    pub(super) fn newest_voters_granting(
+        &self,
+        ctx: &Context,
+        key: &(WorkloadName, u32),
+        ballot: u64,
+    ) -> impl Iterator<Item = Voter> + use<> {
+        let lease = self.held_leases.get(key).zip(self.exclusive_voters(&key.0));
+        let newest_set = lease.map(|(_, exclusive)| exclusive.change());
+        let grants = lease.map(|(lease, exclusive)| lease.unexpired_grant_ballots(exclusive, ctx.now.mono));
+        let is_wanted =
+            move |(voter, granted): &(Voter, u64)| Some(voter.0) == newest_set && *granted == ballot;
+        grants.into_iter().flatten().filter(is_wanted).map(|(voter, _)| voter)
     }
 
     /// Returns whether a slot's lease is valid although no majority grants it under one ballot. That happens when

@@ -10,7 +10,8 @@
 //! durable on a majority. A voter accepts requests only from the node to which it last granted the slot, and
 //! only under that ballot, so a write from a holder that was paused and lost the slot has no effect. A new
 //! holder first reads the data from a majority and writes it back under its own ballot. Writes are
-//! sequential, and each includes all changes requested since the previous one.
+//! sequential, and each includes all changes requested since the previous one. The holder also brings a voter that
+//! missed writes up to date.
 
 mod holder;
 mod replica;

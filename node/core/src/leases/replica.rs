@@ -198,7 +198,7 @@ impl Leases {
                 .entries
                 .keys()
                 .for_each(|name| ctx.queue_write(Write::DropEntry { key: value_storage_key(&key, name) }));
-            slots.push((key.1, replica.snapshot()));
+            slots.extend((!replica.entries.is_empty()).then(|| (key.1, replica.snapshot())));
         }
         slots
     }

@@ -1,5 +1,6 @@
 //! The holder's side of a slot store. Only the node that holds a slot reads and writes the slot's data.
 
+mod catch_up;
 mod overlay;
 
 use super::replica::{fits_store_limits, newest_agreed_copy};
@@ -78,6 +79,8 @@ pub(crate) struct SlotStore {
     /// When each replica last confirmed the pending write, or the copy that is being written back. That counts for
     /// one lease duration: after that, a replica that lost its disk may have been restored without the write.
     acknowledging_replicas: BTreeMap<Voter, Mono>,
+    /// The highest sequence number that each replica has confirmed in this session.
+    confirmed_sequences: BTreeMap<Voter, u64>,
     /// Replicas that rejected this holder because they follow another holder or ballot.
     rejecting_replicas: BTreeSet<Voter>,
     queued_operations: VecDeque<(CommandId, Operation)>,
@@ -98,6 +101,7 @@ impl SlotStore {
             committed_sequence: 0,
             pending_write: None,
             acknowledging_replicas: BTreeMap::new(),
+            confirmed_sequences: BTreeMap::new(),
             rejecting_replicas: BTreeSet::new(),
             queued_operations: VecDeque::new(),
             last_request_at: now,
@@ -257,10 +261,11 @@ impl Leases {
         self.granted_ballot(ctx, key) == Some(opening.0)
     }
 
-    /// Retries requests that got no response, reopens stores whose ballot changed, and closes the stores of
-    /// lost slots.
+    /// Retries requests that got no response, reopens stores whose ballot changed, closes the stores of
+    /// lost slots, and lets voters catch up.
     pub fn advance_slot_stores(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         let now = ctx.now.mono;
+        self.open_stores_of_earlier_leases(ctx, view);
         for key in self.slot_stores.keys().cloned().collect::<Vec<_>>() {
             let Some(store) = self.slot_stores.get(&key) else { continue };
             let (is_due, opening) = (
@@ -274,7 +279,8 @@ impl Leases {
                 }
                 Some(ballot) if ballot != opening.0 => self.open_store(ctx, view, &key, ballot),
                 Some(_) if is_due => self.send_to_replicas(ctx, &key),
-                _ => {}
+                Some(_) => self.probe_lagging_replicas(ctx, &key),
+                None => {}
             }
         }
     }
@@ -376,6 +382,8 @@ impl Leases {
         let Some(store) = self.slot_stores.get_mut(key) else { return };
         let now = ctx.now.mono;
         store.rejecting_replicas.remove(&from);
+        let confirmed = store.confirmed_sequences.entry(from).or_default();
+        *confirmed = number.max(*confirmed);
         match (&store.stage, &store.pending_write) {
             (SlotStoreOpeningStage::WritingBackNewestCopy, _) => {
                 store.acknowledging_replicas.insert(from, now);

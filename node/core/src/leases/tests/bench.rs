@@ -64,6 +64,8 @@ pub struct Bench {
     pub members: Vec<Member>,
     pub zone: Zone,
     pub slot: Slot,
+    /// The number of messages about stores that nodes have sent to each other.
+    pub store_message_count: usize,
     papers: TestMesh,
 }
 
@@ -73,7 +75,8 @@ impl Bench {
     pub fn new(count: u8) -> Self {
         let papers = TestMesh::new();
         let slot = ("till".parse().unwrap(), 0);
-        let mut bench = Self { members: Vec::new(), zone: Zone::default(), slot, papers };
+        let mut bench =
+            Self { members: Vec::new(), zone: Zone::default(), slot, store_message_count: 0, papers };
         bench.members = (1..=count).map(|number| bench.member(number)).collect();
         let voters = (0..3).map(|i| bench.id(i)).collect();
         bench.apply_spec(&Exclusive { voters, lease_ms: 2_000, next: None });
@@ -256,6 +259,7 @@ impl Bench {
 
     fn deliver(&mut self, from: NodeId, i: usize, bytes: &[u8]) {
         if let Ok(PeerMessage::SlotStore(message, _)) = PeerMessage::decode(bytes) {
+            self.store_message_count += 1;
             if self.zone.stalled.contains(&self.id(i)) {
                 return;
             }

@@ -211,3 +211,47 @@ fn an_acknowledgement_stops_counting_before_its_voter_can_be_restored() {
     bench.run_for_ms(1_000);
     assert_eq!(bench.members[3].results[1], Ok(Outcome::Done));
 }
+
+/// Returns a bench in which node 3 holds the slot, and has written "new" while voter 0 was stalled.
+fn bench_with_missed_write() -> Bench {
+    let mut bench = Bench::new(5);
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    bench.submit(3, set("old"));
+    bench.zone.stalled.insert(bench.id(0));
+    bench.submit(3, set("new"));
+    bench.run_for_ms(5_000);
+    assert_eq!(stored_values(&bench), ["old", "new", "new"]);
+    bench
+}
+
+fn stored_values(bench: &Bench) -> [String; 3] {
+    [0, 1, 2].map(|i| {
+        let copy = bench.members[i].leases.replica_snapshot(&bench.slot);
+        String::from_utf8(copy.entries[0].1.to_vec()).unwrap()
+    })
+}
+
+#[test]
+fn a_voter_gets_a_missed_write_without_another_write_and_then_the_store_is_silent() {
+    let mut bench = bench_with_missed_write();
+    bench.zone.stalled.clear();
+    bench.run_for_ms(1_000);
+    assert_eq!(stored_values(&bench), ["new"; 3]);
+    let sent = bench.store_message_count;
+    bench.run_for_ms(10_000);
+    assert_eq!(bench.store_message_count, sent);
+}
+
+#[test]
+fn a_voter_gets_a_missed_write_from_a_later_holder_that_does_not_use_the_store() {
+    let mut bench = bench_with_missed_write();
+    bench.zone.offline = [bench.id(0), bench.id(3)].into();
+    bench.members[4].wants_lease = true;
+    bench.run_for_ms(8_000);
+    assert_eq!(bench.holders(), [4]);
+    bench.zone.offline.remove(&bench.id(0));
+    bench.zone.stalled.clear();
+    bench.run_for_ms(2_000);
+    assert_eq!(stored_values(&bench), ["new"; 3]);
+}
