@@ -49,6 +49,13 @@ impl Node {
         zones.into_iter().map(|zone| (zone.to_owned(), self.next_hops_to_zone(zone))).collect()
     }
 
+    /// Returns whether this zone is a leaf at which no other zone subscribes, because a hub runs the workload too.
+    #[doc(hidden)]
+    pub fn pushes_stay_in_zone(&self, name: &WorkloadName) -> bool {
+        let zones = self.pushing_zones(name);
+        self.zones.is_own_zone_leaf() && self.zones.hub_zones().iter().any(|hub| zones.contains_key(*hub))
+    }
+
     fn replica_holders(&self, name: &WorkloadName) -> impl Iterator<Item = NodeId> {
         let claims = self.catalogue.claims().get(name).into_iter().flatten();
         claims

@@ -73,6 +73,7 @@ fn update_websocket_route(node: &Node, routes: &mut Routes, name: &WorkloadName)
         own_zone: node.zone().to_owned(),
         nodes: node.pushing_nodes(name),
         zones: node.pushing_zones(name),
+        pushes_stay_in_zone: node.pushes_stay_in_zone(name),
     };
     routes.insert_mut(name.clone(), route.into());
 }

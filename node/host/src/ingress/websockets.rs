@@ -7,7 +7,7 @@ const PUSHES_FINDING_CODE: &str = "websocket-pushes";
 
 /// Reports what is degraded.
 pub fn findings(channels: &Channels) -> impl Iterator<Item = Finding> + use<> {
-    let Problems { reached_limit, failed_feeds, has_dropped_pushes } = channels.problems();
+    let Problems { reached_limit, failed_feeds, has_dropped_pushes, confined_services } = channels.problems();
     let limit = reached_limit.map(|limit| {
         Finding::warning(
             "websocket-connections",
@@ -32,5 +32,17 @@ pub fn findings(channels: &Channels) -> impl Iterator<Item = Finding> + use<> {
             "push less than the slowest link to a subscriber can carry",
         )
     });
-    [limit, feeds, dropped].into_iter().flatten()
+    let services: Vec<String> = confined_services.iter().map(ToString::to_string).collect();
+    let confined = (!services.is_empty()).then(|| {
+        Finding::warning(
+            PUSHES_FINDING_CODE,
+            format!(
+                "this node's WebSocket pushes for {} reach only the clients of this leaf, because a hub runs the \
+                 service too",
+                format_names(&services)
+            ),
+            "send a message to a service in a hub, which pushes; or use `perSite` if each site has its own clients",
+        )
+    });
+    [limit, feeds, dropped, confined].into_iter().flatten()
 }

@@ -58,6 +58,14 @@ const GUARANTEED_BYTES: usize = MEMORY_BYTES_MAX / CONNECTIONS_MAX / 2;
 /// The services that accept connections.
 pub type Routes = RedBlackTreeMapSync<WorkloadName, Arc<WebSocketRoute>>;
 
+/// The connections that a push can reach.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    AllSubscribers,
+    /// Only those of this zone, which is a leaf.
+    OwnZone,
+}
+
 /// A node's WebSocket connections and subscriptions.
 pub struct Channels {
     /// Read while `state` is locked, so that no change is missed.
@@ -84,6 +92,8 @@ struct State {
     refusals: u64,
     endings: BTreeMap<&'static str, u64>,
     last_drop_at: Option<Instant>,
+    /// When each service last made a push that could not leave this zone.
+    last_confined_push_at: BTreeMap<WorkloadName, Instant>,
 }
 
 struct Service {
@@ -183,6 +193,11 @@ impl Channels {
         self.routes.load().contains_key(workload)
     }
 
+    /// Returns whether the clients of other zones miss the pushes of the service's local guests.
+    fn pushes_stay_in_zone(&self, workload: &WorkloadName) -> bool {
+        self.route(workload).is_some_and(|route| route.pushes_stay_in_zone)
+    }
+
     /// Admits a connection, or returns the limit that it exceeds.
     pub(crate) fn admit(
         self: &Arc<Self>,
@@ -223,22 +238,28 @@ impl Channels {
         Event { kind, content: self.memory.hold(content) }.into_message()
     }
 
-    /// Delivers a local guest's push.
+    /// Delivers a local guest's push, and returns how far it goes.
     pub(crate) fn publish(
         &self,
         workload: &WorkloadName,
         channel: &str,
         event: &Event,
-    ) -> Result<(), EventError> {
+    ) -> Result<Reach, EventError> {
         let message = self.message(event.kind, &event.content)?;
         let (name, content) = (event.kind.name().to_owned(), event.content.to_vec().into());
         let mut state = self.lock();
         state.pushes += 1;
         let push = Push { origin: self.origin, sequence: state.pushes, event: name, content };
         state.deliver((workload, channel), None, &push, &message);
+        let reach = if self.pushes_stay_in_zone(workload) {
+            state.last_confined_push_at.insert(workload.clone(), Instant::now());
+            Reach::OwnZone
+        } else {
+            Reach::AllSubscribers
+        };
         drop(state);
         self.limit_memory();
-        Ok(())
+        Ok(reach)
     }
 
     /// Ends the connections that hold most, if all together hold too much.
@@ -256,7 +277,8 @@ impl Channels {
 
     /// Follows a change of the route table. Closes the connections of services that no longer accept any.
     pub(crate) fn follow_routes(&self) {
-        let State { services, links, .. } = &mut *self.lock();
+        let State { services, links, last_confined_push_at, .. } = &mut *self.lock();
+        last_confined_push_at.retain(|workload, _| self.pushes_stay_in_zone(workload));
         for (workload, service) in services {
             let route = self.route(workload);
             for (outbox, _) in service.connections.values().take_while(|_| route.is_none()) {

@@ -20,6 +20,8 @@ pub struct WebSocketRoute {
     pub nodes: BTreeSet<NodeId>,
     /// The other zones that run the service, each with the nodes through which it is reached, best first.
     pub zones: BTreeMap<String, Vec<NodeId>>,
+    /// Whether the clients of other zones miss the pushes of this zone's replicas.
+    pub pushes_stay_in_zone: bool,
 }
 
 impl WebSocketRoute {

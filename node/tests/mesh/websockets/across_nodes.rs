@@ -1,10 +1,11 @@
 //! Tests connections and pushes while replicas move, between zones, and beside a released node.
 
 use super::assert_nothing_is_forged;
-use super::client::{Client, HOST, chat_manifest, handshake, push, wait_for_log};
+use super::client::{Client, HOST, chat_manifest, handshake, push, push_message, wait_for_log};
 use crate::leaves::{join, wait_for_uplink};
-use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs};
+use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs, wait_for};
 use rustix::process::Signal;
+use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_survives_a_rollout_and_a_lost_replica_and_is_closed_at_shutdown() {
@@ -84,6 +85,21 @@ async fn pushes_cross_zones_and_a_leaf_pays_only_for_its_subscriptions() {
     }
     push(&fleet["engine"], "news", "from the ship").await;
     assert_eq!([clients[0].text().await, clients[1].text().await], ["from the ship"; 2]);
+
+    // Once a hub runs it too, the leaf's pushes stay there, and both the guest and the operator learn that.
+    let is_reported =
+        async || fleet["engine"].run(&["doctor"]).await.stdout.contains("only the clients of this leaf");
+    assert!(!is_reported().await);
+    fleet["east"].deploy(&chat_manifest("replicas: each-node")).await;
+    wait_for("a push that stays in the leaf", CHANGE_TIMEOUT, async || {
+        (push_message(&fleet["engine"], "nobody", json!({ "content": "" })).await == 202).then_some(())
+    })
+    .await;
+    wait_for("the warning", CHANGE_TIMEOUT, async || {
+        push_message(&fleet["engine"], "nobody", json!({ "content": "" })).await;
+        is_reported().await.then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
