@@ -269,6 +269,47 @@ async fn own_certificates_change_without_a_restart_and_stay_within_their_namespa
     wait_for_certificate(a, "api.shop.example", &wildcard).await;
 }
 
+#[requires("pebble", "curl")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_a_revoked_node_may_have_is_reported_until_it_is_replaced() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("a", &[ALLOW_LOOPBACK]), ("b", &[])]);
+    let ca = Pebble::start(mesh.root.path(), mesh.nodes[0].port, json!({})).await;
+    mesh.init_and_join().await;
+    let a = &mesh.nodes[0];
+    let order = |name: &str| format!("cert order {name} --host shop.test --agree-tos {}", ca.flags);
+    let add = format!("cert add own {}", file_flags(&mesh, "exact.pem"));
+    let exposed = async || {
+        let all: Vec<Value> = a.get("/v1/certificates").await;
+        let is_exposed = |view: &&Value| view["problems"].to_string().contains("tls-key-exposed");
+        all.iter()
+            .filter(is_exposed)
+            .map(|view| view["name"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    let user = User::new("ada").invited(a, "--role viewer").await;
+    for line in [&order("shop"), &add, &format!("revoke {}", user.key().public())] {
+        a.run_line(line).await.ok();
+    }
+    assert_eq!(exposed().await, [""; 0], "a user's key is no node");
+
+    a.run_line("revoke b").await.ok();
+    assert_eq!(exposed().await, ["own", "shop"]);
+    assert_has(&a.run_line("doctor").await.stdout, "has a private key that the revoked node");
+    for line in ["cert renew shop", &order("shop"), &add] {
+        a.run_line(line).await.ok();
+    }
+    assert_eq!(exposed().await, ["own", "shop"], "the keys are the same");
+
+    let new_key = mesh.root.path().join("own.key");
+    std::fs::write(&new_key, std::fs::read(fixture("renewed.key")).unwrap()).unwrap();
+    let replace = add.replace("exact.pem", "renewed.pem");
+    for line in [&order("store"), "cert rm shop", &replace] {
+        a.run_line(line).await.ok();
+    }
+    assert_eq!(exposed().await, [""; 0]);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leaf_gets_the_keys_only_if_it_is_selected_and_serves_them_while_cut_off() {
     let _permit = acquire_permit().await;

@@ -12,7 +12,7 @@ use orbweave_api::finding::format_names;
 use orbweave_api::secret::{SecretView, SetSecret};
 use orbweave_api::types::Status;
 use orbweave_core::secrets::certificates::{
-    AcmeSettings, CertificateSettings, ORDER_TIMEOUT, PEM_BYTES_MAX, SECRET_SUFFIX,
+    AcmeSettings, CertificateSettings, KeyOrigin, ORDER_TIMEOUT, PEM_BYTES_MAX, SECRET_SUFFIX,
 };
 use orbweave_core::secrets::{SALT_BYTES, Secret, VALUE_BYTES_MAX};
 use orbweave_dir::{StateDir, random_bytes};
@@ -20,7 +20,7 @@ use orbweave_failure::Failure;
 use orbweave_host::certificates::CertificateKeys;
 use orbweave_ingress::certificate::CertificateFiles;
 use orbweave_model::uses::is_plain_name;
-use orbweave_model::{Hash, Hlc, Selector, Wall, WorkloadName, wire};
+use orbweave_model::{Hash, Hlc, PublicKey, Selector, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use std::io::Read;
@@ -102,7 +102,9 @@ async fn order(change: Change<'_>, args: OrderArgs) -> Result<(), Failure> {
         signer,
         early_renewals: kept.map_or(0, |before| before.early_renewals),
     };
-    let settings = CertificateSettings { hosts: normalise(args.hosts), validity: None, acme: Some(acme) };
+    let key = Some(change.key_origin(signer));
+    let settings =
+        CertificateSettings { hosts: normalise(args.hosts), validity: None, acme: Some(acme), key };
     change.submit(settings, change.requires(args.holders), keys).await?;
     change.finish(!args.no_wait).await
 }
@@ -126,10 +128,10 @@ async fn add(change: Change<'_>, args: AddArgs) -> Result<(), Failure> {
         return Err(Failure::new(format!("{path} is not valid for {host}"))
             .fix(format!("select among its names: {}", format_names(&certificate.dns_names()))));
     }
-    let settings = CertificateSettings { hosts, validity: Some(validity), acme: None };
-    change
-        .submit(settings, change.requires(args.holders), Some(CertificateKeys::supplied(chain, key)))
-        .await?;
+    let keys = CertificateKeys::supplied(chain, key);
+    let key = Some(change.key_origin(keys.signer().public()));
+    let settings = CertificateSettings { hosts, validity: Some(validity), acme: None, key };
+    change.submit(settings, change.requires(args.holders), Some(keys)).await?;
     change.finish(true).await
 }
 
@@ -194,6 +196,12 @@ impl<'a> Change<'a> {
         args.requires
             .or(self.existing.as_ref().map(|existing| existing.view.requires.clone()))
             .unwrap_or_default()
+    }
+
+    /// Returns the origin of the private key `id`, which is now unless the certificate already has that key.
+    fn key_origin(&self, id: PublicKey) -> KeyOrigin {
+        let before = self.existing.as_ref().and_then(|existing| existing.settings.key);
+        before.filter(|before| before.id == id).unwrap_or(KeyOrigin { id, added_at: Wall(output::now_ms()) })
     }
 
     /// Submits the next version. Without `keys`, it has those of the existing one.

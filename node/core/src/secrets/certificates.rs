@@ -47,6 +47,21 @@ pub struct CertificateSettings {
     /// How to order the certificate, unless a user supplied it.
     #[n(2)]
     pub acme: Option<AcmeSettings>,
+    /// Which private key the certificate has, and since when.
+    #[n(3)]
+    pub key: Option<KeyOrigin>,
+}
+
+/// Identifies a private key, and the time from which nodes may have it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct KeyOrigin {
+    /// A public key that is derived from the private key.
+    #[n(0)]
+    pub id: PublicKey,
+    /// The time at which the private key was given to the mesh.
+    #[n(1)]
+    pub added_at: Wall,
 }
 
 /// The CA and the account with which a certificate is ordered.

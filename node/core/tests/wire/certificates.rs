@@ -3,7 +3,7 @@
 use super::with_unknown_key;
 use orbweave_core::secrets::Secret;
 use orbweave_core::secrets::certificates::{
-    AcmeSettings, Attempt, CertificateSettings, Issued, Period, Progress, ProgressBody,
+    AcmeSettings, Attempt, CertificateSettings, Issued, KeyOrigin, Period, Progress, ProgressBody,
 };
 use orbweave_golden::pinned;
 use orbweave_model::wire::{decode_open, encode};
@@ -30,11 +30,22 @@ fn the_settings_of_a_certificate_extend_a_secret() {
         hosts: vec!["shop.example".into()],
         validity: Some(VALIDITY),
         acme: Some(acme),
+        key: None,
     };
     let secret = Secret { version: 1, hash: Some(Hash([1; 32])), origin: NODE, zone: "north".into() };
     let newer =
         with_unknown_key(&pinned!("certificate-settings", &settings.clone().add_to(&secret.encode())), 0);
-    assert_eq!((Secret::decode(&newer), CertificateSettings::of(&newer)), (Ok(secret), Some(settings)));
+    assert_eq!(
+        (Secret::decode(&newer), CertificateSettings::of(&newer)),
+        (Ok(secret), Some(settings.clone()))
+    );
+    let settings = CertificateSettings {
+        key: Some(KeyOrigin { id: PublicKey([3; 32]), added_at: Wall(500) }),
+        ..settings
+    };
+    let newer =
+        with_unknown_key(&pinned!("certificate-settings-with-key", &settings.clone().add_to(&[0xa0])), 0);
+    assert_eq!(CertificateSettings::of(&newer), Some(settings));
 }
 
 #[test]

@@ -7,12 +7,14 @@ use orbweave_api::certificate::{CertificateCondition as Condition, CertificateVi
 use orbweave_api::finding::{Finding, format_names};
 use orbweave_core::Node;
 use orbweave_core::secrets::certificates::CertificateState;
-use orbweave_model::Wall;
+use orbweave_model::{NodeId, Wall};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const ORDER_CODE: &str = "tls-order";
 const EXPIRY_CODE: &str = "tls-expiry";
 const UNSERVED_CODE: &str = "tls-unserved";
+const EXPOSED_KEY_CODE: &str = "tls-key-exposed";
 /// A certificate expires soon in the last sixth of its lifetime, and at most for this time.
 const EXPIRY_NOTICE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Time that the keys may take to reach a node.
@@ -26,9 +28,10 @@ impl CertificatesHandle {
                 let issuer = state.issued.as_ref().map(|issued| node.name(issued.node));
                 (issuer, state.attempt.as_ref().map(|attempt| node.name(attempt.node)), state)
             };
-            node.secrets().certificates().into_iter().map(with_names).collect::<Vec<_>>()
+            let all: Vec<_> = node.secrets().certificates().into_iter().map(with_names).collect();
+            (if all.is_empty() { BTreeMap::new() } else { node.secrets().revoked_nodes() }, all)
         };
-        let all = self.secrets.actor.query_node(with_names).await.unwrap_or_default();
+        let (revoked_nodes, all) = self.secrets.actor.query_node(with_names).await.unwrap_or_default();
         let (now, listener, local) =
             (self.clock.corrected_wall_time(), self.ingress.https_listener(), self.local());
         let view = |(ordered_by, attempted_by, state): (Option<String>, Option<String>, CertificateState)| {
@@ -42,6 +45,7 @@ impl CertificatesHandle {
                 expiry_problem(&state, now),
                 withholding_problem(&state),
                 own.and_then(|own| local_problem(&state, own, listen_error)),
+                exposure_problem(&state, &revoked_nodes),
             ];
             let attempt = state.attempt.as_ref();
             CertificateView {
@@ -153,6 +157,24 @@ fn withholding_problem(state: &CertificateState) -> Option<Finding> {
     };
     let fix = format!("order or add it again, or run `orbweave cert rm {name}`");
     Some(Finding::warning(UNSERVED_CODE, format!("{} is not served{why}", subject(name, all)), fix))
+}
+
+fn exposure_problem(state: &CertificateState, revoked_nodes: &BTreeMap<NodeId, Wall>) -> Option<Finding> {
+    let nodes: Vec<String> = state.revoked_holders(revoked_nodes).iter().map(|node| node.short()).collect();
+    let (name, plural) = (state.name(), if nodes.len() > 1 { "s" } else { "" });
+    let what = format!(
+        "{} has a private key that the revoked node{plural} {} may have",
+        subject(name, &state.hosts),
+        format_names(&nodes)
+    );
+    let replace = match state.settings.acme {
+        Some(_) => format!(
+            "renewals keep the key: order the hosts under another name, run `orbweave cert rm {name}`,"
+        ),
+        None => format!("replace it with `orbweave cert add {name}` and a new key,"),
+    };
+    let fix = format!("{replace} and have the CA revoke the old certificate if the key may have been stolen");
+    (!nodes.is_empty()).then(|| Finding::warning(EXPOSED_KEY_CODE, what, fix))
 }
 
 fn local_problem(

@@ -10,8 +10,10 @@ use crate::secrets::{Secret, Secrets};
 use minicbor::bytes::ByteVec;
 use orbweave_model::isolation::{DEFAULT, Namespaces};
 use orbweave_model::uses::SITE_LABEL;
-use orbweave_model::{Hlc, NodeId, Selector, Wall, WorkloadName, wire};
+use orbweave_model::{Hlc, NodeId, PublicKey, Selector, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordId, RecordKind};
+use orbweave_trust::TrustStatement;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CERTIFICATES_PER_NAMESPACE_MAX: usize = 256;
@@ -84,6 +86,13 @@ impl CertificateState {
     pub fn validity(&self) -> Option<Period> {
         self.settings.validity.or(self.issued.as_ref().map(|issued| issued.validity))
     }
+
+    /// Returns the nodes that were revoked after the private key was added. A revoked node's labels are gone, so
+    /// each of them may have had the key.
+    pub fn revoked_holders(&self, revoked_nodes: &BTreeMap<NodeId, Wall>) -> Vec<NodeId> {
+        let added_at = self.settings.key.map_or(self.changed_at, |key| key.added_at);
+        revoked_nodes.iter().filter(|(_, at)| **at >= added_at).map(|(node, _)| *node).collect()
+    }
 }
 
 impl Secrets<'_> {
@@ -122,6 +131,25 @@ impl Secrets<'_> {
             issued,
             attempt,
         })
+    }
+
+    /// Returns when each node was first revoked. A revoked key that never had a role is taken for a node's.
+    pub fn revoked_nodes(self) -> BTreeMap<NodeId, Wall> {
+        let (with_roles, mut nodes) = (self.authority.keys_with_roles(), BTreeMap::new());
+        let is_revoked_node = |key: &PublicKey| {
+            self.authority.is_revoked(key)
+                && !with_roles.contains(key)
+                && !self.authority.genesis().roots.contains(key)
+        };
+        for record in self.store.of_kind(RecordKind::TRUST) {
+            if let Some(TrustStatement::Revoke { key }) = TrustStatement::decode_unchecked(record.body())
+                && is_revoked_node(&key)
+            {
+                let first = nodes.entry(NodeId::from(key)).or_insert(record.hlc().wall);
+                *first = record.hlc().wall.min(*first);
+            }
+        }
+        nodes
     }
 
     /// Returns the body and the timestamp of this node's next record of progress.

@@ -17,7 +17,7 @@ fn settings(directory: &str) -> CertificateSettings {
         signer: key(SIGNER).public(),
         early_renewals: 0,
     };
-    CertificateSettings { hosts: vec!["shop.example".into()], validity: None, acme: Some(acme) }
+    CertificateSettings { hosts: vec!["shop.example".into()], validity: None, acme: Some(acme), key: None }
 }
 
 impl Fixture {

@@ -83,6 +83,7 @@ impl World {
                 hosts: hosts.clone(),
                 validity: None,
                 acme: Some(acme),
+                key: None,
             }),
             requires: Selector::default(),
             hosts,
