@@ -299,3 +299,21 @@ async fn connection_is_closed_if_the_server_sends_an_endless_message() {
     let (written, mebibytes) = tokio::join!(put(&store, "a".into()), endless);
     assert!(mebibytes < 400 && written.unwrap_err().contains("more than 64 MiB"), "{mebibytes} MiB");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn little_of_an_endless_handshake_is_read() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let store = TestNode::new().store(&format!("nats://{}/b", listener.local_addr().unwrap()), None);
+    let endless = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(b"INFO {\"max_payload\":1024}\r\nMSG a 1 100000000000\r\n").await.unwrap();
+        let mut mebibytes = 0;
+        // The buffers of the two sockets take a few.
+        while mebibytes < 64 && stream.write_all(&vec![0; 1 << 20]).await.is_ok() {
+            mebibytes += 1;
+        }
+        mebibytes
+    };
+    let (written, mebibytes) = tokio::join!(put(&store, "a".into()), endless);
+    assert!(mebibytes < 64 && written.is_err(), "{mebibytes} MiB");
+}

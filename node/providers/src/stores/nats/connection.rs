@@ -14,7 +14,7 @@ use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Mes
 use bytes::Bytes;
 use futures::StreamExt;
 use orbweave_model::Server;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -130,33 +130,19 @@ impl Dialer {
         }))
     }
 
-    /// Returns the address that the client dials. If there is a task, the address works while it exists.
+    /// Returns the address that the client dials. It works while the task exists.
     ///
     /// The client buffers any amount during the handshake, so it reaches a server through a port that limits this.
-    /// Servers on private networks are spared that detour, because the operator has allowed them.
     async fn address_on(
         &self,
         server: &Server,
         route: &Route,
         handshake_end: oneshot::Receiver<()>,
-    ) -> Result<(SocketAddr, Option<AbortOnDropTask>), StoreRequestError> {
-        let is_private = |ip: IpAddr| match ip.to_canonical() {
-            IpAddr::V4(ip) => ip.is_loopback() || ip.is_private(),
-            IpAddr::V6(ip) => ip.is_loopback() || ip.is_unique_local(),
-        };
-        if let Route::Direct(ip) = route
-            && is_private(*ip)
-        {
-            return Ok((SocketAddr::new(*ip, server.port), None));
-        }
+    ) -> Result<(SocketAddr, AbortOnDropTask), StoreRequestError> {
         let tunnel = self.servers.connect_on(server, route.clone()).await?;
-        let (address, task) =
-            proxy::offer_on_loopback(tunnel, HANDSHAKE_BYTES_MAX, handshake_end).await.map_err(|error| {
-                StoreRequestError::Unavailable(format!(
-                    "cannot open a loopback port for the connection: {error}"
-                ))
-            })?;
-        Ok((address, Some(task)))
+        proxy::offer_on_loopback(tunnel, HANDSHAKE_BYTES_MAX, handshake_end).await.map_err(|error| {
+            StoreRequestError::Unavailable(format!("cannot open a loopback port for the connection: {error}"))
+        })
     }
 
     /// Adds the TLS settings to `options`. With `nats://`, TLS is used only if the server requires it.
@@ -230,7 +216,7 @@ impl Connection {
         client: Client,
         events: mpsc::Receiver<Event>,
         servers: Arc<StoreServers>,
-        held: (ConnectionPermit, Option<AbortOnDropTask>),
+        held: (ConnectionPermit, AbortOnDropTask),
     ) -> Self {
         let (version, inbox) = (client.server_info().version, client.new_inbox());
         let shared = Arc::new(ConnectionState {
