@@ -130,6 +130,26 @@ fn lost_voters_are_replaced_without_interrupting_the_workload() {
 }
 
 #[test]
+fn a_voter_with_a_full_disk_is_no_copy() {
+    let mut cluster = Cluster::of(3, 1, Faults::default());
+    cluster.expect(secs(60), check::members_agree);
+    let mut spec = cluster.spec("till", 1);
+    spec.exclusive = Some(Exclusive { voters: node_ids(&cluster, [0, 1, 2]), lease_ms: 5_000, next: None });
+    cluster.submit(0, "till", &spec);
+    cluster.expect(secs(60), |c| check::placed(c, "till", 1));
+    let full = cluster.up().find(|(_, host)| host.instances.is_empty()).map(|(i, _)| i).unwrap();
+    for (is_full, copies) in [(false, 3), (true, 2), (false, 3)] {
+        cluster.hosts[full].disk_full = is_full;
+        cluster.expect(secs(60), |c| {
+            let reports = c.up().flat_map(|(_, host)| host.up().unwrap().voter_group_reports());
+            let counted: Vec<usize> = reports.map(|report| report.available_copies).collect();
+            if counted == [copies; 3] { Ok(()) } else { Err(format!("the nodes count {counted:?} copies")) }
+        });
+    }
+    assert_no_violations(&cluster);
+}
+
+#[test]
 fn voter_change_is_rejected_without_a_quorum() {
     let (mut cluster, mut spec, first) = exclusive_cluster(1);
     [0, 1].into_iter().for_each(|i| cluster.kill(i));

@@ -133,6 +133,27 @@ fn slots_of_a_lost_zone_are_taken_over_after_its_grace_period() {
 }
 
 #[test]
+fn a_service_that_ran_only_in_a_lost_zone_starts_from_the_spare_copy_of_its_component() {
+    let mut cluster = zoned_cluster(2, 3, 1, Faults::default());
+    cluster.expect(secs(90), members_agree);
+    let spec = cluster.spec("app", 1);
+    cluster.submit(1, "app", &spec);
+    cluster.expect(secs(120), |c| healthy(c, "app", 1));
+    assert_eq!(replicas_by_zone(&cluster)["zone-1"], 1, "the component was uploaded where it runs");
+    let others = hosts_in_zone(&cluster, "zone-0");
+    cluster.expect(secs(120), |c| match others.iter().any(|i| !c.files_of(*i).1.is_empty()) {
+        true => Ok(()),
+        false => Err("the other zone has no copy".to_owned()),
+    });
+    hosts_in_zone(&cluster, "zone-1").into_iter().for_each(|i| cluster.kill(i));
+    cluster.expect(secs(120), |c| match replicas_by_zone(c)["zone-0"] {
+        1 => Ok(()),
+        count => Err(format!("{count} replicas run in zone-0")),
+    });
+    assert_no_violations(&cluster);
+}
+
+#[test]
 fn zone_that_loses_all_its_gateways_continues_with_new_ones() {
     for seed in 0..4 {
         let mut cluster = zoned_cluster_with_app(3, 7, 9, seed, Faults::default());

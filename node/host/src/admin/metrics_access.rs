@@ -85,11 +85,7 @@ pub(super) async fn serve_to_other_machines(
     metrics: Router,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let listener = BoundedListener {
-        listener,
-        connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
-        connection_shares: FairPermits::with_capacity(CONNECTIONS_MAX),
-    };
+    let listener = BoundedListener::new(listener);
     let guarded = metrics.layer(middleware::from_fn_with_state(token, require_metrics_token));
     // Not a graceful shutdown, which an unauthenticated client could delay.
     stop.run_until_cancelled(axum::serve(listener, guarded).into_future()).await.unwrap_or(Ok(()))
@@ -125,6 +121,16 @@ struct BoundedListener {
     connection_shares: Arc<FairPermits>,
 }
 
+impl BoundedListener {
+    fn new(listener: TcpListener) -> Self {
+        Self {
+            listener,
+            connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            connection_shares: FairPermits::with_capacity(CONNECTIONS_MAX),
+        }
+    }
+}
+
 impl Listener for BoundedListener {
     type Io = DuplexStream;
     type Addr = SocketAddr;
@@ -148,5 +154,27 @@ impl Listener for BoundedListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+    use tokio::net::TcpSocket;
+
+    #[tokio::test]
+    async fn one_client_cannot_take_all_connections() {
+        let mut listener = BoundedListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (address, mut clients) = (listener.local_addr().unwrap(), Vec::new());
+        for client in [1; CONNECTIONS_MAX].into_iter().chain([2]) {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 9, 9, client], 0).into()).unwrap();
+            clients.push(socket.connect(address).await.unwrap());
+        }
+        let mut served = Vec::new();
+        while served.len() < CONNECTIONS_MAX {
+            served.push(listener.accept().await);
+        }
+        assert_eq!(served.last().unwrap().1, clients.last().unwrap().local_addr().unwrap());
     }
 }

@@ -209,8 +209,12 @@ async fn an_internal_route_serves_allowed_workloads_and_a_client_cannot_pose_as_
     }
     expect_response(node, "red--web.mesh/http://api.mesh/", "orbweave-caller: red--web\n").await;
     expect_response(node, "blue--web.mesh/http://red--api.mesh/", "may not call red--api").await;
-    red.deploy(&api("route: { host: api.mesh, internal: true }\nallow: { calls: ['blue--*'] }")).await.ok();
+    let allowing =
+        "route: { host: api.mesh, internal: true }\nallow: { calls: ['blue--*'] }\nenv: { NEW: revision }";
+    red.deploy(&api(allowing)).await.ok();
     expect_response(node, "blue--web.mesh/http://red--api.mesh/", "orbweave-caller: blue--web\n").await;
+    red.run("rollout undo api").await.ok();
+    expect_response(node, "blue--web.mesh/http://red--api.mesh/", "may not call red--api").await;
 
     for (route, status) in
         [("route: { host: api.mesh, internal: true }", "404"), ("route: { host: api.mesh }", "200")]
