@@ -171,6 +171,17 @@ impl Client {
         parse_json(&read_body(response).await?)
     }
 
+    /// Like [`post_stream`](Self::post_stream), and streams the response, which may start before the request ends.
+    #[doc(hidden)]
+    pub async fn post_stream_for_pieces(
+        &self,
+        path: &str,
+        chunks: BoxStream<'static, io::Result<Bytes>>,
+    ) -> Result<Pieces, ClientError> {
+        let body = StreamBody::new(chunks.map_ok(Frame::data));
+        Ok(Pieces(self.send_body(Method::POST, path, Some("application/x-ndjson"), body).await?.into_body()))
+    }
+
     /// Sends a GET request and streams the response as one JSON value per line.
     pub async fn lines(&self, path: &str) -> Result<Lines, ClientError> {
         let response = self.send(Method::GET, path, None, Bytes::new()).await?;

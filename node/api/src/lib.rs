@@ -12,6 +12,8 @@ pub mod access;
 pub mod activity;
 pub mod backend;
 #[doc(hidden)]
+pub mod databases;
+#[doc(hidden)]
 pub mod certificate;
 pub mod client;
 mod compat;
@@ -50,6 +52,8 @@ pub mod site_file;
 #[doc(hidden)]
 pub mod sites;
 pub mod sky;
+#[doc(hidden)]
+pub mod sql;
 #[doc(hidden)]
 pub mod store_data;
 #[doc(hidden)]

@@ -299,6 +299,10 @@ pub struct UsageView {
     /// The size limit in bytes. `None` if the store has been removed from the manifest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
+    /// The state of the SQLite database in the store. Nodes omit it; commands add it from a request of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub database: Option<crate::sql::DatabaseInfo>,
 }
 
 impl UsageView {
@@ -417,7 +421,7 @@ impl From<durability::StoreUsage> for UsageView {
     fn from(
         durability::StoreUsage { name, is_container, key_count, size_bytes, bytes_max }: durability::StoreUsage,
     ) -> Self {
-        Self { name, container: is_container, keys: key_count, bytes: size_bytes, bytes_max }
+        Self { name, container: is_container, keys: key_count, bytes: size_bytes, bytes_max, database: None }
     }
 }
 

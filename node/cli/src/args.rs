@@ -29,6 +29,7 @@ pub(crate) mod schedule;
 pub(crate) mod settings;
 pub(crate) mod site_file;
 pub(crate) mod sites;
+pub(crate) mod sql;
 pub(crate) mod start;
 pub(crate) mod store;
 pub(crate) mod telemetry;

@@ -1,7 +1,7 @@
 //! `backup` and `restore`: a whole mesh in one encrypted file, as specified in `docs/operate/BACKUP.md`.
 //!
 //! The plaintext has the format of `store export`. Its first section is the container [`MESH_SECTION`]. Each further
-//! section is a store or container, named `WORKLOAD/STORE`.
+//! section is a store or container, named `WORKLOAD/STORE`. A database is a container with the parts of its file.
 
 pub(crate) mod create;
 mod encryption;

@@ -116,6 +116,7 @@ async fn dispatch_subcommand(target: &Target, command: Command) -> Result<(), Fa
         Command::SupportBundle(args) => support::run(&client().await?, &dir()?, args).await,
         Command::Down => status::down(&client().await?, &dir()?).await,
         Command::Store(command) => store::run(&client().await?, &dir()?, command).await,
+        Command::Sql(args) => crate::sql::run(&client().await?, &dir()?, args).await,
         Command::Contacts(mut args) => match args.command.take() {
             Some(ContactsCommand::Set(args)) => contact_plan::set(&client().await?, &dir()?, args).await,
             None => contacts::run(&client().await?, args).await,

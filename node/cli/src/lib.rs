@@ -1,7 +1,8 @@
 //! The `orbweave` command line interface.
 //!
 //! Results go to standard output, and everything else to standard error. The exit code is 0 on success, 1 on
-//! failure and 2 for a usage error. `start` exits with 78 if its configuration is incomplete.
+//! failure and 2 for a usage error. `start` exits with 78 if its configuration is incomplete, and `sql` and
+//! `store import` with 3 if a change of a database may have been applied.
 
 mod access;
 mod admin;
@@ -25,6 +26,7 @@ mod remote;
 mod schedule;
 mod signing;
 mod site_file;
+mod sql;
 mod store;
 mod target;
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Derives the audit log from signed records. It needs no node, so that an export can be verified offline.
 
+#[doc(hidden)]
+pub mod sql;
+
 use crate::cordon::{Cordon, Service};
 use crate::fleet_records::{Deviation, SitePolicy};
 use crate::job::ticket::JobSpec;
@@ -88,6 +91,7 @@ pub fn scope_of(authority: &Authority, record: &Record) -> Scope {
     let one = |namespace: &str| Scope(Some(namespace.parse().into_iter().collect()));
     match (scope::subject(record), access_document(authority, record), &record.id().key) {
         (Some(name), ..) => one(access.namespaces().owner(&name)),
+        (.., key) if record.id().kind == sql::SQL_KIND => one(access.namespaces().owner(key)),
         (_, Some(document), _) => access.scope_of(&document.statement).unwrap_or(Scope::ALL),
         (.., key) if record.id().kind == RecordKind::QUOTA => {
             one(if access.namespaces().contains(key) { key } else { DEFAULT })
@@ -127,6 +131,7 @@ pub fn was_authorised(authority: &Authority, record: &Record) -> bool {
                 && TrustStatement::verify(record.body(), authority.mesh(), genesis, &Strict).is_ok()
         }
         (RecordKind::QUOTA, _) => authority.may(author, Roles::ADMIT, at),
+        (sql::SQL_KIND, _) if sql::is_by_admin(authority, record) => true,
         _ => authority.may(author, Roles::OPERATE, at) || scope::is_by_deployer(authority, record, at),
     }
 }
@@ -193,6 +198,7 @@ fn describe(authority: &Authority, record: &Record, before: Option<&Record>) -> 
         RecordKind::SITE_IMPORT => {
             ("sites import", key, format!("file {}, signed at this time", Hash::of(body).short()))
         }
+        sql::SQL_KIND => sql::describe(record)?,
         RecordKind::QUOTA => ("quota", key, String::new()),
         RecordKind::VOTER_CHANGE_REQUEST => ("voters", key, String::new()),
         RecordKind::CONTACT_PLAN => ("contacts set", key, String::new()),

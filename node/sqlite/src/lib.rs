@@ -20,6 +20,7 @@
 //! ```
 #![doc(hidden)]
 
+mod backup;
 mod cache;
 mod database;
 mod driver;
@@ -27,17 +28,19 @@ mod engine;
 mod files;
 mod follower;
 mod migrations;
-pub mod protocol;
 mod session;
 mod shared;
 mod store;
 mod sync;
 mod transaction;
 
+pub use backup::store_bytes_for;
 pub use database::{Database, Options, Usage};
-pub use engine::split_statements;
+pub use engine::{counts_changes, split_statements};
 pub use files::FileError;
 pub use follower::{FollowError, Follower, Progress};
 pub use migrations::Migration;
-pub use protocol::{Defect, Limits, STORE_BYTES_MAX, STORE_BYTES_MIN, StoreError};
+pub use orbweave_pages as protocol;
+pub use protocol::{Limits, STORE_BYTES_MAX, STORE_BYTES_MIN, StoreError};
+pub use session::Session;
 pub use store::{Reply, Store};

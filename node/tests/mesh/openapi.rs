@@ -9,6 +9,7 @@ use orbweave_node::api::{Client, ClientError};
 use serde_json::{Value, json};
 
 const SERVICE: &str = "visits";
+const DATABASE: &str = "notes";
 const SUBSCRIBER: &str = "archive";
 const JOB: &str = "hashes";
 const SCHEDULE: &str = "yearly";
@@ -33,7 +34,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
             .replace("{site}", "default")
             .replace("/v1/site-exports/{zone}", &format!("/v1/site-exports/default?signer={}", job.operator))
             .replace("{name}", if template.starts_with("/v1/jobs/") { JOB } else { SERVICE })
-            .replace("{workload}", SERVICE)
+            .replace("{workload}", if template.contains("/database") { DATABASE } else { SERVICE })
             .replace("{id}", &status.node.to_string())
             .replace("{key}", &job.operator.to_string())
             .replace("{hash}", &"0".repeat(64))
@@ -49,7 +50,7 @@ async fn responses_and_tokens_match_the_openapi_description() {
     assert!(validated >= 30, "only {validated} values were validated");
 }
 
-/// Creates a ticket, a secret, a service with data in a mesh store, a finished job and a schedule.
+/// Creates a ticket, a secret, a service with data in a mesh store, a database, a finished job and a schedule.
 async fn populate(node: &Node) {
     node.run(&["ticket", "create"]).await.ok();
     node.run_line("namespace set red --host red.example").await.ok();
@@ -57,6 +58,7 @@ async fn populate(node: &Node) {
     node.set_secret("token", "battery-staple").await;
     let spec = "uses: { keyvalue: { default: mesh } }\nroute: { host: visits.mesh }\n";
     node.deploy(&manifest(SERVICE, "counter", spec)).await;
+    node.deploy(&manifest(DATABASE, "run-sql", "uses: { sqlite: { default: mesh } }\n")).await;
     wait_for("a first count", secs(60), async || {
         http_request(node.ingress(), "visits.mesh", "/", "")
             .await
@@ -92,7 +94,11 @@ async fn check_response(node: &Node, description: &Description, path: &str, oper
     // The live stream never ends.
     let Some(schema) = schema.filter(|_| path != "/v1/live") else { return 0 };
     let mut parameters = operation["parameters"].as_array().into_iter().flatten();
-    let query = if parameters.any(|parameter| parameter["name"] == "store") { "?store=default" } else { "" };
+    let query = match parameters.any(|parameter| parameter["name"] == "store") {
+        true if path.ends_with("/database") => "?store=sqlite:default",
+        true => "?store=default",
+        false => "",
+    };
     let body = node.client.get_bytes(&format!("{path}{query}")).await;
     description.validate(path, schema, &body.unwrap_or_else(|e| panic!("GET {path}: {e}")))
 }

@@ -16,7 +16,7 @@ pub(crate) struct BackupArgs {
     /// Public half of that key, as an earlier backup printed it, so that this machine cannot read its backups
     #[arg(long, value_name = "PUBLIC-KEY", conflicts_with = "key")]
     pub recipient: Option<PublicKey>,
-    /// Leave out objects, secrets, components and exclusive data that cannot be read, with a warning for each
+    /// Leave out objects, databases, secrets, components and exclusive data that cannot be read, with a warning for each
     #[arg(long)]
     pub skip_unreadable: bool,
     /// Root key to include [default: root.key in the state directory]

@@ -11,7 +11,7 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
         &["deploy", "plan", "scale", "rollout", "part", "delete", "job", "schedule", "call", "sign", "push"],
     ),
     ("Inspect workloads", &["get", "ps", "top", "describe", "why", "logs", "events", "messages", "ui"]),
-    ("Manage data", &["store", "voters", "provider", "secret", "cert", "backup", "restore"]),
+    ("Manage data", &["store", "sql", "voters", "provider", "secret", "cert", "backup", "restore"]),
     (
         "Manage nodes",
         &["nodes", "zones", "sites", "contacts", "route", "plugin", "cordon", "drain", "uncordon"],

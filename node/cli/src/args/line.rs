@@ -145,6 +145,14 @@ pub(crate) enum Command {
     /// List, read, back up, restore or recover stored data
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Run SQL statements or a shell on an SQLite database
+    ///
+    /// A script stops at its first error, and a transaction without a COMMIT is rolled back. The exit code is 1 if the
+    /// failed statement was not applied, and 3 if it may have been.
+    #[command(
+        after_help = "Examples:\n  orbweave sql shop\n  orbweave sql shop/orders 'SELECT * FROM orders' -o json\n  orbweave sql till-at-ship@mirror -f report.sql"
+    )]
+    Sql(super::sql::SqlArgs),
     /// List the next passes of satellites and the queued work, or change a contact plan
     Contacts(ContactsArgs),
     /// Find the earliest time at which data from one node can reach another

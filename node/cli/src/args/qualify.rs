@@ -82,6 +82,7 @@ fn names(command: &mut Command) -> Vec<&mut WorkloadName> {
             | RolloutCommand::Rejoin { args, .. },
         ) => vec![&mut args.name],
         Command::Rollout(RolloutCommand::Resolve(args)) => vec![&mut args.name],
+        Command::Sql(args) => vec![&mut args.name.owner_workload],
         Command::Store(StoreCommand::Recover(args)) => vec![&mut args.name],
         Command::Store(StoreCommand::Restore(args)) => vec![&mut args.name],
         Command::Store(StoreCommand::Discard(args)) => vec![&mut args.name.owner_workload],

@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
-    /// List stores and containers with their size, number of copies and health
+    /// List stores, containers and databases with their size, number of copies and health
     #[command(alias = "list")]
     Ls(ListArgs),
     #[command(flatten)]
@@ -42,17 +42,19 @@ pub enum DataCommand {
         after_help = "Examples:\n  orbweave store get shop/carts user:7\n  orbweave store get shop/images logo.png > logo.png"
     )]
     Get(GetArgs),
-    /// Back up stores and containers to a file while they stay online
+    /// Back up stores, containers and databases to a file while they stay online
     ///
     /// Each exported value or object was current at some point during the export. The file is not a point-in-time
-    /// snapshot: stop all writers first if keys must be consistent with each other.
+    /// snapshot: stop all writers first if keys must be consistent with each other. A database is always
+    /// consistent, and is written as an SQLite file if NAME selects nothing else.
     #[command(
         after_help = "Examples:\n  orbweave store export shop shop.backup\n  orbweave store export shop/images - | gzip > images.backup.gz"
     )]
     Export(ExportArgs),
-    /// Restore a backup into a deployed workload, in this mesh or another
+    /// Restore a backup or an SQLite file into a deployed workload, in this mesh or another
     ///
-    /// The whole file is verified before any data is changed. TTLs restart at the time of the import.
+    /// The whole file is verified before any data is changed. TTLs restart at the time of the import. A database is
+    /// replaced in one transaction.
     #[command(
         after_help = "Examples:\n  orbweave store import shop shop.backup\n  orbweave store import shop/carts shop.backup --replace"
     )]
@@ -93,11 +95,11 @@ pub struct GetArgs {
 /// The arguments of `store export`.
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// Data to export: WORKLOAD for all its stores and containers, WORKLOAD/STORE for one, or shared:NAME
+    /// Data to export: WORKLOAD for all its stores, containers and databases, WORKLOAD/STORE for one, or shared:NAME
     pub name: StoreName,
     /// Backup file to write, or '-' for standard output
     pub file: PathBuf,
-    /// Skip objects that cannot be read from any node, with a warning for each
+    /// Skip objects that cannot be read from any node, and databases beside other data, with a warning for each
     #[arg(long)]
     pub skip_unreadable: bool,
     #[command(flatten)]
@@ -109,7 +111,7 @@ pub struct ExportArgs {
 pub struct ImportArgs {
     /// Destination: WORKLOAD for everything in the file, WORKLOAD/STORE for one store, or shared:NAME
     pub name: StoreName,
-    /// Backup file to read, or '-' for standard input
+    /// Backup file or SQLite file to read, or '-' for standard input
     pub file: PathBuf,
     /// Allow importing into non-empty stores, and delete keys that are not in the backup
     #[arg(long)]

@@ -14,7 +14,8 @@ use crate::client::interrupt::run_until_interrupted;
 use crate::client::upload_blob;
 use crate::node::{daemon, init};
 use crate::output::{self, Format, hints};
-use crate::store::data::import::{SectionReader, import_section};
+use crate::store::data::database::{Mode, is_database};
+use crate::store::data::import::{SectionReader, import_section, is_same_kind};
 use crate::store::data::remote::list_stores;
 use crate::store::data::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use orbweave_api::Client;
@@ -300,7 +301,10 @@ impl MeshSection {
 fn limits_to_raise(stores: &[BackupSection], records: &[orbweave_state::record::Record]) -> Vec<RaisedLimit> {
     let raise = |section: &BackupSection| {
         let (owner, name) = section.name.split_once('/')?;
-        let (is_container, bytes_max) = (section.is_container, section.quota_usage_bytes);
+        let (is_container, bytes_max) = match section.is_container && is_database(name) {
+            true => (false, orbweave_sqlite::store_bytes_for(section.data_bytes)),
+            false => (section.is_container, section.quota_usage_bytes),
+        };
         let needed =
             RaisedLimit { owner: owner.parse().ok()?, name: name.to_owned(), is_container, bytes_max };
         needed.is_needed(records).then(|| {
@@ -330,11 +334,10 @@ async fn fill_node(
             || Failure::new(format!("the store {:?} belongs to no workload of the backup", section.name));
         let (owner, name) = section.name.split_once('/').ok_or_else(missing)?;
         let all = list_stores(client, &owner.parse::<WorkloadName>().map_err(|_| missing())?).await?;
-        let store =
-            all.iter().find(|store| store.info.name == name && store.info.container == section.is_container);
+        let store = all.iter().find(|store| store.info.name == name && is_same_kind(section, store));
         let store = store.ok_or_else(missing)?;
         bar.set_message(store.to_string());
-        import_section(section, store, true, &bar).await?;
+        import_section(section, store, Mode::Restore, &bar).await?;
         imported.push(TransferTotals::new(store, section.key_count, section.data_bytes));
     }
     Ok(imported)

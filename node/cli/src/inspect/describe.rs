@@ -45,7 +45,8 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         && let Ok(shared) = args.name.parse::<SharedStoreName>()
     {
         let missing = || Failure::new(format!("no store is called {shared}")).fix("see `orbweave store ls`");
-        let group = GroupView::fetch(client, shared.owner_workload()).await?.ok_or_else(missing)?;
+        let mut group = GroupView::fetch(client, shared.owner_workload()).await?.ok_or_else(missing)?;
+        listing::add_database_sizes(client, std::slice::from_mut(&mut group)).await;
         return match args.output.format {
             Format::Json => output::print_json(&group),
             Format::Text => {
@@ -62,6 +63,7 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
         let spec = fetch_spec_if_allowed(client, &name).await?;
         let stopped = fetch_workload_stop_reasons(client).await?.remove(&name);
         data.retain(|group| is_used_by_workload(group, &name));
+        listing::add_database_sizes(client, &mut data).await;
         let (wishes, failing) =
             (spec.as_ref().map(SpecSummary::from_spec), provider::fetch_outages(client, &name).await?);
         let activity = top::fetch_activity(client).await?.unwrap_or_default();

@@ -1,5 +1,6 @@
 //! `store keys`, `get`, `export` and `import`: the contents of stores and containers.
 
+pub mod database;
 pub mod export;
 pub mod import;
 pub mod remote;
@@ -42,6 +43,10 @@ impl StoreSelectionArgs {
     async fn open<'a>(&self, client: &'a Client) -> Result<StoreClient<'a>, Failure> {
         let mut stores = self.name.resolve(client).await?;
         stores.retain(|store| store.info.container || !self.container);
+        // Alone, a database is refused with advice.
+        if !stores.iter().all(StoreClient::is_database) {
+            stores.retain(|store| !store.is_database());
+        }
         if stores.windows(2).any(|pair| pair[0].info.name != pair[1].info.name) {
             return Err(Failure::new(format!("{} has several stores", self.name))
                 .fix(format!("name one of these stores: {}", remote::format_store_names(&stores))));
@@ -125,6 +130,9 @@ pub fn new_progress_bar(step: &'static str, bytes: u64) -> ProgressBar {
 pub struct TransferTotals {
     store: String,
     container: bool,
+    /// Whether it is an SQLite database, which has no keys.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    database: bool,
     keys: u64,
     bytes: u64,
     /// The number of objects that `--skip-unreadable` skipped.
@@ -134,10 +142,17 @@ pub struct TransferTotals {
 
 impl TransferTotals {
     pub fn new(store: &StoreClient, keys: u64, bytes: u64) -> Self {
-        Self { store: store.to_string(), container: store.info.container, keys, bytes, skipped: None }
+        let (container, database) = (store.info.container, store.is_database());
+        let keys = if database { 0 } else { keys };
+        Self { store: store.to_string(), container, database, keys, bytes, skipped: None }
     }
 
     fn format_line(&self, verb: &str) -> String {
+        if self.database && self.skipped.is_some() {
+            return format!("Skipped {}\n", self.store);
+        } else if self.database {
+            return format!("{verb} {}: SQLite database, {}\n", self.store, output::bytes(self.bytes));
+        }
         let unit = if self.container { "object" } else { "key" };
         let plural = if self.keys == 1 { "" } else { "s" };
         let skipped = self.skipped.map(|count| format!(", {count} skipped")).unwrap_or_default();

@@ -1,15 +1,23 @@
 //! The `store ls` command, and the formatting of stored data's state for the `status`, `get` and `describe`
 //! commands.
 
+use super::data::database::is_database;
 use crate::args::store::ListArgs;
+use crate::client::percent_encode;
 use crate::output::{self, Format, TextColour, cell, format_table, hints, sanitise_for_terminal};
 use comfy_table::Cell;
+use futures::{StreamExt, stream};
 use orbweave_api::finding::Finding;
 use orbweave_api::voters::{GroupKind, GroupView, Health, UsageView, VoterState, VoterView};
 use orbweave_api::{Client, ClientError};
 use orbweave_failure::Failure;
 use orbweave_host::doctor::stores;
 use orbweave_model::WorkloadName;
+use std::time::Duration;
+
+/// Time after which a listing shows the stored size of its remaining databases instead of that of their files.
+const DATABASE_SIZES_TIMEOUT: Duration = Duration::from_secs(3);
+const CONCURRENT_SIZE_REQUESTS_MAX: usize = 16;
 
 /// Lists all stores and containers, data retained from deleted workloads, and exclusive workloads.
 pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
@@ -21,12 +29,13 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
         groups => groups?,
     };
     groups.sort_by(|a, b| a.name.cmp(&b.name));
+    add_database_sizes(client, &mut groups).await;
     if args.output.format == Format::Json {
         return output::print_json(&groups);
     }
     if groups.is_empty() {
         output::note(
-            "No data is stored in this mesh; see `uses.keyvalue` and `uses.blobstore` in a manifest",
+            "No data is stored in this mesh; see `uses.keyvalue`, `uses.blobstore` and `uses.sqlite` in a manifest",
         );
         return Ok(());
     }
@@ -34,6 +43,22 @@ pub async fn run(client: &Client, args: ListArgs) -> Result<(), Failure> {
     output::print(&format_table(&header, groups.iter().flat_map(format_group_rows).collect()))?;
     print_group_warnings(&groups);
     Ok(())
+}
+
+/// Adds the sizes of the databases' files, which only a quorum can provide. Their stores hold them compressed.
+pub async fn add_database_sizes(client: &Client, groups: &mut [GroupView]) {
+    let available = groups.iter_mut().filter(|group| group.health != Health::Unavailable);
+    let stores = available.flat_map(|GroupView { workload, stores, .. }| {
+        let workload = &*workload;
+        stores.iter_mut().map(move |store| (workload, store))
+    });
+    let databases = stores.filter(|(_, store)| is_database(&store.name) && store.bytes_max.is_some());
+    let requests =
+        stream::iter(databases).for_each_concurrent(CONCURRENT_SIZE_REQUESTS_MAX, async |(owner, store)| {
+            let path = format!("/v1/store-data/{owner}/database?store={}", percent_encode(&store.name));
+            store.database = client.get(&path).await.ok();
+        });
+    let _ = tokio::time::timeout(DATABASE_SIZES_TIMEOUT, requests).await;
 }
 
 /// Returns the table rows for a voter group, one per store. A group without stores still gets one row, which
@@ -87,9 +112,15 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
     let kind = match store {
         _ if group.kind == GroupKind::Exclusive => "exclusive",
         Some(store) if store.container => "blobstore",
+        Some(store) if is_database(&store.name) => "sqlite",
         Some(_) => "keyvalue",
         None => "-",
     };
+    let of_file = store.and_then(|store| {
+        let file = store.database.as_ref()?;
+        Some(UsageView { bytes: file.file_bytes, bytes_max: Some(file.file_bytes_max), ..store.clone() })
+    });
+    let store = of_file.as_ref().or(store);
     let or_dash =
         |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
     let fill = |store: &UsageView| {
@@ -98,7 +129,7 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
     [
         cell(or_dash(store.map(|store| sanitise_for_terminal(&store.name))), None),
         cell(kind, None),
-        cell(or_dash(store.map(|store| store.keys.to_string())), None),
+        cell(or_dash(store.filter(|_| kind != "sqlite").map(|store| store.keys.to_string())), None),
         cell(or_dash(store.map(|store| output::bytes(store.bytes))), None),
         cell(
             or_dash(store.and_then(fill)),

@@ -1,6 +1,7 @@
 //! The `store recover` command, which uses one surviving copy to rebuild a voter set that has lost its
 //! quorum.
 
+use super::data::database::fetch_lost_key;
 use super::voters::voter_view_from_node_list;
 use crate::args::store::RecoverArgs;
 use crate::client::interrupt::run_until_interrupted;
@@ -18,7 +19,7 @@ use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::SharedStoreName;
+use orbweave_model::uses::{DatabaseKind, SharedStoreName, Uses};
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -61,11 +62,47 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RecoverArgs) -> R
     submit_workload_with_options(client, &operator, status.mesh, name, (&spec, &options)).await?;
     let hint = || format!("the recovery continues: see `orbweave voters {}`", group.name);
     run_until_interrupted(wait_until_group_available(client, &group, restart, args.timeout), hint).await?;
+    let checks = check_databases(client, &group, options.uses.unwrap_or_default(), &survivor.name);
+    let hint = || {
+        format!("{} is recovered, but its databases are unchecked: run PRAGMA integrity_check", group.name)
+    };
+    run_until_interrupted(checks, hint).await?;
     output::print(&format!("Recovered {} from the copy on {}\n", group.name, survivor.name))?;
     output::note(
         "the mesh automatically makes three copies of the data again once three nodes are in service",
     );
     Ok(())
+}
+
+/// Fails if the copy lacks keys of a database, as that of a voter which missed writes can.
+async fn check_databases(
+    client: &Client,
+    group: &GroupView,
+    uses: Uses,
+    survivor: &str,
+) -> Result<(), Failure> {
+    let (shown, mut damaged) = (&group.name, Vec::new());
+    for (name, _) in uses.databases(DatabaseKind::Sqlite).filter(|(_, used)| used.is_of_mesh()) {
+        let (store, mut progress) = (DatabaseKind::Sqlite.store_key(name), Progress::new());
+        progress.show(&format!("checking the database {name}"));
+        let lost_key = fetch_lost_key(client, &group.workload, &store).await.map_err(|error| {
+            Failure::new(format!(
+                "{shown} has a quorum again, but its database {name} cannot be checked: {error}"
+            ))
+            .fix(format!("run `orbweave sql {shown}/{name} 'PRAGMA integrity_check'`"))
+        })?;
+        damaged.extend(lost_key.map(|_| format!("{shown}/{store}")));
+    }
+    let Some(first) = damaged.first() else { return Ok(()) };
+    Err(Failure::new(format!(
+        "{shown} has a quorum again, but the copy on {survivor} lacks parts of {}, which cannot be used",
+        damaged.join(" and ")
+    ))
+    .fix(format!(
+        "run `orbweave store import {first} FILE --replace`, with an earlier export or that of a mirror: \
+         `orbweave store export {} FILE`",
+        first.replacen('/', "@mirror/", 1)
+    )))
 }
 
 fn no_voters_error(name: &str) -> Failure {

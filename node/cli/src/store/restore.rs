@@ -1,6 +1,6 @@
 //! The `store restore` command, which replaces lost stores with new ones and fills those from a mirror.
 
-use super::data::{export, import};
+use super::data::{database, export, import};
 use super::recover::prompt_for_confirmation;
 use super::voters::fetch_initial_voters;
 use crate::args::OutputArg;
@@ -39,7 +39,7 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
         access: Some(access),
         store: None,
     };
-    store(StoreAccess::Mirror).resolve(client).await?;
+    let stores = store(StoreAccess::Mirror).resolve(client).await?;
     let mirror = select_mirror(client, name, &shown).await?;
     let is_lost =
         GroupView::fetch(client, name).await?.is_none_or(|group| group.health == Health::Unavailable);
@@ -56,6 +56,13 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
             mirror.node_name,
             output::moment(mirror.as_of_ms.unwrap_or_default())
         ));
+        for store in stores.iter().filter(|store| store.is_database()) {
+            let age_ms = database::fetch_info(store).await?.mirror_age_ms.unwrap_or_default();
+            let as_of = output::moment(output::now_ms().saturating_sub(age_ms));
+            output::warn(&format!(
+                "{store} has its last whole version, with the transactions up to {as_of} UTC"
+            ));
+        }
         if !args.yes {
             prompt_for_confirmation(&shown)?;
         }

@@ -130,7 +130,11 @@ impl AdminServer {
         let (live, loopback) =
             (Extension(Arc::new(LiveStateStream::default())), Extension(Arc::new(loopback)));
         let routes = |guarded| {
-            build_router(shared.clone(), scoped.clone(), guarded).layer((live.clone(), loopback.clone()))
+            build_router(shared.clone(), scoped.clone(), guarded).layer((
+                live.clone(),
+                loopback.clone(),
+                Extension(stop.clone()),
+            ))
         };
         let _sessions = remote.map(|remote| remote.serve(routes(false)));
         let unix = axum::serve(self.unix_listener, routes(false))

@@ -279,6 +279,7 @@ pub(crate) mod tests {
             keys: 1,
             bytes,
             bytes_max: Some(1_000),
+            database: None,
         }]
     }
 

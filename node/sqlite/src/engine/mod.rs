@@ -10,7 +10,7 @@ mod worker;
 
 pub(crate) use file::without_counters;
 pub(crate) use text::Kind;
-pub use text::split_statements;
+pub use text::{counts_changes, split_statements};
 pub(crate) use worker::{Budget, Counters, Statement, Worker};
 
 use crate::protocol::{Failure, StoreError};

@@ -63,7 +63,7 @@ pub(super) fn disables_foreign_keys(sql: &str) -> Option<bool> {
 }
 
 /// Returns whether a statement that writes also sets `changes()`.
-pub(super) fn counts_changes(sql: &str) -> bool {
+pub fn counts_changes(sql: &str) -> bool {
     matches!(Kind::of(sql), Kind::Modify | Kind::Delete)
         || words(sql).next().is_some_and(|word| word.eq_ignore_ascii_case("with"))
 }

@@ -72,6 +72,7 @@ const COMMANDS: &str = "
     admin store export @api backup
     admin store import @api backup --replace
     admin store restore @api --yes => mirror
+    admin sql @api SELECT~1 => no SQLite database
     admin audit
     admin invite guest --role deployer
     admin access rm guest

@@ -1,5 +1,6 @@
 //! The `store export` command, which backs up stores and containers to a file.
 
+use super::database;
 use super::remote::{StoreClient, UNAVAILABLE_STORE_RETRY_TIMEOUT, is_unavailable};
 use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::ExportArgs;
@@ -25,6 +26,8 @@ use std::time::Duration;
 const PREFETCH_OBJECT_COUNT: usize = 8;
 /// Time for which an export with `--skip-unreadable` retries reading an object before skipping it.
 const SKIP_UNREADABLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Size at which a database's file continues in the next object of its section.
+const DATABASE_PART_BYTES: u64 = 1 << 30;
 
 pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
     let stores = args.name.resolve(client).await?;
@@ -37,6 +40,11 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
         {
             output::warn(&format!("{} also uses {shared}, which must be exported separately", args.name));
         }
+    }
+    if let [store] = &stores[..]
+        && store.is_database()
+    {
+        return database::export_file(store, &args).await;
     }
     let is_backup = |existing| !matches!(Reader::open(existing), Err(ArchiveError::NotABackup));
     let exported = write_backup_file(&args.file, is_backup, async |out| {
@@ -154,7 +162,9 @@ impl<'a> Exporter<'a> {
         section: String,
     ) -> Result<TransferTotals, Failure> {
         self.progress_bar.set_message(store.to_string());
-        if store.info.container {
+        if store.is_database() {
+            self.export_database(store, section).await
+        } else if store.info.container {
             self.write_record(&Record::Container(section))?;
             self.export_container(store).await
         } else {
@@ -169,6 +179,36 @@ impl<'a> Exporter<'a> {
         self.progress_bar.inc(bytes);
         if self.progress_bar.length() < Some(self.progress_bar.position()) {
             self.progress_bar.set_length(self.progress_bar.position());
+        }
+    }
+
+    fn retry_time(&self) -> Duration {
+        if self.skips_unreadable { SKIP_UNREADABLE_TIMEOUT } else { UNAVAILABLE_STORE_RETRY_TIMEOUT }
+    }
+
+    async fn export_database(
+        &mut self,
+        store: &StoreClient<'_>,
+        section: String,
+    ) -> Result<TransferTotals, Failure> {
+        let (bar, mut part_count, mut part_bytes) = (self.progress_bar.clone(), 0, DATABASE_PART_BYTES);
+        // A database that is skipped gets no section.
+        let mut start = Some(Record::Container(section));
+        let bytes = database::download(store, &bar, self.retry_time(), |chunk| {
+            start.take().iter().try_for_each(|start| self.write_record(start))?;
+            if part_bytes >= DATABASE_PART_BYTES {
+                self.write_record(&Record::Object(format!("{part_count:03}")))?;
+                (part_count, part_bytes) = (part_count + 1, 0);
+            }
+            part_bytes += chunk.len() as u64;
+            self.write_record(&Record::ObjectChunk(chunk.into()))
+        });
+        match bytes.await {
+            Err(failure) if self.skips_unreadable && start.is_some() => {
+                bar.suspend(|| output::warn(&format!("skipped {}", failure.message())));
+                Ok(TransferTotals { skipped: Some(1), ..TransferTotals::new(store, 0, 0) })
+            }
+            bytes => Ok(TransferTotals::new(store, 0, bytes?)),
         }
     }
 
@@ -192,8 +232,7 @@ impl<'a> Exporter<'a> {
 
     async fn export_container(&mut self, store: &StoreClient<'_>) -> Result<TransferTotals, Failure> {
         let (mut total, mut after) = (TransferTotals::new(store, 0, 0), None);
-        let retry_for =
-            if self.skips_unreadable { SKIP_UNREADABLE_TIMEOUT } else { UNAVAILABLE_STORE_RETRY_TIMEOUT };
+        let retry_for = self.retry_time();
         loop {
             let page = store.fetch_keys(after.as_deref()).await?;
             // A large object is not requested ahead: its stalled stream would use up the link's window.

@@ -1,5 +1,6 @@
 //! The `store import` command, which restores stores and containers from a backup file.
 
+use super::database::{self, Mode, is_database, is_sqlite_file, select_database};
 use super::remote::{StoreClient, format_store_names};
 use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
 use crate::args::store::{ImportArgs, StoreName};
@@ -33,12 +34,20 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
         );
     }
     let stores = args.name.resolve(client).await?;
-    let backup = verify_backup(&args.file)?;
+    let file = open_input(&args.file)?;
+    if is_sqlite_file(&file) {
+        let store = select_database(args.name.resolve_databases(client).await?, &args.name)?;
+        return database::import_file(&store, file, &args).await;
+    }
+    let backup = verify_backup(file, &args.file)?;
     let pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;
     for (section, store) in &pairs {
-        check_store_capacity(section, store)?;
+        match store.is_database() {
+            true => database::check_before_import(store, section.data_bytes, args.replace).await?,
+            false => check_store_capacity(section, store)?,
+        }
     }
-    for (_, store) in &pairs {
+    for (_, store) in pairs.iter().filter(|(_, store)| !store.is_database()) {
         if !args.replace && !is_store_empty(store).await? {
             return Err(Failure::new(format!("{store} is not empty, so nothing was imported"))
                 .fix("add --replace to replace its contents with those of the file"));
@@ -53,7 +62,7 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     let mut imported = Vec::new();
     for (section, store) in pairs {
         bar.set_message(store.to_string());
-        import_section(section, store, args.replace, &bar).await.map_err(|failure| {
+        import_section(section, store, Mode::of(store, args.replace), &bar).await.map_err(|failure| {
             let first = failure.way_out().map(|fix| format!("{fix}; then ")).unwrap_or_default();
             failure.about("the import is incomplete").fix(format!("{first}{RETRY_ADVICE}"))
         })?;
@@ -63,9 +72,9 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     output::print(&format_transfer_summary("Imported", &imported, args.output.format)?)
 }
 
-/// Verifies a backup by reading the whole file, and returns a summary of its contents. Input from a pipe is
-/// first copied to a temporary file, because the import reads it again.
-fn verify_backup(path: &Path) -> Result<Summary, Failure> {
+/// Opens the file to import. Input from a pipe is first copied to a temporary file, because the import reads it
+/// again.
+fn open_input(path: &Path) -> Result<File, Failure> {
     let is_stdin = is_stdio_path(path);
     if is_stdin && io::stdin().is_terminal() {
         return Err(Failure::new("cannot read a backup from standard input, because it is a terminal")
@@ -75,18 +84,27 @@ fn verify_backup(path: &Path) -> Result<Summary, Failure> {
         let mut file = tempfile::tempfile()?;
         io::copy(input, &mut file).map(|_| file)
     };
+    let open = || match is_stdin {
+        true => spool(&mut io::stdin()),
+        false if path.metadata()?.is_file() => File::open(path),
+        false => spool(&mut File::open(path)?),
+    };
+    open().map_err(|error| unreadable_error(path, &error.into()))
+}
+
+fn unreadable_error(path: &Path, error: &ArchiveError) -> Failure {
+    let name = if is_stdio_path(path) { "standard input".into() } else { path.display().to_string() };
+    Failure::new(format!("cannot import {name}: {error}. Nothing was changed"))
+}
+
+/// Verifies a backup by reading the whole file, and returns a summary of its contents.
+fn verify_backup(file: File, path: &Path) -> Result<Summary, Failure> {
     let read = || {
-        let file = match is_stdin {
-            true => spool(&mut io::stdin())?,
-            false if path.metadata()?.is_file() => File::open(path)?,
-            false => spool(&mut File::open(path)?)?,
-        };
         let bar = new_progress_bar("verifying", file.metadata()?.len());
         Summary::from_reader(Reader::open(file)?, &|offset| bar.set_position(offset))
     };
     read().map_err(|error| {
-        let name = if is_stdin { "standard input".into() } else { path.display().to_string() };
-        let failure = Failure::new(format!("cannot import {name}: {error}. Nothing was changed"));
+        let failure = unreadable_error(path, &error);
         match error {
             ArchiveError::TruncatedAt(_) | ArchiveError::Damaged { .. } => {
                 failure.fix("copy the file again, or use another backup")
@@ -109,8 +127,6 @@ fn match_sections_to_stores<'a>(
     stores: &'a [StoreClient<'a>],
     name: &StoreName,
 ) -> Result<Vec<(&'a BackupSection, &'a StoreClient<'a>)>, Failure> {
-    let is_same_kind =
-        |section: &BackupSection, store: &StoreClient| section.is_container == store.info.container;
     let is_same = |section: &BackupSection, store: &StoreClient| {
         is_same_kind(section, store) && section.name == store.info.name
     };
@@ -130,6 +146,7 @@ fn match_sections_to_stores<'a>(
                 None if section.key_count == 0 => {}
                 None => {
                     let (kind, field) = match section.is_container {
+                        _ if is_database(&section.name) => ("database", "uses.sqlite"),
                         true => ("container", "uses.blobstore"),
                         false => ("store", "uses.keyvalue"),
                     };
@@ -156,6 +173,12 @@ fn match_sections_to_stores<'a>(
         .fix("import into a store of the same name and kind; to rename a store, export it alone"));
     }
     Ok(pairs)
+}
+
+/// Returns whether a section holds the kind of data that a store does: keys, objects or a database.
+pub fn is_same_kind(section: &BackupSection, store: &StoreClient) -> bool {
+    is_database(&section.name) == store.is_database()
+        && (store.is_database() || section.is_container == store.info.container)
 }
 
 fn check_store_capacity(section: &BackupSection, store: &StoreClient) -> Result<(), Failure> {
@@ -233,10 +256,13 @@ impl SectionReader {
 pub async fn import_section(
     section: &BackupSection,
     store: &StoreClient<'_>,
-    replace: bool,
+    mode: Mode,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    if replace {
+    if store.is_database() {
+        return database::import_section(section, store, mode, bar).await;
+    }
+    if mode != Mode::Refuse {
         delete_keys_not_in_backup(section, store).await?;
     }
     let mut records = SectionReader::new(section);

@@ -1,6 +1,7 @@
 //! Resolves store names, and provides a client for the admin API routes that read and write a store's
 //! contents.
 
+use super::database::is_database;
 use crate::args::store::StoreName;
 use crate::client::{get_json_if_supported, percent_encode};
 use crate::output;
@@ -13,6 +14,7 @@ use orbweave_api::{Client, ClientError};
 use orbweave_data::Page;
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
+use orbweave_model::uses::DatabaseKind;
 use serde::de::IgnoredAny;
 use std::fmt;
 use std::sync::Once;
@@ -36,6 +38,20 @@ pub async fn list_stores<'a>(
 impl StoreName {
     /// Returns the stores and containers that this name selects. Fails if there are none.
     pub async fn resolve<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
+        self.resolve_among(client, |_| true).await
+    }
+
+    /// Like [`Self::resolve`], but selects a database even if a store has the same name.
+    pub async fn resolve_databases<'a>(&self, client: &'a Client) -> Result<Vec<StoreClient<'a>>, Failure> {
+        self.resolve_among(client, is_database).await
+    }
+
+    /// A name without `sqlite:` stands for a database unless a store that `is_candidate` accepts has it.
+    async fn resolve_among<'a>(
+        &self,
+        client: &'a Client,
+        is_candidate: fn(&str) -> bool,
+    ) -> Result<Vec<StoreClient<'a>>, Failure> {
         // An earlier release would read the store itself.
         if self.access.is_some() && get_json_if_supported::<IgnoredAny>(client, "/v1/sites").await?.is_none()
         {
@@ -50,6 +66,10 @@ impl StoreName {
             return Err(Failure::new("this node runs an earlier release, which sets no data aside")
                 .fix("use an upgraded node"));
         }
+        let wanted = self.store.as_ref().map(|name| {
+            let is_exact = is_candidate(name) && stores.iter().any(|store| store.name == *name);
+            if is_exact { name.clone() } else { DatabaseKind::Sqlite.store_key(name) }
+        });
         let stores = stores.into_iter().map(|info| StoreClient {
             client,
             owner_workload: self.owner_workload.clone(),
@@ -57,14 +77,14 @@ impl StoreName {
             access: self.access,
             info,
         });
-        let is_named = |store: &StoreClient| self.store.as_ref().is_none_or(|name| *name == store.info.name);
+        let is_named = |store: &StoreClient| wanted.as_ref().is_none_or(|name| *name == store.info.name);
         let (selected, others): (Vec<_>, Vec<_>) = stores.partition(is_named);
         if selected.is_empty() {
             return Err(Failure::new(format!("there is no store {self}"))
                 .fix(format!("name one of these stores: {}", format_store_names(&others))));
         }
-        for store in
-            selected.iter().filter(|store| store.info.bytes_max.is_none() && self.set_aside_id.is_none())
+        let candidates = selected.iter().filter(|store| is_candidate(&store.info.name));
+        for store in candidates.filter(|store| store.info.bytes_max.is_none() && self.set_aside_id.is_none())
         {
             output::warn(&format!(
                 "{store} is an old copy: the workload now uses another provider, or no longer has this store"
@@ -81,8 +101,8 @@ pub fn format_store_names(stores: &[StoreClient]) -> String {
 
 /// A client for one store or container.
 pub struct StoreClient<'a> {
-    client: &'a Client,
-    owner_workload: WorkloadName,
+    pub client: &'a Client,
+    pub owner_workload: WorkloadName,
     set_aside_id: Option<u64>,
     access: Option<StoreAccess>,
     pub info: StoreInfo,
@@ -92,6 +112,23 @@ impl StoreClient<'_> {
     /// Returns a client that reads this zone's mirror of the store.
     pub fn into_mirror(self) -> Self {
         Self { access: Some(StoreAccess::Mirror), ..self }
+    }
+
+    pub fn is_database(&self) -> bool {
+        is_database(&self.info.name)
+    }
+
+    pub fn is_mirror(&self) -> bool {
+        self.access == Some(StoreAccess::Mirror)
+    }
+
+    pub fn is_being_restored(&self) -> bool {
+        self.access == Some(StoreAccess::Restore)
+    }
+
+    /// Returns false for a mirror, for data that was set aside, and for an old copy.
+    pub fn is_writable(&self) -> bool {
+        self.info.bytes_max.is_some() && !self.is_mirror()
     }
 }
 
@@ -139,7 +176,8 @@ pub async fn retry_while_unavailable<T>(
 }
 
 impl StoreClient<'_> {
-    fn build_request_path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
+    /// Returns the path of a route for this store, with one optional query parameter.
+    pub fn build_request_path(&self, route: &str, parameter: &str, value: Option<&str>) -> String {
         let (Self { owner_workload: owner, info, .. }, store) = (self, percent_encode(&self.info.name));
         let parameter =
             value.map(|value| format!("&{parameter}={}", percent_encode(value))).unwrap_or_default();

@@ -63,6 +63,8 @@ pub fn add_routes(routes: Routes, state: AccessState) -> Routes {
         read_only: routes.read_only.merge(reading.with_state(state.clone())),
         full_access: routes
             .full_access
+            // Statements for databases go into the audit log.
+            .layer(Extension(state.spares.clone()))
             .merge(super::backup::routes(state.spares.clone(), state.drain.clone()))
             .merge(super::site_files::routes(state.spares.clone()))
             .merge(changing.with_state(state)),

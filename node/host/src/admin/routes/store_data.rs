@@ -1,6 +1,9 @@
 //! Admin routes that read and write the contents of stores and containers. [`orbweave_api::store_data`]
 //! describes the routes.
 
+mod databases;
+mod statements;
+
 use crate::inbox::ActorHandle;
 use axum::body::Body;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
@@ -49,6 +52,12 @@ pub fn write_routes() -> Router<StoreRoutesState> {
         .route("/v1/store-data/{workload}/entries", get(read_entries).post(write_entries).layer(limit))
         .route("/v1/store-data/{workload}/object", post(write_object))
         .route("/v1/store-data/{workload}/deletions", post(delete_keys).layer(limit))
+        .route("/v1/store-data/{workload}/database", get(databases::get_info))
+        .route(
+            "/v1/store-data/{workload}/database/file",
+            get(databases::export_file).post(databases::import_file),
+        )
+        .route("/v1/store-data/{workload}/database/statements", post(statements::run_statements))
 }
 
 fn to_api_error(error: StoreError) -> ApiError {
@@ -241,6 +250,13 @@ impl FromRequestParts<StoreRoutesState> for TargetStore {
             return Err(
                 ApiError::refused(format!("{owner} has no such store")).fix("see `orbweave store ls`")
             );
+        }
+        if databases::is_database(&store) {
+            let name = format!("{}/{store}", SharedStoreName::format_workload_or_store_name(&workload));
+            return Err(ApiError::refused("it is an SQLite database, which has no keys to read or write")
+                .fix(format!(
+                    "use `orbweave sql {name}`, or `store export` and `store import` of this release"
+                )));
         }
         let store = store + &suffix;
         let opened = match container {

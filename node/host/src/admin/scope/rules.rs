@@ -71,6 +71,8 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
         ("POST", ["plans" | "reviews", _] | ["workloads", _, "lineage"]) => named(Deployer),
         ("GET", ["messages", _, "aside", ..]) => named(Viewer),
         ("POST", ["messages", _, "retries" | "discards"]) => named(Deployer),
+        // This route returns only sizes, as the listing of stores does.
+        ("GET", ["store-data", _, "database"]) => named(Viewer),
         (_, ["store-data", ..]) => named(Admin),
 
         ("POST", ["blobs"]) => (Deployer, Target::AnyNamespace, Whole),

@@ -1,5 +1,6 @@
 //! Generates `docs/schema/openapi.json` from a table of [`operations`] and the schemas of the API's types.
 
+mod databases;
 mod operations;
 mod tests;
 

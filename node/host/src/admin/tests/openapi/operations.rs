@@ -54,6 +54,7 @@ pub(super) fn all() -> impl Iterator<Item = Operation> {
         schedules(),
         stores(),
         store_data(),
+        super::databases::all(),
         backup(),
         site_files(),
         secrets(),

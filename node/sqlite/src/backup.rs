@@ -1,0 +1,134 @@
+//! What backups and recoveries need beside export and import: temporary files, and the handling of lost keys.
+
+use crate::database::Database;
+use crate::driver::blocking;
+use crate::engine::Fault;
+use crate::files::FileError;
+use crate::protocol::{BlobId, Failure, HEAD_KEY, Head, Limits, STORE_BYTES_MAX, STORE_BYTES_MIN};
+use crate::store::BULK_TIMEOUT;
+use crate::transaction::{deadline_after, within};
+use orbweave_sql::sqlite::Error;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+use tempfile::{NamedTempFile, TempPath};
+
+const BLOBS_PER_REQUEST: usize = 32;
+
+impl Database {
+    /// Creates an empty file beside the cache. If the process dies, the next [`Database::open`] deletes it.
+    pub fn temporary_file(&self) -> io::Result<TempPath> {
+        std::fs::create_dir_all(&self.0.directory)?;
+        Ok(NamedTempFile::new_in(&self.0.directory)?.into_temp_path())
+    }
+
+    /// Exports to a temporary file. Even that of an empty database has a header, which tells it from a failed
+    /// transfer.
+    pub async fn snapshot(&self, timeout: Duration) -> Result<TempPath, FileError> {
+        let path = self.temporary_file()?;
+        if self.export(path.to_path_buf(), timeout).await? > 0 {
+            return Ok(path);
+        }
+        let write_header = move || {
+            rusqlite::Connection::open(&path).and_then(|empty| empty.execute_batch("VACUUM")).map(|()| path)
+        };
+        Ok(blocking(write_header).await?.map_err(io::Error::other)?)
+    }
+
+    /// Imports a temporary file, even if the store has lost so much that the database cannot be loaded. Such a
+    /// database is emptied first, once the file has proved intact.
+    pub async fn replace(&self, file: &Path, timeout: Duration) -> Result<(), FileError> {
+        // SQLite leaves these beside a file that was written in WAL mode.
+        let _removed = ["-wal", "-shm"].map(|suffix| {
+            let mut path = file.as_os_str().to_owned();
+            path.push(suffix);
+            RemoveOnDrop(path.into())
+        });
+        match self.import(file.to_owned(), timeout).await {
+            Err(FileError::Database(Error::NotApplied(_))) if self.empty_if_unloadable().await => {
+                self.import(file.to_owned(), timeout).await
+            }
+            result => result,
+        }
+    }
+
+    /// Reads every key of the current version from the store. Returns one that is missing or damaged, if any.
+    pub async fn find_lost_key(&self, timeout: Duration) -> Result<Option<String>, Error> {
+        let search = async {
+            let (mut intact, mut suspect) = (BTreeSet::new(), None::<BlobId>);
+            loop {
+                let image = match self.0.driver.read().await {
+                    Err(Failure::Missing(key) | Failure::Unreadable(key)) => return Ok(Some(key)),
+                    version => version?.image,
+                };
+                // Otherwise compaction has replaced it.
+                if let Some(lost) = suspect.filter(|suspect| image.blobs().any(|id| id == *suspect)) {
+                    return Ok(Some(lost.key()));
+                }
+                let unread: Vec<BlobId> = image.blobs().filter(|id| !intact.contains(id)).collect();
+                suspect = self.read_blobs(&unread, &mut intact).await?;
+                if suspect.is_none() {
+                    return Ok(None);
+                }
+            }
+        };
+        within(deadline_after(timeout), search).await.map_err(Fault::into)
+    }
+
+    /// Adds blobs to `intact`, and returns the first that is not.
+    async fn read_blobs(
+        &self,
+        ids: &[BlobId],
+        intact: &mut BTreeSet<BlobId>,
+    ) -> Result<Option<BlobId>, Failure> {
+        for batch in ids.chunks(BLOBS_PER_REQUEST) {
+            let values = self.0.driver.store.get(batch.iter().map(|id| id.key()).collect(), BULK_TIMEOUT);
+            let mut values = values.await.map_err(Failure::before_commit)?.into_iter();
+            for id in batch {
+                if !values.next().flatten().is_some_and(|value| id.matches(&value)) {
+                    return Ok(Some(*id));
+                }
+                intact.insert(*id);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether it replaced the head. The swap fails if another node could still write meanwhile.
+    async fn empty_if_unloadable(&self) -> bool {
+        let (driver, key) = (&self.0.driver, HEAD_KEY.to_owned());
+        let Ok(mut values) = driver.store.get(vec![key.clone()], BULK_TIMEOUT).await else { return false };
+        let value = values.pop().flatten();
+        let (Ok(old), Err(Failure::Missing(_))) = (Head::from_value(value.as_deref()), driver.read().await)
+        else {
+            return false;
+        };
+        let mut empty = Head::default();
+        (empty.revision, empty.epoch) = (old.revision + 1, old.epoch + 1);
+        let is_swapped = driver.store.swap(key, value, empty.to_value(), BULK_TIMEOUT).await == Ok(true);
+        driver.request_sweep();
+        is_swapped
+    }
+}
+
+/// Returns the size of the smallest store whose database can have `file_bytes`, or that of the largest store.
+pub fn store_bytes_for(file_bytes: u64) -> u64 {
+    let (mut low, mut high) = (STORE_BYTES_MIN, STORE_BYTES_MAX);
+    while low < high {
+        let middle = low.midpoint(high);
+        match Limits::for_store(middle).database_bytes >= file_bytes {
+            true => high = middle,
+            false => low = middle + 1,
+        }
+    }
+    high
+}
+
+struct RemoveOnDrop(std::path::PathBuf);
+
+impl Drop for RemoveOnDrop {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}

@@ -1,0 +1,128 @@
+//! Exports, imports and backups of databases.
+
+use super::{assert_contains, deploy_with_stores, fill, python, rows, service};
+use crate::support::{Fleet, Node, acquire_permit, http_put, secs, wait_for};
+use orbweave_requires::requires;
+use serde_json::{Value, json};
+use std::cell::Cell;
+
+/// Runs a script on a file with Python's SQLite, and prints the first row of a query.
+const PLAIN_SQLITE: &str = "
+import os, sqlite3, sys
+file = sqlite3.connect(sys.argv[1])
+file.executescript(sys.argv[2])
+print(*file.execute(sys.argv[3]).fetchone(), end='', flush=True)
+os._exit(0) if 'keep the log' in sys.argv[2] else file.close()
+";
+
+#[requires("python3")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn plain_sqlite_opens_an_export_and_makes_files_to_import() {
+    let _permit = acquire_permit().await;
+    let fleet = Fleet::create("a", &[]).await;
+    let (node, root) = (&fleet["a"], fleet.mesh.root.path().display());
+    let run = async |line: &str| node.run_line(&line.replace('%', &format!("{root}/"))).await;
+    let plain = async |file: &str, script: &str, query: &str| {
+        python(PLAIN_SQLITE, &[&format!("{root}/{file}"), script, query]).await
+    };
+    node.deploy(&service("shop", "sqlite: { default: { mesh: 8Mi } }")).await;
+    deploy_with_stores(node, "both", "sqlite: { default: mesh }").await;
+
+    run("store export shop %empty.db").await.ok();
+    node.run(&["sql", "shop", &fill("t", 500)]).await.ok();
+    assert_contains(&run("store export shop %shop.db").await.ok(), &["shop/sqlite:default: SQLite database"]);
+    assert_eq!(
+        plain("shop.db", "", "SELECT *, (SELECT count(*) FROM t) FROM pragma_integrity_check").await,
+        "ok 500"
+    );
+
+    let script = "PRAGMA page_size = 1024; PRAGMA journal_mode = WAL; CREATE TABLE u AS SELECT 'plain' AS a;";
+    plain("own.db", &format!("{script} -- keep the log"), "SELECT 1").await;
+    assert_contains(
+        &run("store import shop %own.db --replace").await.failed(),
+        &["is in use", "VACUUM INTO"],
+    );
+    assert_contains(&run("store export shop %own.db").await.failed(), &["is in use"]);
+    plain("own.db", "", "SELECT * FROM u").await;
+    assert_contains(&run("store import shop %own.db").await.failed(), &["not empty", "--replace"]);
+
+    let exported = std::fs::read(format!("{root}/shop.db")).unwrap();
+    for (bytes, refusal) in [(&exported[..100_000], "not an intact SQLite database"), (&[], "truncated")] {
+        std::fs::write(format!("{root}/cut.db"), bytes).unwrap();
+        assert_contains(&run("store import shop %cut.db --replace").await.failed(), &[refusal]);
+    }
+    plain("large.db", &fill("t", 5_000), "SELECT 1").await;
+    assert_contains(
+        &run("store import shop %large.db --replace").await.failed(),
+        &["can hold 3.9 MiB", "{ mesh: 10Mi }"],
+    );
+    assert_eq!(rows(node, "shop", "SELECT count(*) FROM t").await, json!([[500]]));
+
+    run("store import shop %own.db --replace").await.ok();
+    let response = http_put(node.ingress(), "shop.mesh", "/", b"SELECT a FROM u".into()).await.unwrap();
+    assert_eq!(response.text().trim(), "plain");
+    let caches = std::fs::read_dir(node.dir.path().join("databases/cache")).unwrap();
+    for cache in caches {
+        assert_eq!(std::fs::read_dir(cache.unwrap().path()).unwrap().count(), 1, "a temporary file remains");
+    }
+
+    // Beside other stores, a database is a section of the backup file.
+    run("store import both/default %shop.db").await.ok();
+    run("store export both %both.backup").await.ok();
+    run("store import both %empty.db --replace").await.ok();
+    assert_eq!(rows(node, "both", "SELECT count(*) FROM sqlite_schema").await, json!([[0]]));
+    for (target, flags) in [("both", ""), ("shop", "--replace")] {
+        run(&format!("store import {target} %both.backup {flags}")).await.ok();
+        assert_eq!(rows(node, target, "SELECT count(*) FROM t").await, json!([[500]]));
+    }
+
+    // A database that the manifest no longer names can still be read.
+    deploy_with_stores(node, "both", "sqlite: { other: mesh }").await;
+    assert_eq!(rows(node, "both/default", "SELECT count(*) FROM t").await, json!([[500]]));
+    assert_contains(&node.run(&["sql", "both/default", "DELETE FROM t"]).await.failed(), &["read-only"]);
+    run("store export both/sqlite:default %old.db").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_whole_transactions_of_a_database_that_is_being_written() {
+    // Each transfer also changes enough bytes to keep compaction busy.
+    const TRANSFER: &[u8] = b"BEGIN\nUPDATE accounts SET balance = balance - 1 WHERE i = 1 + ?\t~3000\n\
+        UPDATE accounts SET noise = randomblob(1000) WHERE i % 50 = ?\t~50\n\
+        UPDATE accounts SET balance = balance + 1 WHERE i = 1 + ?\t~3000\nUPDATE transfers SET n = n + 1\nCOMMIT";
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    let (node, root) = (&fleet["a"], fleet.mesh.root.path().to_owned());
+    node.deploy(&service("bank", "sqlite: { default: { mesh: 32Mi } }")).await;
+    let schema = "ALTER TABLE accounts ADD balance DEFAULT 10; CREATE TABLE transfers AS SELECT 0 AS n";
+    node.run(&["sql", "bank", &(fill("accounts", 3_000) + schema)]).await.ok();
+    node.wait_for_response("bank.mesh", secs(60)).await;
+
+    let (count, flags) = (Cell::new(0), format!("{0}/mesh.backup --key {0}/backup.key", root.display()));
+    let transfer = async {
+        loop {
+            let response = http_put(node.ingress(), "bank.mesh", "/", TRANSFER.into()).await.unwrap();
+            assert_eq!(response.status, 200, "{}", response.text());
+            count.set(count.get() + 1);
+        }
+    };
+    let back_up = async {
+        wait_for("transfers", secs(120), async || (count.get() >= 30).then_some(())).await;
+        let before = count.get();
+        let summary: Value = node.run_line(&format!("backup {flags} -o json")).await.json();
+        assert_eq!(summary["stores"][0]["database"], true, "{summary}");
+        before..=count.get() + 1
+    };
+    let possible = tokio::select! { never = transfer => never, possible = back_up => possible };
+    assert!(possible.clone().count() > 2, "nothing was written during the backup");
+    fleet.destroy("a");
+
+    let mut restored = Node::new(&root, "b", &[]);
+    let arguments: Vec<&str> = ["restore"].into_iter().chain(flags.split(' ')).collect();
+    restored.spawn(&arguments);
+    let code = restored.wait_for_exit(secs(120)).await;
+    assert_eq!(code, Some(0), "{}", restored.output());
+    let query = "SELECT integrity_check, (SELECT sum(balance) FROM accounts), n FROM pragma_integrity_check, transfers";
+    let found = rows(&restored, "bank", query).await[0].take();
+    assert_eq!((&found[0], &found[1]), (&json!("ok"), &json!(30_000)));
+    assert!(possible.contains(&found[2].as_u64().unwrap()), "{found} {possible:?}");
+}

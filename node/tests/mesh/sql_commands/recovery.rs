@@ -1,0 +1,154 @@
+//! Mirrors of databases, and the commands that continue after a loss.
+
+use super::{Piped, assert_contains, fill, rows, service};
+use crate::support::{CHANGE_TIMEOUT, Fleet, acquire_permit, manifest, wait_for};
+use orbweave_data::archive::{Record, Writer};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+const COUNT: &str = "SELECT (SELECT count(*) FROM sales), * FROM pragma_integrity_check";
+
+/// Writes keys as an export of release 0.4 does, which takes a database for a key-value store.
+fn write_as_keys(path: &Path, keys: &BTreeMap<String, Vec<u8>>) {
+    let mut file = std::fs::File::create(path).unwrap();
+    let mut writer = Writer::new(&mut file).unwrap();
+    let head = [
+        Record::Header { created_ms: 1, workload_name: "till".into() },
+        Record::Store("sqlite:default".into()),
+    ];
+    let entries = keys.iter().map(|(key, value)| Record::Entry(key.clone(), value.clone()));
+    head.into_iter().chain(entries).chain([Record::End]).for_each(|record| writer.write(&record).unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
+    const SHIP: &[&str] = &["--zone=ship", "--label=tier=site"];
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("cloud", &["--zone=cloud", "--label=tier=cloud"]).await;
+    fleet.join("old", SHIP).await;
+    let spec = "perSite: true\nplacement: { requires: [tier=site] }\n\
+                uses: { sqlite: { default: { mirrorTo: [tier=cloud] } } }\n";
+    fleet["cloud"].deploy(&manifest("till", "run-sql", spec)).await;
+    assert_contains(&fleet["cloud"].run(&["sql", "till", "SELECT 1"]).await.failed(), &["till-at-ship"]);
+    fleet["cloud"].run(&["sql", "till-at-ship", &fill("sales", 700)]).await.ok();
+    wait_for("the mirror has the sales", CHANGE_TIMEOUT, async || {
+        let copy = fleet["cloud"].dir.path().join("databases/mirrors/till-at-ship");
+        let has_copy = |id: std::fs::DirEntry| id.path().join("default/head").exists();
+        std::fs::read_dir(copy).ok()?.flatten().any(has_copy).then_some(())?;
+        fleet["cloud"].run(&["sql", "till-at-ship@mirror", COUNT]).await.stdout.contains("700").then_some(())
+    })
+    .await;
+
+    fleet.destroy("old");
+    let cloud = &fleet["cloud"];
+    wait_for("the mirror ages", CHANGE_TIMEOUT, async || {
+        let result: Value = cloud.run(&["sql", "till-at-ship@mirror", COUNT, "-o", "json"]).await.json();
+        assert_eq!(result["rows"], json!([[700, "ok"]]));
+        (result["mirrorAgeMs"].as_u64().unwrap() > 2_000).then_some(())
+    })
+    .await;
+    let refusal = cloud.run(&["sql", "till-at-ship@mirror", "SELECT 1; DELETE FROM sales"]).await.failed();
+    assert_contains(&refusal, &["The mirror is ", "read-only", "omit @mirror"]);
+
+    fleet.join("new", SHIP).await;
+    let cloud = &fleet["cloud"];
+    let copies = std::fs::read_dir(cloud.dir.path().join("databases/mirrors/till-at-ship")).unwrap();
+    let files = std::fs::read_dir(copies.flatten().next().unwrap().path().join("default")).unwrap().flatten();
+    let mut keys: BTreeMap<_, _> = files
+        .map(|file| (file.file_name().into_string().unwrap(), std::fs::read(file.path()).unwrap()))
+        .collect();
+    let restored = wait_for("the restore starts", CHANGE_TIMEOUT, async || {
+        let output = cloud.run_line("store restore till-at-ship --yes").await;
+        let is_early =
+            ["still has a quorum", "is in reach to hold"].iter().any(|text| output.stderr.contains(text));
+        (!is_early).then_some(output)
+    })
+    .await;
+    assert_contains(&restored.stderr, &["has its last whole version"]);
+    restored.ok();
+    assert_eq!(rows(cloud, "till-at-ship", COUNT).await, json!([[700, "ok"]]));
+    cloud.run(&["sql", "till-at-ship", "DELETE FROM sales WHERE i > 5"]).await.ok();
+    wait_for("the mirror follows the restored database", CHANGE_TIMEOUT, async || {
+        let count = cloud.run(&["sql", "till-at-ship@mirror", COUNT, "-o", "json"]).await.stdout;
+        count.contains("[[5,").then_some(())
+    })
+    .await;
+
+    // The keys that an earlier release has exported are imported only if they are a whole version.
+    let file = fleet.mesh.root.path().join("keys.backup");
+    let import = format!("store import till-at-ship {} --replace", file.display());
+    write_as_keys(&file, &keys);
+    cloud.run_line(&import).await.ok();
+    keys.retain(|key, _| key == "head");
+    write_as_keys(&file, &keys);
+    assert_contains(&cloud.run_line(&import).await.failed(), &["no whole database"]);
+    assert_eq!(rows(cloud, "till-at-ship", COUNT).await, json!([[700, "ok"]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_reports_a_database_that_its_voter_lacks_and_an_import_repairs_it() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    for name in ["b", "c"] {
+        fleet.join(name, &[]).await;
+    }
+    fleet.wait_until_connected().await;
+    for name in ["shop", "logged", "whole"] {
+        fleet["a"].deploy(&service(name, "sqlite: { default: mesh }")).await;
+        fleet.wait_for_three_copies(name).await;
+    }
+    fleet["c"].run(&["sql", "whole", &fill("sales", 3)]).await.ok();
+    let file = fleet.mesh.root.path().join("shop.db").display().to_string();
+
+    // The voter c misses the chunks of one database and the log of another, and then receives their heads.
+    fleet["c"].kill();
+    fleet["a"].run(&["sql", "shop", &fill("sales", 3_000)]).await.ok();
+    fleet["a"].run(&["sql", "logged", &fill("sales", 100)]).await.ok();
+    fleet["a"].run(&["store", "export", "shop", &file]).await.ok();
+    fleet.destroy("b");
+    fleet["c"].up().await;
+    fleet.wait_until_connected().await;
+    for name in ["logged", "shop"] {
+        fleet["a"].run(&["sql", name, "DELETE FROM sales WHERE i = 1"]).await.ok();
+    }
+
+    // Without a quorum, the outcome of a commit is unknown, and a new transaction is not applied.
+    let mut writer = Piped::start(&fleet["a"], "shop", &["--timeout", "5s"]);
+    writer.run("BEGIN").await;
+    writer.run("DELETE FROM sales WHERE i = 2").await;
+    fleet["c"].signal(Signal::STOP);
+    writer.send("COMMIT").await;
+    let commit = writer.finish().await;
+    assert!(commit.code == Some(3) && commit.stderr.contains("indeterminate: statement 3"), "{commit:?}");
+    let later = fleet["a"].run(&["sql", "shop", "BEGIN; DELETE FROM sales", "--timeout", "1s"]).await;
+    assert_contains(&later.failed(), &["not applied"]);
+    fleet.destroy("a");
+    fleet["c"].signal(Signal::CONT);
+
+    let survivor = &fleet["c"];
+    let recover = async |name: &str| {
+        wait_for("the lost quorum is noticed", CHANGE_TIMEOUT, async || {
+            (fleet.voters(name).await["group"]["health"] == "unavailable").then_some(())
+        })
+        .await;
+        survivor.run(&["store", "recover", name, "--yes"]).await
+    };
+    recover("whole").await.ok();
+    let advice = |name| format!("store import {name}/sqlite:default FILE --replace");
+    for name in ["shop", "logged"] {
+        assert_contains(&recover(name).await.failed(), &["lacks parts of", &advice(name)]);
+    }
+    assert_contains(
+        &survivor.run(&["sql", "logged", "SELECT 1"]).await.failed(),
+        &["the store lacks the key"],
+    );
+    let backup =
+        survivor.run_line(&format!("backup {file}.backup --key {file}.key --skip-unreadable")).await.ok();
+    assert_contains(&backup, &["Skipped shop/sqlite:default", "Exported whole/sqlite:default", "except for"]);
+    for name in ["shop", "logged"] {
+        survivor.run_line(&advice(name).replace("FILE", &file)).await.ok();
+        assert_eq!(rows(survivor, name, COUNT).await, json!([[3_000, "ok"]]));
+    }
+}
