@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 /// With more addresses than this, a component's code probably contains the examples of a library.
 const ADDRESSES_IN_CODE_MAX: usize = 3;
+/// Maximum number of addresses that are read from a component's code, including copies.
+const CANDIDATES_MAX: usize = 1000;
 /// The texts with which an address can start.
 const ADDRESS_STARTS: [&str; 6] = ["postgres://", "postgresql://", "host=", "user=", "dbname=", "port="];
 const ENTRY_ADVICE: &str = "add `NAME: { url: \"postgres://HOST:PORT/DATABASE\" }` to `uses.postgres`";
@@ -143,12 +145,21 @@ fn manifest_url(address: &Address, database: &str) -> String {
 }
 
 fn addresses_in_code(bytes: &[u8]) -> Vec<Address> {
-    let texts = bytes.split(|byte| !matches!(byte, b' '..=b'~') || matches!(byte, b'"' | b'\'' | b'`'));
-    let parse = |text: &[u8]| {
-        let text = str::from_utf8(text).ok()?;
-        Address::parse(&text[ADDRESS_STARTS.iter().filter_map(|start| text.find(start)).min()?..]).ok()
-    };
-    texts.filter(|text| text.len() >= "host=a user=b".len()).filter_map(parse).collect()
+    let is_quote = |byte: &u8| matches!(byte, b'"' | b'\'' | b'`');
+    let is_end = |byte: &u8| !matches!(byte, b' '..=b'~') || is_quote(byte);
+    let texts = bytes.split_inclusive(is_end).filter(|text| text.len() > "host=a user=b".len());
+    let candidates = texts.filter_map(|text| {
+        let (last, inner) = text.split_last()?;
+        let text = str::from_utf8(if is_end(last) { inner } else { text }).ok()?;
+        let text = &text[ADDRESS_STARTS.iter().filter_map(|start| text.find(start)).min()?..];
+        Some((text, is_quote(last), Address::parse(text).ok()?))
+    });
+    let candidates: Vec<_> = candidates.take(CANDIDATES_MAX).collect();
+    // An interpreter's snapshot has its source with quotes, and copies of strings that run into the next object.
+    let is_overrun =
+        |text: &str| candidates.iter().any(|(of, is_quoted, _)| *is_quoted && text.starts_with(of));
+    let genuine = candidates.iter().filter(|(text, is_quoted, _)| *is_quoted || !is_overrun(text));
+    genuine.map(|(.., address)| address.clone()).collect()
 }
 
 #[cfg(test)]
@@ -169,7 +180,8 @@ mod tests {
         };
         let code =
             b"\0\xe4Xuser=me dbname=spin_dev host=localhost password=battery\0 open('postgres://me:battery@\
-            db.example.com:6432/shop'); \"postgres://other.test/a\" \"host=localhost port=1 dbname=b\"";
+            db.example.com:6432/shop'); \0postgres://me:battery@db.example.com:6432/shop3\0 \
+            \"postgres://other.test/a\" \"host=localhost port=1 dbname=b\"";
         let urls =
             Vec::from_iter(clues.allowed_databases(&addresses_in_code(code)).into_keys().map(|(_, url)| url));
         assert_eq!(
