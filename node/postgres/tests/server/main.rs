@@ -4,5 +4,6 @@ mod access;
 mod failover;
 mod fixture;
 mod limits;
+mod process;
 mod sessions;
 mod values;
