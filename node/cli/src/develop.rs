@@ -8,6 +8,7 @@ mod deployment;
 mod forward;
 mod front;
 mod hosts;
+mod kept;
 mod node;
 mod source;
 mod watch;
@@ -19,6 +20,7 @@ use crate::output::{self, Format, TextColour, failure, hints};
 use crate::project::OutputTail;
 use deployment::Deployment;
 use front::{BuildError, Front, Outcome};
+use kept::KeptState;
 use node::TemporaryNode;
 use orbweave_api::Client;
 use orbweave_core::workload::RouteRule;
@@ -59,9 +61,10 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
+    let kept = KeptState::open(&dir, source.has_database, args.reset)?.filter(|_| !source.is_job);
     let watcher = Watcher::new(&dir, source.manifest);
     let mut node = tokio::select! {
-        node = TemporaryNode::start(&dir, &args.node_flags) => node?,
+        node = TemporaryNode::start(&dir, kept.as_ref(), &args.node_flags) => node?,
         () = &mut stop => return Ok(()),
     };
     hints::set_dir_flag_value(node.dir.path());
@@ -72,6 +75,9 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
         "Other commands reach the temporary node with --dir {}",
         node.dir.path().display()
     ));
+    if kept.is_some() {
+        output::note(&format!("Data is kept between runs in {}; --reset deletes it", kept::DIR_NAME));
+    }
 
     let (outcomes, receiver) =
         tokio::sync::watch::channel(Outcome { change: 0, number: 0, routes: Ok(Vec::new()) });
@@ -80,8 +86,10 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let front =
         Front { watcher: Arc::clone(&watcher), outcomes: receiver, wanted_outcome, ingress: node.ingress };
     let _front = AbortOnDropHandle::new(tokio::spawn(front.serve(listener)));
-    let (client, deployment) = (Client::new(&node.dir), Deployment::new(&node.dir));
-    let builder = Builder { dir, is_debug: !args.release, address, watcher, deployment, outcomes, retries };
+    let (is_debug, may_lose_database) = (!args.release, kept.is_none());
+    let (client, deployment) = (Client::new(&node.dir), Deployment::new(&node.dir, kept));
+    let builder =
+        Builder { dir, is_debug, may_lose_database, address, watcher, deployment, outcomes, retries };
     let result = tokio::select! {
         biased;
         () = &mut stop => Ok(()),
@@ -97,6 +105,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
 struct Builder {
     dir: PathBuf,
     is_debug: bool,
+    /// Whether the node's state is not kept, and the user has not been warned of that.
+    may_lose_database: bool,
     address: SocketAddr,
     watcher: Arc<Watcher>,
     deployment: Deployment,
@@ -179,6 +189,10 @@ impl Builder {
         let source = Source::open(&self.dir)?;
         // The watcher cannot report that there are too many files.
         source.files()?;
+        source.check_migrations()?;
+        if source.has_database && std::mem::take(&mut self.may_lose_database) {
+            output::warn("the new database is deleted when `dev` stops; restart `dev` now to keep its data");
+        }
         let mut toolchain = String::new();
         if let (Ok(project), false) = (&source.project, progress.is_built) {
             let (tail, started_at) = (OutputTail::default(), Instant::now());

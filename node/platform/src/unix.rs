@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
 
 pub use rustix::io::Errno;
-pub use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+pub use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, symlink as symlink_dir};
 pub use std::os::unix::process::ExitStatusExt;
 pub use tokio::signal::unix::{Signal, SignalKind, signal};
 

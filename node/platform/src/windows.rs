@@ -8,6 +8,7 @@ mod signals;
 
 pub use files::*;
 pub use signals::*;
+pub use std::os::windows::fs::symlink_dir;
 
 use crate::types::{ProcessLimits, ProcessSignal};
 use std::fs::File;

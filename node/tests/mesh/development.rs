@@ -1,6 +1,7 @@
 //! Tests `dev`, `inspect`, and the backtraces of traps.
 
 mod builds;
+mod databases;
 mod front;
 mod retry;
 
@@ -46,9 +47,13 @@ impl Dev {
     }
 
     fn start(&mut self) {
+        self.start_with(&[]);
+    }
+
+    fn start_with(&mut self, flags: &[&str]) {
         let output = File::create(self.path("output")).unwrap();
         let mut command = Command::new(ORBWEAVE);
-        command.arg("dev").current_dir(self.path("project"));
+        command.arg("dev").args(flags).current_dir(self.path("project"));
         command.env("CARGO", self.path("cargo")).env("RUSTC", self.path("rustc"));
         // The temporary node must ignore the variables of the user's own nodes.
         command.env("ORBWEAVE_TICKET", "not a ticket").env("ORBWEAVE_CACHE", self.path("cache"));

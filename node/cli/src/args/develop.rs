@@ -17,6 +17,9 @@ pub(crate) struct DevArgs {
     /// Build as `orbweave build` does, with optimisations and without debug information
     #[arg(long)]
     pub release: bool,
+    /// First delete the data that earlier runs of a project with an SQLite database have kept
+    #[arg(long)]
+    pub reset: bool,
     /// Flags of `orbweave up` for the temporary node, such as --allow-network=127.0.0.1/32
     #[arg(last = true, value_name = "NODE_FLAGS")]
     pub node_flags: Vec<OsString>,

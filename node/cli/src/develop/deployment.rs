@@ -1,5 +1,6 @@
 //! Runs a built project on the temporary node: deploys its services, or runs its jobs.
 
+use super::kept::KeptState;
 use super::node::own_command;
 use crate::args::{DeleteArgs, DeployArgs, OutputArg, RegistryArgs, SourceArgs};
 use crate::client::workloads::{fetch_spec, fetch_workload_details, submit_workload};
@@ -29,11 +30,14 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 const AUDIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which a workload that the node has not accepted is reported as failed.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+const RESET_ADVICE: &str =
+    "if it has run only here, restart with `orbweave dev --reset`, which deletes the data";
 
 /// The project's services and jobs on the temporary node.
 pub(super) struct Deployment {
     client: Client,
     dir: StateDir,
+    kept: Option<KeptState>,
     services: BTreeSet<WorkloadName>,
     /// The jobs of the latest run, unless it has finished.
     unfinished_jobs: Vec<WorkloadName>,
@@ -41,12 +45,13 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    /// Creates an empty deployment on the node whose state is in `dir`.
-    pub fn new(dir: &StateDir) -> Self {
+    /// Creates the deployment on the node whose state is in `dir`. It is empty, unless that state was kept.
+    pub fn new(dir: &StateDir, kept: Option<KeptState>) -> Self {
         Self {
             client: Client::new(dir),
             dir: dir.clone(),
-            services: BTreeSet::new(),
+            services: kept.as_ref().map(KeptState::services).unwrap_or_default(),
+            kept,
             unfinished_jobs: Vec::new(),
             run_count: 0,
         }
@@ -66,6 +71,7 @@ impl Deployment {
                 deploy::delete(&self.client, &self.dir, args).await?;
             }
         }
+        self.kept.iter().try_for_each(|kept| kept.save_services(&wanted))?;
         self.services = wanted;
         let args = DeployArgs {
             without_quorum: false,
@@ -102,7 +108,9 @@ impl Deployment {
                 let failures = fetch_failure_events(&self.client, name).await?;
                 if let Some(event) = failures.iter().find(|event| event.at_ms >= since_ms) {
                     let cause = format_runtime_log_message(event.cause.as_ref().unwrap_or(&event.text));
-                    return Err(Failure::new(format!("{name} does not start: {cause}")));
+                    let failure = Failure::new(format!("{name} does not start: {cause}"));
+                    let is_history_changed = cause.contains("undo that, and add a migration");
+                    return Err(if is_history_changed { failure.fix(RESET_ADVICE) } else { failure });
                 }
                 tokio::time::sleep((since.elapsed() / 16).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
             }

@@ -1,8 +1,10 @@
 //! The temporary node of `dev`, which is this executable started again.
 //!
 //! The node holds a pipe from its parent. When the pipe closes, the node deletes its state and exits, so it
-//! also cleans up after a parent that was killed.
+//! also cleans up after a parent that was killed. State that is kept lies behind a symbolic link, so it survives,
+//! and the path of the node's socket stays short.
 
+use super::kept::KeptState;
 use crate::args::parse;
 use crate::node::start;
 use orbweave_api::Client;
@@ -25,6 +27,8 @@ const LOG_FILE_NAME: &str = "node.log";
 /// The variables of the user's own nodes that also apply to the temporary one. Others could expose it, or make
 /// it join a mesh.
 const INHERITED_VARIABLES: [&str; 2] = ["ORBWEAVE_CACHE", "ORBWEAVE_LOG"];
+/// The delay starts again with each run, so with its default, short runs would never remove old builds.
+const KEPT_RECLAIM_DELAY: (&str, &str) = ("ORBWEAVE_RECLAIM_AFTER", "1m");
 /// Number of attempts to start, because another process can take a port between its choice and its use.
 const START_ATTEMPTS: u32 = 5;
 /// Number of attempts to delete the state, because the node's threads may still create files.
@@ -47,10 +51,14 @@ pub(super) struct TemporaryNode {
 
 impl TemporaryNode {
     /// Starts a node for the project in `project` with the additional `flags`, and waits until its admin API responds.
-    pub async fn start(project: &Path, flags: &[OsString]) -> Result<Self, Failure> {
+    pub async fn start(
+        project: &Path,
+        kept: Option<&KeptState>,
+        flags: &[OsString],
+    ) -> Result<Self, Failure> {
         let mut attempt = 1;
         loop {
-            let mut node = Self::spawn(project, flags)?;
+            let mut node = Self::spawn(project, kept, flags)?;
             let client = Client::new(&node.dir);
             let ready = async {
                 while client.get::<Status>("/v1/status").await.is_err() {
@@ -73,13 +81,16 @@ impl TemporaryNode {
         }
     }
 
-    fn spawn(project: &Path, flags: &[OsString]) -> Result<Self, Failure> {
+    fn spawn(project: &Path, kept: Option<&KeptState>, flags: &[OsString]) -> Result<Self, Failure> {
         let root = tempfile::Builder::new().prefix(DIR_PREFIX).tempdir().map_err(|e| {
             Failure::new(format!("cannot create a directory for the temporary node: {e}"))
                 .fix("set TMPDIR to a writable directory")
         })?;
         let dir = StateDir::locate(Some(root.path().join(STATE_DIR_NAME)))?;
         let failed = |e: io::Error| Failure::new(format!("cannot start the temporary node: {e}"));
+        if let Some(kept) = kept {
+            orbweave_platform::symlink_dir(kept.state_path(), dir.path()).map_err(failed)?;
+        }
         let (ingress, mesh) = free_addresses().map_err(failed)?;
         let mut command = own_command();
         command
@@ -94,6 +105,7 @@ impl TemporaryNode {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(File::create(root.path().join(LOG_FILE_NAME)).map_err(failed)?);
+        command.envs(kept.map(|_| KEPT_RECLAIM_DELAY));
         orbweave_platform::use_own_process_group(&mut command);
         let mut process = command.spawn().map_err(failed)?;
         Ok(Self { dir, ingress, lifeline: process.stdin.take(), process, root })
@@ -112,7 +124,7 @@ impl TemporaryNode {
         ))
     }
 
-    /// Stops the node and deletes its state.
+    /// Stops the node and deletes its state, unless that is kept.
     pub async fn stop(mut self) {
         drop(self.lifeline.take());
         if tokio::time::timeout(STOP_TIMEOUT, self.process.wait()).await.is_err() {
