@@ -1,5 +1,7 @@
 //! Tests `orbweave new` and `orbweave build`. The real toolchains run only by night, also under `dev`.
 
+mod databases;
+
 use crate::support::{
     CommandOutput, Mesh, ORBWEAVE, acquire_all_permits, http_put, http_request, http_with_method, secs,
     wait_for,
@@ -73,7 +75,7 @@ fn build_with_fake_cargo(project: &Path, script: &str) -> Command {
 async fn every_template_has_a_valid_manifest_and_the_files_that_its_readme_names() {
     let root = tempfile::tempdir().unwrap();
     for language in LANGUAGES {
-        for template in ["http", "messages", "job"] {
+        for template in ["http", "database", "messages", "job"] {
             let name = format!("1-{language}-{template}");
             let project = create(root.path(), &name, language, template).await;
             let manifest = project.join("orbweave.yaml");
@@ -85,6 +87,7 @@ async fn every_template_has_a_valid_manifest_and_the_files_that_its_readme_names
                 ManifestFile::read(&manifest).unwrap()[0].component()
             };
             assert_eq!(component, project.join(format!("target/{name}.wasm")));
+            assert_eq!(project.join("migrations").is_dir(), template == "database");
             let readme = fs::read_to_string(project.join("README.md")).unwrap();
             assert!(!readme.contains("{{"), "{readme}");
             for file in readme.split('`').filter(|code| code.starts_with("src/")) {

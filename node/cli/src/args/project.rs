@@ -48,8 +48,17 @@ pub(crate) enum Template {
     Http,
     /// The same service in Python with Starlette, which is asynchronous, in place of Flask
     Asgi,
+    /// An HTTP service with a replicated SQLite database and a migration
+    Database,
     /// A service that handles messages
     Messages,
     /// A job that processes its standard input
     Job,
+}
+
+impl Template {
+    /// Returns whether the project serves HTTP.
+    pub(crate) fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Asgi | Self::Database)
+    }
 }

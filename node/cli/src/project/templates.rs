@@ -16,15 +16,26 @@ macro_rules! asset {
 macro_rules! asset_of {
     ($template:expr, $dir:literal, $name:literal) => {
         match $template {
-            Template::Http | Template::Asgi => asset!($dir, "/http/", $name),
+            Template::Http | Template::Asgi | Template::Database => asset!($dir, "/http/", $name),
             Template::Messages => asset!($dir, "/messages/", $name),
             Template::Job => asset!($dir, "/job/", $name),
         }
     };
 }
 
+/// Like `asset_of`, for a file of which the template `database` has its own version.
+macro_rules! own_asset_of {
+    ($template:expr, $dir:literal, $name:literal) => {
+        match $template {
+            Template::Database => asset!($dir, "/database/", $name),
+            other => asset_of!(other, $dir, $name),
+        }
+    };
+}
+
 mod javascript;
 mod python;
+mod rust;
 
 macro_rules! wit_packages {
     ($($name:literal),+) => {
@@ -33,7 +44,7 @@ macro_rules! wit_packages {
 }
 
 /// Every project has all of these packages, so that a new import needs only a line in its world.
-const WIT_PACKAGES: [File; 14] = wit_packages!(
+const WIT_PACKAGES: [File; 16] = wit_packages!(
     "blobstore",
     "cli",
     "clocks",
@@ -46,8 +57,10 @@ const WIT_PACKAGES: [File; 14] = wit_packages!(
     "mesh",
     "messaging",
     "otel",
+    "postgres",
     "random",
-    "sockets"
+    "sockets",
+    "sqlite"
 );
 
 /// Returns the path and the text of each file of a new project.
@@ -57,7 +70,7 @@ pub(super) fn render(
     template: Template,
 ) -> Vec<(&'static str, String)> {
     let (sources, instructions, memory) = match language {
-        Language::Rust => (rust(template), asset!("rust/instructions.txt"), "64Mi"),
+        Language::Rust => (rust::files(template), asset!("rust/instructions.txt"), "64Mi"),
         Language::Python => (python::files(template), asset!("python/instructions.txt"), "128Mi"),
         Language::Javascript | Language::Typescript => {
             (javascript::files(template, language), asset!("javascript/instructions.txt"), "256Mi")
@@ -80,26 +93,35 @@ pub(super) fn render(
         ("wit/world.wit", asset_of!(template, "common", "world.wit")),
     ];
     let input = (template == Template::Job).then_some(("input.txt", asset!("common/job/input.txt")));
-    let unchanged = sources.into_iter().chain(common).chain(input).chain(WIT_PACKAGES);
+    let migration = (template == Template::Database)
+        .then_some(("migrations/0001-notes.sql", asset!("common/database/0001-notes.sql")));
+    let unchanged = sources.into_iter().chain(common).chain(input).chain(migration).chain(WIT_PACKAGES);
     files.extend(unchanged.map(|(path, text)| (path, text.to_owned())));
-    if language == Language::Python {
-        files.iter_mut().for_each(|(path, text)| python::adapt(path, text, template));
-    } else if language != Language::Rust {
-        files.iter_mut().for_each(|(path, text)| javascript::adapt(path, text));
+    for (path, text) in &mut files {
+        if template == Template::Database {
+            use_database(path, text);
+        }
+        match language {
+            Language::Rust => rust::adapt(path, text, template),
+            Language::Python => python::adapt(path, text, template),
+            Language::Javascript | Language::Typescript => javascript::adapt(path, text, template),
+        }
     }
     files
 }
 
-fn rust(template: Template) -> Vec<File> {
-    let is_http = template == Template::Http;
-    let mut files = vec![
-        // `cargo package` leaves out directories that contain a file named `Cargo.toml`.
-        ("Cargo.toml", asset!("rust/Cargo.toml.txt")),
-        ("Cargo.lock", asset!("rust/Cargo.lock.txt")),
-        ("src/lib.rs", if is_http { asset!("rust/http/lib.rs") } else { asset!("rust/lib.rs") }),
-        ("src/app.rs", asset_of!(template, "rust", "app.rs")),
-        ("src/component.rs", asset_of!(template, "rust", "component.rs")),
-    ];
-    files.extend(is_http.then_some(("src/websocket.rs", asset!("rust/http/websocket.rs"))));
-    files
+/// Makes a common file of the HTTP template use a database in place of its key-value store.
+fn use_database(path: &str, text: &mut String) {
+    let (old, new) = match path {
+        "README.md" => ("key-value store.", "SQLite database."),
+        "orbweave.yaml" => {
+            ("keyvalue: { default: mesh }", "sqlite: { default: { mesh: 64Mi, migrations: migrations } }")
+        }
+        "wit/world.wit" => ("wasi:keyvalue/store@0.2.0-draft2", "spin:sqlite/sqlite@3.0.0"),
+        _ => return,
+    };
+    *text = text.replacen(old, new, 1);
+    if path == "README.md" {
+        text.push_str(asset!("common/database/files.txt"));
+    }
 }

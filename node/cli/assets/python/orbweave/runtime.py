@@ -19,7 +19,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from types import ModuleType
 
-from orbweave import _passwords, _scan, _snapshot, _ssl
+from orbweave import _calls, _passwords, _scan, _snapshot, _ssl
 from orbweave._snapshot import LIBRARY, PACKAGES, SOURCES, BuildError
 
 # The directory through which the build receives the standard library and the report.
@@ -33,6 +33,7 @@ ADAPTERS = {
     "asyncio": ("_loop", "adapt_asyncio"),
     "http.client": ("_http_client", "adapt_http_client"),
     "httpx": ("_httpx", "adapt_httpx"),
+    "sqlalchemy": ("_sqlalchemy", "adapt_sqlalchemy"),
     "urllib3": ("_http_client", "adapt_urllib3"),
 }
 
@@ -74,6 +75,8 @@ def prepare() -> None:
     is_specific = has_sources or _snapshot.state.has_read_data
     (WORK / "report.json").write_text(json.dumps({"notes": notes, "has_sources": is_specific}))
 
+    if sys.modules.keys() & {"wit_world.imports.postgres", "wit_world.imports.sqlite"}:
+        _calls.count_calls(sys.modules["component"])
     start_before_first_call(needs_files=not has_sources)
     # Instances share the snapshot's memory until they write to it, as the garbage collector would.
     gc.collect()

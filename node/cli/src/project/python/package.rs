@@ -12,22 +12,31 @@ macro_rules! files {
 }
 
 /// The name and the contents of each file.
-pub(super) const FILES: [(&str, &[u8]); 17] = files!(
+pub(super) const FILES: [(&str, &[u8]); 26] = files!(
     "__init__.py",
+    "_calls.py",
     "_client.py",
+    "_connection.py",
     "_http_client.py",
     "_httpx.py",
     "_kdf.abi3.so",
     "_loop.py",
     "_passwords.py",
+    "_postgres_dialect.py",
     "_scan.py",
     "_server.py",
     "_snapshot.py",
+    "_sqlalchemy.py",
+    "_sqlite_dialect.py",
     "_ssl.py",
+    "_statement.py",
     "_streams.py",
     "asgi.py",
+    "dbapi.py",
+    "postgres.py",
     "py.typed",
     "runtime.py",
+    "sqlite.py",
     "websocket.py",
     "wsgi.py"
 );

@@ -4,6 +4,7 @@ import { getEnvironment } from 'wasi:cli/environment@0.2.12';
 import { callerPosition } from './stack.js';
 
 let isRunning = false;
+let calls = 0;
 /** @type {Record<string, string>} */
 const variables = Object.create(null);
 /**
@@ -15,6 +16,7 @@ const engineRandom = Math.random;
 
 /** Must be called at the start of each exported function. */
 export function start() {
+  calls++;
   if (isRunning) return;
   isRunning = true;
   Math.random = engineRandom;
@@ -24,6 +26,11 @@ export function start() {
     if (position) console.warn(`${name} is set, but ${position} read it during the build, when it was not`);
   }
   setEnvironment(variables);
+}
+
+/** Returns the number of the current call of an exported function. */
+export function callNumber() {
+  return calls;
 }
 
 /**
