@@ -16,6 +16,8 @@ use std::time::Duration;
 
 /// Maximum number of idle registers for which this node caches its last write.
 const CACHED_REGISTERS_MAX: usize = 16_384;
+/// Maximum number of those that have a large value.
+const LARGE_PROMISES_MAX: usize = 64;
 
 /// A Paxos promise for a future ballot, which a quorum gave when it accepted this node's last write. It lets
 /// the next write skip the prepare phase.
@@ -61,6 +63,8 @@ pub(super) struct ProposerState {
     /// Registers without a round, least recently used first.
     idle_registers: BTreeMap<u64, RegisterId>,
     last_lru_sequence_number: u64,
+    /// Registers whose cached promise may have a large value, least recently written first.
+    large_promises: VecDeque<RegisterId>,
 }
 
 impl ProposerState {
@@ -125,6 +129,27 @@ impl ProposerState {
         let next = above.saturating_add(1);
         let time = if is_ahead { next } else { ballot_time_at(ctx.wall_time()).max(next) };
         Ballot(time, ctx.rng.next_u64())
+    }
+
+    /// Counts a cached promise with a large value, and drops the oldest if there are too many.
+    pub fn note_large_promise(&mut self, register: &RegisterId) {
+        self.large_promises.retain(|other| other != register);
+        self.large_promises.push_back(register.clone());
+        if self.large_promises.len() > LARGE_PROMISES_MAX
+            && let Some(oldest) = self.large_promises.pop_front()
+            && let Some(proposal) = self.proposer_by_register.get_mut(&oldest)
+        {
+            proposal.cached_promise = None;
+        }
+    }
+
+    /// Drops a promise after a read has shown another node's write, so that no large value is sent in vain.
+    pub fn drop_outdated_large_promise(&mut self, register: &RegisterId, write_count: u64) {
+        if let Some(proposal) = self.proposer_by_register.get_mut(register) {
+            proposal.cached_promise.take_if(|promise| {
+                promise.content.writes != write_count && self.large_promises.contains(register)
+            });
+        }
     }
 
     /// Marks a register as idle, and evicts the least recently used one if the cache is full.

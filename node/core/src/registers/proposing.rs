@@ -33,6 +33,8 @@ const REMAINING_VOTERS_TIMEOUT: Duration = Duration::from_millis(20);
 pub(super) const TASKS_PER_ROUND_MAX: usize = 1_024;
 /// Maximum size of a value that this node caches after writing it.
 const CACHED_VALUE_BYTES_MAX: usize = 1_024;
+/// Maximum size of a cached value that a swap has written. Only a few are kept. The head of a database fits.
+const CACHED_SWAPPED_BYTES_MAX: usize = 16 << 10;
 /// Maximum time, in microseconds, by which a ballot may be ahead of this node's clock if only one voter
 /// reports it. A ballot further ahead is ignored.
 const UNCONFIRMED_BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
@@ -355,7 +357,8 @@ impl Registers {
             |content: &Content| content.expires.is_some_and(|expires| expires <= ctx.wall_time());
         if let Some(content) = agreed.filter(|content| !is_expired(content)) {
             let value = content.value.clone();
-            let tasks = std::mem::take(&mut round.tasks);
+            let (write_count, tasks) = (content.writes, std::mem::take(&mut round.tasks));
+            self.proposer_state.drop_outdated_large_promise(register, write_count);
             self.end_round(register);
             tasks.iter().for_each(|task| {
                 self.pending_operations.finish_task(task, vec![Ok(Piece::Value(value.clone()))])
@@ -405,13 +408,21 @@ impl Registers {
         };
         let AcceptPhase { ballot, next_ballot: next, content, store_size_bytes: bytes, .. } = *accepting;
         let results = accepting.results_by_task;
-        let is_small = content.value.as_ref().is_none_or(|value| value.len() <= CACHED_VALUE_BYTES_MAX);
-        proposal.cached_promise = next.filter(|_| is_small).map(|ballot| CachedPromise {
+        let value_bytes = content.value.as_ref().map_or(0, |value| value.len());
+        let is_small = value_bytes <= CACHED_VALUE_BYTES_MAX;
+        let is_swapped = results.iter().flatten().any(|result| matches!(result, Ok(Piece::Swapped(true))));
+        // The store's size may be out of date, and only a prepare phase reads it again.
+        let is_refused = results.iter().flatten().any(|result| matches!(result, Err(Refused(_))));
+        let is_cached = !is_refused && (is_small || is_swapped && value_bytes <= CACHED_SWAPPED_BYTES_MAX);
+        proposal.cached_promise = next.filter(|_| is_cached).map(|ballot| CachedPromise {
             ballot,
             voter_set_id: change,
             content,
             store_size_bytes: bytes,
         });
+        if is_cached && !is_small {
+            self.proposer_state.note_large_promise(register);
+        }
         self.end_round(register);
         self.repairs.on_written(register, ctx.wall_time());
         if is_cleanup {

@@ -5,7 +5,7 @@ mod cluster;
 mod history;
 mod objects;
 
-use crate::register::Ballot;
+use crate::register::{Ballot, StoreOperation, StoreOutcome};
 use crate::replica::{Replica, ballot_time_at};
 use cluster::TestCluster;
 use history::RegisterOperation;
@@ -106,6 +106,33 @@ fn concurrent_increments_of_one_key_make_progress() {
     println!("{counted} in ten seconds, the slowest after {latest:?} ms");
     assert_eq!(cluster.errors, Vec::<String>::new());
     assert!(counted > 3_000 && latest < Some(2_000), "{counted} {latest:?}");
+}
+
+#[test]
+fn the_last_swaps_of_large_values_keep_their_promises_until_another_node_writes() {
+    let mut cluster = TestCluster::new(3, 3, 5);
+    let run = |cluster: &mut TestCluster, node, operation| {
+        let id = cluster.request(node, cluster::STORE, operation);
+        cluster.advance_ms(300);
+        cluster.responses[&id].clone().unwrap().unwrap()
+    };
+    let swap = |key: u32, old: Option<u8>, new: u8| {
+        StoreOperation::Swap(key.to_string(), old.map(|old| vec![old; 5_000]), vec![new; 5_000])
+    };
+    let promise_count = |cluster: &TestCluster| {
+        let proposers = cluster.members[0].registers.proposer_state.proposer_by_register.values();
+        proposers.filter(|proposer| proposer.cached_promise.is_some()).count()
+    };
+    for key in 0..70 {
+        assert_eq!(run(&mut cluster, 0, swap(key, None, 1)), StoreOutcome::Swapped(true));
+    }
+    assert_eq!(promise_count(&cluster), 64);
+    for key in [68, 69] {
+        assert_eq!(run(&mut cluster, 1, swap(key, Some(1), 2)), StoreOutcome::Swapped(true));
+    }
+    run(&mut cluster, 0, StoreOperation::Get(vec!["67".to_owned(), "68".to_owned()]));
+    assert_eq!(promise_count(&cluster), 63);
+    assert_eq!(run(&mut cluster, 0, swap(69, Some(1), 3)), StoreOutcome::Swapped(false));
 }
 
 #[test]
