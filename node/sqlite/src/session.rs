@@ -9,6 +9,7 @@ use orbweave_sql::sqlite::{Connection, Error, Rows, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 /// A connection to a database.
@@ -54,7 +55,13 @@ impl Connection for Session {
         let (inner, deadline) = (self.0.clone(), deadline_after(timeout));
         let generation = inner.generation.load(Ordering::Relaxed);
         Box::pin(async move {
-            Ok(inner.execute(Arc::new(Statement::new(sql, parameters)), generation, deadline).await?)
+            // A guest's thread may have low priority. It must not delay other writers between a statement's steps,
+            // or start blocking threads, which would inherit that priority.
+            let mut task = AbortOnDrop(inner.shared.driver.runtime.clone().spawn(async move {
+                inner.execute(Arc::new(Statement::new(sql, parameters)), generation, deadline).await
+            }));
+            let stopped = |error| Error::Indeterminate(format!("the statement's task stopped: {error}"));
+            Ok((&mut task.0).await.map_err(stopped)??)
         })
     }
 
@@ -170,4 +177,12 @@ async fn run(
 
 fn rolled_back() -> Fault {
     Fault::Fatal(Error::NotApplied("the transaction was rolled back; run ROLLBACK, and repeat it".to_owned()))
+}
+
+struct AbortOnDrop<T>(JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }

@@ -184,8 +184,8 @@ impl Transaction {
             idle.push(worker);
         } else {
             drop(idle);
-            // Closing rolls back, which can take a while.
-            self.shared.driver.runtime.spawn_blocking(move || drop(worker));
+            // Closing rolls back, which can take a while. A new thread must not inherit a guest's priority.
+            self.shared.driver.runtime.spawn(blocking(move || drop(worker)));
         }
     }
 }

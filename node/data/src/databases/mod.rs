@@ -21,8 +21,8 @@ use connection::NodeConnection;
 use health::Health;
 use orbweave_core::register::STORE_BYTES;
 use orbweave_core::{DataHistory, Node};
-use orbweave_model::WorkloadName;
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, is_plain_name};
+use orbweave_model::{Wall, WorkloadName};
 use orbweave_sql::sqlite::{Connection, Error};
 use orbweave_sqlite::{Database, Options, Store};
 use std::collections::BTreeMap;
@@ -70,6 +70,8 @@ pub struct OpenDatabase {
 struct Settings {
     /// `None` for a mirror, and for data that was set aside.
     history: Option<DataHistory>,
+    /// The ID of the workload's current stores, so that a mirror's cache does not outlive them.
+    data_id: Option<Wall>,
     store_bytes: u64,
 }
 
@@ -102,7 +104,9 @@ impl DatabaseId {
             "" | RESTORE_SUFFIX => Some(node.data_history(&self.workload)?),
             _ => None,
         };
-        Some(Settings { history, store_bytes: declared.and_then(|of| of.bytes_max).unwrap_or(STORE_BYTES) })
+        let data_id = node.data_history(&self.workload).map(|current| current.data_id);
+        let store_bytes = declared.and_then(|of| of.bytes_max).unwrap_or(STORE_BYTES);
+        Some(Settings { history, data_id, store_bytes })
     }
 }
 
@@ -157,8 +161,10 @@ impl StoreDriver {
             None => {}
         }
         let (driver, opened) = (self.clone(), id.clone());
-        let open = self.databases().runtime.spawn_blocking(move || driver.create_database(&opened, settings));
-        let open = open.await.map_err(|_| stopping_error())?.map_err(|error| {
+        // A blocking thread that a guest's thread started would inherit its low priority.
+        let create = async move { spawn_blocking(move || driver.create_database(&opened, settings)).await };
+        let open = self.databases().runtime.spawn(create).await.flatten();
+        let open = open.map_err(|_| stopping_error())?.map_err(|error| {
             let root = self.databases().root.display();
             Error::NotApplied(format!("cannot create the database's cache in {root}: {error}"))
         })?;
