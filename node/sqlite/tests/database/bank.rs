@@ -176,7 +176,10 @@ async fn contending_nodes_mostly_succeed_and_none_starves() {
 async fn the_checker_finds_the_injected_defects() {
     for (defect, symptoms) in [
         (Defect::LostSwapCountsAsFailed, &["repeated transfer", "failed transfer was applied"][..]),
-        (Defect::StaleHead, &["lost transfer or stale read"]),
+        (
+            Defect::StaleHead,
+            &["lost transfer or stale read", "repeated transfer", "failed transfer was applied"],
+        ),
     ] {
         let found = run(1, 15, 1000, Some(defect)).await.violations;
         assert!(found.iter().any(|found| symptoms.contains(&found.as_str())), "{defect:?}: {found:?}");

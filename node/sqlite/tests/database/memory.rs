@@ -28,6 +28,8 @@ pub struct Values {
     pub written_bytes: u64,
     pub defect: Option<Defect>,
     previous_head: Option<Vec<u8>>,
+    /// Limited, because a head that keeps changing would look like a live writer for ever.
+    stale_reads_left: u32,
 }
 
 /// A way in which the store breaks its contract, to show that a checker works.
@@ -35,7 +37,7 @@ pub struct Values {
 pub enum Defect {
     /// A swap whose response was lost reports that it had no effect.
     LostSwapCountsAsFailed,
-    /// Some reads of the head miss the last swap.
+    /// The first reads of the head after a swap miss it.
     StaleHead,
 }
 
@@ -134,7 +136,8 @@ impl Link {
 impl Store for Link {
     fn get(&self, keys: Vec<String>, _: Duration) -> Reply<Vec<Option<Vec<u8>>>> {
         self.perform(false, move |memory, values| {
-            if values.defect == Some(Defect::StaleHead) && keys == [HEAD_KEY] && memory.random(2) == 0 {
+            if values.defect == Some(Defect::StaleHead) && keys == [HEAD_KEY] && values.stale_reads_left > 0 {
+                values.stale_reads_left -= 1;
                 return Ok(vec![values.previous_head.clone()]);
             }
             let found: Vec<_> = keys.iter().map(|key| values.map.get(key).cloned()).collect();
@@ -148,7 +151,10 @@ impl Store for Link {
     fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Reply<()> {
         assert!(changes.len() <= 256);
         self.perform(false, move |memory, values| {
-            changes.into_iter().try_for_each(|(key, value)| memory.put(values, key, value))
+            // A misled writer deletes keys that are in use. Then no read succeeds, and the checker sees nothing.
+            let may_delete = values.defect.is_none();
+            let mut changes = changes.into_iter().filter(|(_, value)| may_delete || value.is_some());
+            changes.try_for_each(|(key, value)| memory.put(values, key, value))
         })
     }
 
@@ -159,7 +165,7 @@ impl Store for Link {
                 return Ok(false);
             }
             if key == HEAD_KEY {
-                values.previous_head = expected;
+                (values.previous_head, values.stale_reads_left) = (expected, 4);
             }
             memory.put(values, key, Some(value)).map(|()| true)
         })
