@@ -131,6 +131,21 @@ pub struct BlobId {
 }
 
 impl Head {
+    /// Returns a successor of this head that has no data. It keeps the receipts, so that swaps in doubt resolve.
+    pub fn emptied(self) -> Self {
+        Self {
+            revision: self.revision + 1,
+            epoch: self.epoch + 1,
+            receipts: self.receipts,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether no import or compaction lies between two heads.
+    pub fn has_same_base(&self, other: &Self) -> bool {
+        self.root == other.root
+    }
+
     /// Returns the value of the head key. It is padded, so that only a longer tail makes it grow: a full store
     /// must accept the swaps that take the turn and start an epoch, or its strays could never be deleted.
     pub fn to_value(&self) -> Vec<u8> {

@@ -56,7 +56,8 @@ impl ActiveRun {
             matches!(action, DataAction::Retire { .. } | DataAction::Deploy { .. } | DataAction::Settle(_))
         });
         self.cluster.storage_clients.iter_mut().for_each(|data| data.begin_audit());
-        self.cluster.database_clients.iter_mut().for_each(|clients| clients.begin_audit());
+        let host_count = self.cluster.up().count();
+        self.cluster.database_clients.iter_mut().for_each(|clients| clients.begin_audit(host_count));
     }
 
     /// Repeats the deploy commands that were rejected because of outdated voters, which match neither the

@@ -17,6 +17,10 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time without a change of the head after which its writer counts as dead.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(1);
 const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
+/// Further time for each writer that is ahead in the queue. Concurrent swaps would delay each other for so long
+/// that the winner lost its turn again.
+const TAKEOVER_STAGGER: Duration = Duration::from_millis(25);
+const STAGGERED_WRITERS_MAX: usize = 16;
 /// Interval at which a waiting node checks that it is still in the queue.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const QUEUE_LENGTH_MAX: usize = 1024;
@@ -33,6 +37,8 @@ pub(super) struct State {
     since: Option<Duration>,
     operation: Option<QueueOperation>,
     queue_at: Duration,
+    /// The number of writers that were ahead in the queue.
+    position: u32,
 }
 
 #[derive(Debug)]
@@ -59,7 +65,7 @@ impl Machine {
         self.image.head.turn.is_none_or(|turn| {
             let timeout =
                 if turn.is_offer { self.scaled(OFFER_TIMEOUT, 8) } else { self.scaled(WRITER_TIMEOUT, 10) };
-            self.now >= self.head.changed_at + timeout
+            self.now >= self.head.changed_at + timeout + self.scaled(TAKEOVER_STAGGER, 4) * self.turn.position
         })
     }
 
@@ -144,6 +150,8 @@ impl Machine {
         } else if !queue.contains(&self.me) && queue.len() < QUEUE_LENGTH_MAX {
             self.turn.queue_at = self.now;
         }
+        let ahead = queue.iter().take_while(|writer| **writer != self.me);
+        self.turn.position = ahead.take(STAGGERED_WRITERS_MAX).count() as u32;
         if queue != old {
             self.turn.operation = Some(QueueOperation::Swap { successor });
             let request = Request::Swap(QUEUE_KEY.to_owned(), value, encode_queue(&queue));

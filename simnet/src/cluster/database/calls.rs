@@ -16,8 +16,6 @@ const PAGE_COUNT_MAX: u32 = 6 * CHUNK_PAGES;
 /// Only one in this many pages has data, so that chunks are small after compression.
 const PAGE_STRIDE: u32 = 4;
 const CONCURRENT_CALLS_MAX: usize = 4;
-/// Number of large commits that each client makes after the faults. Together they need a compaction.
-const LATE_COMMITS_MIN: u32 = 3;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Call {
@@ -219,11 +217,12 @@ impl Client {
         self.drain(context)
     }
 
-    pub fn check_progress(&self) -> Result<(), String> {
+    pub fn check_progress(&self, context: &Context) -> Result<(), String> {
         if self.audited_at.is_some() {
             return Ok(());
         }
-        let unable = if self.late_commit_count < LATE_COMMITS_MIN { "commit to" } else { "read back" };
+        let unable =
+            if self.late_commit_count < context.late_commits_min { "commit to" } else { "read back" };
         let waiting: Vec<_> = self.calls.values().map(|call| (call.kind, call.stage)).collect();
         Err(format!(
             "cannot {unable} the database; waiting calls: {waiting:?}; last failure: {:?}",
@@ -232,7 +231,7 @@ impl Client {
     }
 
     fn choose_kind(&self, context: &mut Context) -> Option<Kind> {
-        if self.late_commit_count >= LATE_COMMITS_MIN {
+        if self.late_commit_count >= context.late_commits_min {
             let is_due = self.audited_at.is_none_or(|at| context.now >= at + AUDIT_INTERVAL);
             return (is_due && self.calls.is_empty()).then_some(Kind::Audit);
         }

@@ -29,6 +29,8 @@ const STORED_CHUNK_BYTES_MAX: u64 = 17 << 10;
 const BURST_PERIOD: Duration = Duration::from_secs(8);
 const BURST_TIME: Duration = Duration::from_millis(300);
 const QUIET_CALL_INTERVAL: Duration = Duration::from_secs(4);
+/// Number of large commits that the clients share after the faults. Together they need a compaction.
+const LATE_COMMITS: usize = 9;
 const FROZEN_HOST_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The clients of the database on all hosts.
@@ -51,6 +53,8 @@ struct Context {
     /// The rate of the clients' own faults, which are added to those of the hosts.
     fault_ppm: u32,
     is_healed: bool,
+    /// The number of commits that each client must make after the faults.
+    late_commits_min: u32,
     last_id: u64,
     history: History,
     /// The steps that the current client has requested, with their delays.
@@ -112,6 +116,7 @@ impl DatabaseClients {
                 rng,
                 limits,
                 is_healed: false,
+                late_commits_min: u32::MAX,
                 last_id: 0,
                 history: History::default(),
                 steps: Vec::new(),
@@ -122,7 +127,8 @@ impl DatabaseClients {
     }
 
     /// Ends the clients' own faults. Each client then commits a few more transactions, and reads everything back.
-    pub fn begin_audit(&mut self) {
+    pub fn begin_audit(&mut self, host_count: usize) {
+        self.context.late_commits_min = LATE_COMMITS.div_ceil(host_count.max(1)) as u32;
         self.context.is_healed = true;
     }
 
@@ -216,7 +222,7 @@ impl Cluster {
     pub(crate) fn check_database_progress(&self) -> Result<(), String> {
         let Some(all) = self.database_clients.as_ref().filter(|all| !all.is_broken) else { return Ok(()) };
         for (i, client) in all.clients_by_host.iter().filter(|(i, _)| self.has_database(**i)) {
-            client.check_progress().map_err(|why| format!("{} {why}", self.hosts[*i].name))?;
+            client.check_progress(&all.context).map_err(|why| format!("{} {why}", self.hosts[*i].name))?;
         }
         Ok(())
     }
