@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `GET` | `verify` | responds with a [`DatabaseInfo`] |
 //! | `GET /file` | | responds with one version, as an SQLite file |
-//! | `POST /file` | `replace` | an SQLite file that replaces the database; after a 504 it may have done so |
+//! | `POST /file` | `replace`, `migrations`, `restore` | an SQLite file that replaces the database; responds with an [`ImportResult`], and after a 504 may have been applied |
 //! | `POST /statements` | `readOnly` | a [`SqlBatch`] per line; responds with a [`SqlReply`] per line |
 //!
 //! One request for `/statements` is one connection to the database. It lasts until either body ends, which rolls
@@ -33,6 +33,30 @@ pub struct DatabaseInfo {
     /// With `verify`, a key of the database that its store has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_key: Option<String>,
+}
+
+/// What an import does about migrations that its file does not list. By default, it refuses the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MissingMigrations {
+    /// Run them after the import.
+    Run,
+    /// Record them as applied, as a part of the import.
+    Record,
+}
+
+/// The result of an import that has replaced a database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportResult {
+    /// The migrations that have run, or were recorded.
+    pub migrations: Vec<String>,
+    /// The reason why the missing migrations could not be run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration_error: Option<String>,
+    /// The workloads whose migrations the file may lack, because the node does not have their components.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked_workloads: Vec<String>,
 }
 
 /// Statements to run in order. Each gets a reply, and those after a failure are skipped.

@@ -22,6 +22,7 @@
 
 mod backup;
 mod cache;
+mod capacity;
 mod database;
 mod driver;
 mod engine;
@@ -35,11 +36,12 @@ mod sync;
 mod transaction;
 
 pub use backup::store_bytes_for;
+pub use capacity::Capacity;
 pub use database::{Database, Options, Usage};
 pub use engine::{counts_changes, split_statements};
 pub use files::FileError;
 pub use follower::{FollowError, Follower, Progress};
-pub use migrations::Migration;
+pub use migrations::{Migration, MigrationRecord};
 pub use orbweave_pages as protocol;
 pub use protocol::{Limits, STORE_BYTES_MAX, STORE_BYTES_MIN, StoreError};
 pub use session::Session;

@@ -1,10 +1,16 @@
 //! Changes of the schema that run once, in order, and all or nothing.
 
 use crate::database::Database;
-use crate::engine::{Counters, Fault, Statement, Worker, split_statements};
+use crate::driver::blocking;
+use crate::engine::{Counters, Fault, Statement, Worker, statements, with_untrusted_file};
+use crate::files::FileError;
 use crate::transaction::{Mode, Transaction, deadline_after, repeat};
 use orbweave_sql::sqlite::{Error, Value};
+use rusqlite::Connection;
+use rusqlite::config::DbConfig;
 use rusqlite::ffi::{SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR};
+use rusqlite::limits::Limit;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -12,6 +18,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS _orbweave_migrations \
     (position INTEGER PRIMARY KEY, name TEXT NOT NULL, checksum TEXT NOT NULL, applied_at TEXT NOT NULL)";
+const FIND_TABLE: &str = "SELECT 1 FROM sqlite_schema WHERE name = '_orbweave_migrations'";
+const SELECT_ROWS: &str = "SELECT name, checksum FROM _orbweave_migrations ORDER BY position";
+const INSERT_ROW: &str = "INSERT INTO _orbweave_migrations VALUES (?, ?, ?, datetime())";
+/// Maximum size of a value that is read from a file to import.
+const FILE_VALUE_BYTES_MAX: i32 = 4 << 20;
 
 /// A script of statements. It may not start or end a transaction.
 ///
@@ -24,7 +35,84 @@ pub struct Migration {
     pub sql: String,
 }
 
+/// What a database records about a migration that has run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MigrationRecord {
+    /// The name of the migration.
+    pub name: String,
+    checksum: String,
+}
+
+impl Migration {
+    /// Returns its record. Line endings do not count, because Git may convert them.
+    pub fn record(&self) -> MigrationRecord {
+        let checksum = xxh3_64(self.sql.replace("\r\n", "\n").trim().as_bytes());
+        MigrationRecord { name: self.name.clone(), checksum: format!("{checksum:016x}") }
+    }
+}
+
 impl Database {
+    /// Returns the migrations that have run, in order.
+    pub async fn applied_migrations(&self, timeout: Duration) -> Result<Vec<MigrationRecord>, Error> {
+        let connection = self.connect();
+        if connection.execute(FIND_TABLE.to_owned(), Vec::new(), timeout).await?.rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let rows = connection.execute(SELECT_ROWS.to_owned(), Vec::new(), timeout).await?.rows;
+        let parse = |row: Vec<Value>| match <[Value; 2]>::try_from(row) {
+            Ok([Value::Text(name), Value::Text(checksum)]) => Some(MigrationRecord { name, checksum }),
+            _ => None,
+        };
+        Ok(rows.into_iter().map_while(parse).collect())
+    }
+
+    /// Returns the first `count` migrations that a temporary file lists.
+    pub async fn migrations_of_file(
+        &self,
+        file: &Path,
+        count: usize,
+        timeout: Duration,
+    ) -> Result<Vec<MigrationRecord>, FileError> {
+        let (shared, path, deadline) = (self.0.clone(), file.canonicalize()?, deadline_after(timeout));
+        let read = move |file: &Connection| {
+            if !file.prepare(FIND_TABLE)?.exists([])? {
+                return Ok(Vec::new());
+            }
+            let mut select = file.prepare(SELECT_ROWS)?;
+            let rows = select
+                .query_map([], |row| Ok(MigrationRecord { name: row.get(0)?, checksum: row.get(1)? }))?;
+            rows.take(count).collect()
+        };
+        let limited = move || {
+            with_untrusted_file(&path, &shared.working_memory, shared.limits.memory_bytes, deadline, read)
+        };
+        blocking(limited).await?.map_err(|fault| match fault {
+            Fault::Refused(Error::Statement(_, problem)) => FileError::Invalid(problem),
+            other => other.into(),
+        })
+    }
+
+    /// Has a temporary file list `records` after its first `kept` migrations, without running them.
+    ///
+    /// Call [`Self::migrations_of_file`] first, which limits the memory for the file's schema.
+    pub async fn record_migrations_in_file(
+        &self,
+        file: &Path,
+        (kept, records): (usize, Vec<MigrationRecord>),
+        timeout: Duration,
+    ) -> Result<(), FileError> {
+        with_file(file.to_owned(), timeout, move |file| {
+            file.execute_batch(&format!(
+                "BEGIN; {CREATE_TABLE}; DELETE FROM _orbweave_migrations WHERE position > {kept}"
+            ))?;
+            for (position, record) in (kept as i64 + 1..).zip(records) {
+                file.execute(INSERT_ROW, (position, record.name, record.checksum))?;
+            }
+            file.execute_batch("COMMIT")
+        })
+        .await
+    }
+
     /// Runs the migrations that have not run yet, in one transaction, and returns their number.
     ///
     /// Those that have run must be unchanged. The database may have further ones, so an earlier revision can
@@ -52,6 +140,29 @@ impl Database {
     }
 }
 
+/// Opens a file for writing. Its triggers and views do not run.
+async fn with_file<T: Send + 'static>(
+    path: PathBuf,
+    timeout: Duration,
+    work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+) -> Result<T, FileError> {
+    let (path, deadline) = (path.canonicalize()?, deadline_after(timeout));
+    let run = move || {
+        let mut file = Connection::open(path)?;
+        file.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        file.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
+        file.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
+        file.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW, false)?;
+        file.set_limit(Limit::SQLITE_LIMIT_LENGTH, FILE_VALUE_BYTES_MAX)?;
+        file.progress_handler(1000, Some(move || Instant::now() >= deadline))?;
+        work(&file)
+    };
+    blocking(run).await?.map_err(|error| match Instant::now() >= deadline {
+        true => Fault::timeout().into(),
+        false => FileError::Invalid(error.to_string()),
+    })
+}
+
 fn apply(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {
     let applied = applied_count(worker, migrations)?;
     query(worker, "BEGIN", Vec::new())?;
@@ -64,7 +175,7 @@ fn apply(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {
             other => other,
         })?;
         let row = [vec![Value::Integer(position)], record(migration)].concat();
-        query(worker, "INSERT INTO _orbweave_migrations VALUES (?, ?, ?, datetime())", row)?;
+        query(worker, INSERT_ROW, row)?;
     }
     query(worker, "COMMIT", Vec::new())?;
     Ok(migrations.len() - applied)
@@ -72,7 +183,7 @@ fn apply(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {
 
 fn run_script(worker: &Worker, script: &str) -> Result<(), Fault> {
     let (mut counters, mut needs_check) = (Counters::default(), false);
-    for sql in split_statements(script) {
+    for sql in statements(script) {
         needs_check |= worker.execute_migration(sql, &mut counters)?;
     }
     worker.enforce_foreign_keys(true)?;
@@ -90,13 +201,10 @@ fn run_script(worker: &Worker, script: &str) -> Result<(), Fault> {
 
 /// Returns how many of the migrations have run.
 fn applied_count(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {
-    if query(worker, "SELECT 1 FROM sqlite_schema WHERE name = '_orbweave_migrations'", Vec::new())?
-        .is_empty()
-    {
+    if query(worker, FIND_TABLE, Vec::new())?.is_empty() {
         return Ok(0);
     }
-    let applied =
-        query(worker, "SELECT name, checksum FROM _orbweave_migrations ORDER BY position", Vec::new())?;
+    let applied = query(worker, SELECT_ROWS, Vec::new())?;
     match migrations.iter().zip(&applied).find(|(migration, row)| record(migration) != **row) {
         None => Ok(applied.len().min(migrations.len())),
         Some((migration, row)) => {
@@ -115,10 +223,10 @@ fn applied_count(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fau
     }
 }
 
-/// Returns the name and checksum. Line endings do not count, because Git may convert them.
+/// Returns the name and checksum, as a row has them.
 fn record(migration: &Migration) -> Vec<Value> {
-    let checksum = xxh3_64(migration.sql.replace("\r\n", "\n").trim().as_bytes());
-    vec![Value::Text(migration.name.clone()), Value::Text(format!("{checksum:016x}"))]
+    let MigrationRecord { name, checksum } = migration.record();
+    vec![Value::Text(name), Value::Text(checksum)]
 }
 
 fn query(worker: &Worker, sql: &str, parameters: Vec<Value>) -> Result<Vec<Vec<Value>>, Fault> {

@@ -1,7 +1,7 @@
 //! Arguments of the `store` subcommands.
 
 use super::OutputArg;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use orbweave_api::store_data::StoreAccess;
 use orbweave_input::manifest::quantity::Span;
 use orbweave_model::WorkloadName;
@@ -116,8 +116,20 @@ pub struct ImportArgs {
     /// Allow importing into non-empty stores, and delete keys that are not in the backup
     #[arg(long)]
     pub replace: bool,
+    /// What to do about a database's migrations that the file does not list; by default, the file is refused
+    #[arg(long, value_enum, value_name = "ACTION")]
+    pub migrations: Option<MigrationsAction>,
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// The values of `store import --migrations`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum MigrationsAction {
+    /// Run them after the import, as for an older export
+    Run,
+    /// Record them as applied, because the file already has their schema
+    Record,
 }
 
 /// A store name on the command line, written `OWNER` or `OWNER/STORE`. The owner is a workload or a shared

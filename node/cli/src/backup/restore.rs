@@ -337,8 +337,8 @@ async fn fill_node(
         let store = all.iter().find(|store| store.info.name == name && is_same_kind(section, store));
         let store = store.ok_or_else(missing)?;
         bar.set_message(store.to_string());
-        import_section(section, store, Mode::Restore, &bar).await?;
-        imported.push(TransferTotals::new(store, section.key_count, section.data_bytes));
+        // No replica has started yet, and the first will run the migrations that a database lacks.
+        imported.push(import_section(section, store, (Mode::Restore, None), &bar).await?);
     }
     Ok(imported)
 }

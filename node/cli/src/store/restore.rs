@@ -1,10 +1,11 @@
 //! The `store restore` command, which replaces lost stores with new ones and fills those from a mirror.
 
+use super::data::remote::StoreClient;
 use super::data::{database, export, import};
 use super::recover::prompt_for_confirmation;
 use super::voters::fetch_initial_voters;
 use crate::args::OutputArg;
-use crate::args::store::{ExportArgs, ImportArgs, RestoreArgs, StoreName};
+use crate::args::store::{ExportArgs, ImportArgs, MigrationsAction, RestoreArgs, StoreName};
 use crate::client::get_json_if_supported;
 use crate::client::interrupt::run_until_interrupted;
 use crate::client::nodes::fetch_nodes_of_all_zones;
@@ -29,6 +30,8 @@ use std::time::Duration;
 
 /// Exit code after SIGTERM, following the shell convention.
 const EXIT_TERMINATED: u8 = 143;
+/// Time by which the whole copy of a database normally trails its mirror, at most.
+const COPY_LAG_MS_MAX: u64 = 5_000;
 
 pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> Result<(), Failure> {
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
@@ -48,24 +51,22 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
             .fix(format!("see `orbweave voters {shown}`")));
     }
     let voters = if is_lost { Some(choose_voters(client, name, &shown).await?) } else { None };
+    let mirror_ms = mirror.as_of_ms.unwrap_or_default();
+    let versions = fetch_database_versions(&stores).await?;
     if is_lost {
         output::warn(&format!(
             "{shown} continues from its mirror on {}, which has the writes up to {} UTC.\n  Later writes are missing. \
              If the old nodes return, their data is set aside.\n  If one of their copies survives, `orbweave store \
              recover` may lose less.",
             mirror.node_name,
-            output::moment(mirror.as_of_ms.unwrap_or_default())
+            output::moment(versions.iter().map(|(_, as_of_ms)| *as_of_ms).fold(mirror_ms, u64::min))
         ));
-        for store in stores.iter().filter(|store| store.is_database()) {
-            let age_ms = database::fetch_info(store).await?.mirror_age_ms.unwrap_or_default();
-            let as_of = output::moment(output::now_ms().saturating_sub(age_ms));
-            output::warn(&format!(
-                "{store} has its last whole version, with the transactions up to {as_of} UTC"
-            ));
-        }
-        if !args.yes {
-            prompt_for_confirmation(&shown)?;
-        }
+    }
+    for (store, as_of_ms) in versions {
+        output::warn(&describe_version(&store.to_string(), as_of_ms, mirror_ms));
+    }
+    if is_lost && !args.yes {
+        prompt_for_confirmation(&shown)?;
     }
     // Nothing changes unless the whole mirror can be read.
     let spool = tempfile::tempdir().map_err(|error| {
@@ -89,7 +90,10 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     if voters.is_some() {
         submit(client, &operator, name, restore(false), voters).await?;
     }
-    let writing = ImportArgs { name: store(StoreAccess::Restore), file, replace: true, output: output() };
+    // Replicas that have kept running expect the schema of the lost database.
+    let migrations = Some(MigrationsAction::Run);
+    let writing =
+        ImportArgs { name: store(StoreAccess::Restore), file, replace: true, migrations, output: output() };
     let again = || {
         format!(
             "run `orbweave store restore {shown}` again: until it has succeeded, {shown} serves no requests"
@@ -109,6 +113,31 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     };
     submit(client, &operator, name, restore(true), None).await?;
     output::print(&format!("Restored {shown} from its mirror\n"))
+}
+
+/// Returns each database with the time of this node's last whole version of it.
+async fn fetch_database_versions<'a>(
+    stores: &'a [StoreClient<'a>],
+) -> Result<Vec<(&'a StoreClient<'a>, u64)>, Failure> {
+    let mut versions = Vec::new();
+    for store in stores.iter().filter(|store| store.is_database()) {
+        let age_ms = database::fetch_info(store).await?.mirror_age_ms.unwrap_or_default();
+        versions.push((store, output::now_ms().saturating_sub(age_ms)));
+    }
+    Ok(versions)
+}
+
+fn describe_version(store: &str, as_of_ms: u64, mirror_ms: u64) -> String {
+    let as_of = output::moment(as_of_ms);
+    let text = format!("{store} has its last whole version, with the transactions up to {as_of} UTC");
+    match mirror_ms.saturating_sub(as_of_ms) {
+        ..=COPY_LAG_MS_MAX => text,
+        lag_ms => format!(
+            "{text}.\n  That is {} older than the mirror, and another node with a mirror may have a later one. To use \
+             that,\n  run `orbweave store export {store} FILE` there before the restore, and import the file after it.",
+            output::age(lag_ms)
+        ),
+    }
 }
 
 /// Fetches the complete mirrors of a workload's data, or of the data that an unfinished restore replaces.
@@ -202,4 +231,19 @@ async fn submit(
     };
     let status: Status = client.get("/v1/status").await?;
     submit_change(client, operator, status.mesh, name, (&spec, &options), change).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_that_trails_its_mirror_is_shown_with_its_own_time() {
+        let text = describe_version("till@mirror", 1_000_000, 4_600_000);
+        assert!(
+            text.contains(&output::moment(1_000_000)) && text.contains("older than the mirror"),
+            "{text}"
+        );
+        assert!(!describe_version("till@mirror", 1_000_000, 1_001_000).contains("older"));
+    }
 }

@@ -7,6 +7,7 @@ pub(crate) mod references;
 mod releases;
 pub(crate) mod review;
 pub mod shared;
+mod sizes;
 
 pub use delete::delete;
 
@@ -322,6 +323,7 @@ async fn prepare_workload(
     let mut options = file.workload_options();
     fleet::check_support(client, name, &mut options).await?;
     sites::check_change(client, name, (current.as_ref(), &current_options), &options).await?;
+    sizes::check_databases(client, name, &current_options, &options).await?;
     sites::warn_of_unmatched(client, name, Some(&spec.requires), &options).await?;
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
     let wanted = &file.manifest.spec;

@@ -18,8 +18,10 @@ const MISSING_TIME_MIN: Duration = Duration::from_secs(20);
 /// Time for which a lost key is reported after it was last wanted.
 const MISSING_REPORT_TIME: Duration = Duration::from_secs(900);
 const MISSING_KEYS_MAX: usize = 64;
+/// Growth beyond its limit that deletions can cause in a file.
+const DELETION_GROWTH_BYTES: u64 = 64 << 10;
 const USED_PAGES_QUERY: &str =
-    "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count";
+    "SELECT page_count - freelist_count, page_count FROM pragma_page_count, pragma_freelist_count";
 
 /// The state of a database that is open on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub struct DatabaseReport {
     pub name: String,
     /// The size of its pages in use, once it was measured.
     pub used_bytes: Option<u64>,
+    /// The size of its file, including free pages, once it was measured.
+    pub file_bytes: Option<u64>,
     /// The size to which it can grow.
     pub limit_bytes: u64,
     /// Its worst problem.
@@ -43,15 +47,18 @@ pub enum DatabaseProblem {
     Damaged,
     /// A replica waits to run or check its migrations, for this reason.
     MigrationsWait(String),
-    /// It has reached nine tenths of its limit.
+    /// It has reached nine tenths of its limit, or its file exceeds the limit.
     NearlyFull,
 }
+
+/// The bytes in use, and those of the file.
+type Sizes = (u64, u64);
 
 #[derive(Default)]
 pub(super) struct Health {
     is_replaced: AtomicBool,
     /// The time at which the last measurement started, and the last result.
-    measured: Mutex<(Option<Instant>, Option<u64>)>,
+    measured: Mutex<(Option<Instant>, Option<Sizes>)>,
     /// The first and the last time at which each key was wanted in vain.
     missing: Mutex<BTreeMap<BlobId, (Instant, Instant)>>,
     /// The last time at which migrations had to wait, and the reason.
@@ -115,8 +122,11 @@ pub(super) fn measure_if_due(open: Arc<OpenDatabase>) {
     tokio::spawn(async move {
         let connection = open.database.connect();
         let result = connection.execute(USED_PAGES_QUERY.to_owned(), Vec::new(), MEASUREMENT_INTERVAL).await;
-        if let Ok([Value::Integer(pages)]) = result.map(|result| result.rows.concat()).as_deref() {
-            lock(&open.health.measured).1 = Some(pages.unsigned_abs() * PAGE_BYTES as u64);
+        if let Ok([Value::Integer(used), Value::Integer(all)]) =
+            result.map(|result| result.rows.concat()).as_deref()
+        {
+            let bytes = |pages: &i64| pages.unsigned_abs() * PAGE_BYTES as u64;
+            lock(&open.health.measured).1 = Some((bytes(used), bytes(all)));
         }
     });
 }
@@ -127,12 +137,13 @@ impl StoreDriver {
         let all = self.databases().all().into_iter().filter(|(id, _)| !id.is_read_only);
         all.filter_map(|(id, open)| {
             let (name, "") = id.name_and_suffix()? else { return None };
-            let used_bytes = lock(&open.health.measured).1;
+            let (used_bytes, file_bytes) = lock(&open.health.measured).1.unzip();
             let limit_bytes = Limits::for_store(open.settings.store_bytes).database_bytes;
-            let is_nearly_full = used_bytes.is_some_and(|used| used >= limit_bytes / 10 * 9);
+            let is_nearly_full = used_bytes.is_some_and(|used| used >= limit_bytes / 10 * 9)
+                || file_bytes > Some(limit_bytes + DELETION_GROWTH_BYTES);
             let problem = open.health.problem().or(is_nearly_full.then_some(DatabaseProblem::NearlyFull));
             let (workload, name) = (id.workload.clone(), name.to_owned());
-            Some(DatabaseReport { workload, name, used_bytes, limit_bytes, problem })
+            Some(DatabaseReport { workload, name, used_bytes, file_bytes, limit_bytes, problem })
         })
         .collect()
     }

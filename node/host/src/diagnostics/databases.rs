@@ -2,6 +2,7 @@
 
 use orbweave_api::databases::DatabaseMetrics;
 use orbweave_api::finding::Finding;
+use orbweave_api::sql::FILE_EXCESS_BYTES_MAX;
 use orbweave_data::{DatabaseProblem, DatabaseReport, MirrorCopy, StoreDriver};
 use orbweave_input::words::{age, bytes};
 use orbweave_model::uses::SharedStoreName;
@@ -64,6 +65,18 @@ fn database_finding(report: DatabaseReport) -> Option<Finding> {
             format!("a replica cannot start until it has checked the migrations of {subject}: {reason}"),
             format!("see `orbweave voters {owner}`"),
         ),
+        // Its store may then refuse even a deletion.
+        DatabaseProblem::NearlyFull
+            if report.file_bytes > Some(report.limit_bytes + FILE_EXCESS_BYTES_MAX) =>
+        {
+            let (file, limit) = (bytes(report.file_bytes?), bytes(report.limit_bytes));
+            let mib = orbweave_sqlite::store_bytes_for(report.file_bytes?).div_ceil(1 << 20);
+            Finding::error(
+                "database-full",
+                format!("the file of {subject} has {file}, but its limit is {limit}, so all writes may fail"),
+                format!("raise its size in `uses.sqlite` to at least `{{ mesh: {mib}Mi }}`, and deploy"),
+            )
+        }
         DatabaseProblem::NearlyFull => Finding::warning(
             "database-full",
             format!("{subject} uses {} of {}", bytes(report.used_bytes?), bytes(report.limit_bytes)),
@@ -91,4 +104,26 @@ fn copy_finding(copy: &MirrorCopy, now: Wall) -> Option<Finding> {
             "wait for the mirror to catch up (`orbweave sites`)".to_owned(),
         ),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_larger_size_helps_a_file_above_its_limit() {
+        let fix = |file_bytes| {
+            let report = DatabaseReport {
+                workload: "shop".parse().unwrap(),
+                name: "default".to_owned(),
+                used_bytes: Some(4 << 20),
+                file_bytes: Some(file_bytes),
+                limit_bytes: 4 << 20,
+                problem: Some(DatabaseProblem::NearlyFull),
+            };
+            database_finding(report).unwrap().fix.unwrap()
+        };
+        assert!(fix(4 << 20).starts_with("delete rows"));
+        assert_eq!(fix(12 << 20), "raise its size in `uses.sqlite` to at least `{ mesh: 25Mi }`, and deploy");
+    }
 }

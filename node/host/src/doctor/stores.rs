@@ -5,6 +5,7 @@ use orbweave_api::finding::{Finding, Level};
 use orbweave_api::voters::advice::{advice_for_obstacle, matching_voter_names, upgrade_instructions};
 use orbweave_api::voters::{GroupKind, GroupView, Health, Obstacle, UsageView, VoterState, VoterView};
 use orbweave_input::words::bytes;
+use orbweave_model::uses::DatabaseKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The finding code for data that has too few copies because the mesh has too few nodes. A finding with this
@@ -199,6 +200,10 @@ pub(crate) fn nearly_full_finding(group: &GroupView, store: &UsageView) -> Findi
         format!("{subject} is {fill} % full ({} of {limit}); writes fail at the limit", bytes(store.bytes));
     let fix = match group.kind {
         GroupKind::Exclusive => format!("delete {items}"),
+        // Deleting rows does not shrink a database's file.
+        _ if !store.container && DatabaseKind::of_store_key(&store.name).is_some() => {
+            "raise the size in `uses.sqlite` (`mesh: SIZE`) and deploy again".to_owned()
+        }
         _ => {
             format!("delete {items}, or raise the size limit in the manifest (`mesh: SIZE`) and deploy again")
         }
@@ -341,6 +346,13 @@ pub(crate) mod tests {
             single_finding(GroupView { obstacle: Some(Obstacle::NoSpareNode), ..drained }).code,
             "store-drained"
         );
+    }
+
+    #[test]
+    fn the_full_store_of_a_database_needs_a_larger_size() {
+        let mut full = GroupView { stores: filled(1_500), ..group("abc", Health::Healthy, None) };
+        full.stores[0].name = "sqlite:default".to_owned();
+        assert!(single_finding(full).fix.unwrap().starts_with("raise the size"));
     }
 
     #[test]

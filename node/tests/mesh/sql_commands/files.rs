@@ -2,6 +2,7 @@
 
 use super::{assert_contains, deploy_with_stores, fill, python, rows, service};
 use crate::support::{Fleet, Node, acquire_permit, http_put, secs, wait_for};
+use futures::StreamExt;
 use orbweave_requires::requires;
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -81,6 +82,90 @@ async fn plain_sqlite_opens_an_export_and_makes_files_to_import() {
     assert_eq!(rows(node, "both/default", "SELECT count(*) FROM t").await, json!([[500]]));
     assert_contains(&node.run(&["sql", "both/default", "DELETE FROM t"]).await.failed(), &["read-only"]);
     run("store export both/sqlite:default %old.db").await.ok();
+
+    // A size that is too small for the file is refused.
+    let resize = async |command: &str, name: &str, database: &str| {
+        std::fs::write(
+            format!("{root}/size.yaml"),
+            service(name, &format!("sqlite: {{ default: {{ {database} }} }}")),
+        )
+        .unwrap();
+        run(&format!("{command} -f %size.yaml")).await
+    };
+    resize("deploy", "user", "shared: notes, mesh: 8Mi").await.ok();
+    for database in ["shop", "shared:notes"] {
+        node.run(&["sql", database, &(fill("a", 1_100) + &fill("b", 1_100))]).await.ok();
+    }
+    for (command, code) in [("plan", 255), ("deploy", 1)] {
+        for (name, database) in [("shop", "mesh: 4Mi"), ("user", "shared: notes, mesh: 4Mi")] {
+            let refusal = resize(command, name, database).await;
+            assert_eq!(refusal.code, Some(code), "{refusal:?}");
+            assert_contains(&refusal.stderr, &["would limit it to 1.9 MiB", "specify at least"]);
+        }
+    }
+    resize("deploy", "shop", "mesh: 7Mi").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_runs_or_records_the_migrations_that_its_file_lacks() {
+    const APPLIED: &str = "SELECT group_concat(name ORDER BY position) FROM _orbweave_migrations";
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    let (node, root) = (&fleet["a"], fleet.mesh.root.path().display().to_string());
+    let run = async |line: &str| node.run_line(&line.replace('%', &format!("{root}/"))).await;
+    let deploy_with = async |migration: &str, sql: &str| {
+        std::fs::write(format!("{root}/{migration}"), sql).unwrap();
+        let database = format!("shared: orders, mesh: 8Mi, migrations: {root}");
+        node.deploy(&service("shop", &format!("sqlite: {{ default: {{ {database} }} }}"))).await;
+    };
+    let export_after = async |statements: &str, file: &str| {
+        node.run(&["sql", "shared:orders", statements]).await.ok();
+        run(&format!("store export shared:orders %{file}")).await.ok();
+    };
+    deploy_with("1.sql", "CREATE TABLE t (a)").await;
+    export_after(&(fill("a", 1_200) + &fill("b", 1_200) + "INSERT INTO t VALUES ('old')"), "old.db").await;
+    deploy_with("2.sql", "ALTER TABLE t ADD b DEFAULT 2").await;
+    export_after("DROP TABLE a; UPDATE _orbweave_migrations SET checksum = 'other'", "other.db").await;
+    export_after("DROP TABLE _orbweave_migrations; UPDATE t SET a = 'plain'", "plain.db").await;
+    let import = async |flags: &str| run(&format!("store import shared:orders --replace {flags}")).await;
+
+    assert_contains(
+        &import("%old.db").await.failed(),
+        &["not applied", "migrations: 2.sql", "--migrations run"],
+    );
+    assert_contains(&import("%other.db --migrations run").await.failed(), &["not applied", "differ"]);
+    assert_eq!(rows(node, "shared:orders", "SELECT * FROM t").await, json!([["plain", 2]]));
+    let imported = import("%old.db --migrations run").await;
+    assert_contains(&imported.stderr, &["Ran these migrations", ": 2.sql"]);
+    imported.ok();
+    assert_eq!(rows(node, "shared:orders", "SELECT * FROM t").await, json!([["old", 2]]));
+
+    // A resumed restore replaces contents beside which the file might not fit, and migrates it for running replicas.
+    node.run(&["sql", "shared:orders", "UPDATE t SET a = 'partial'"]).await.ok();
+    let groups: Value = run("store ls -o json").await.json();
+    let owner = groups[0]["workload"].as_str().unwrap();
+    let path = format!(
+        "/v1/store-data/{owner}/database/file?store=sqlite:default&replace=true&restore=true&migrations=run"
+    );
+    let body = futures::stream::iter([std::fs::read(format!("{root}/old.db")).map(Into::into)]).boxed();
+    let restored: Value = node.client.post_stream_for_json(&path, body).await.unwrap();
+    assert_eq!(restored, json!({ "migrations": ["2.sql"] }));
+    assert_eq!(rows(node, "shared:orders", "SELECT * FROM t").await, json!([["old", 2]]));
+
+    assert_contains(&import("%plain.db").await.failed(), &["1.sql, 2.sql", "--migrations record"]);
+    assert_contains(
+        &import("%plain.db --migrations run").await.failed(),
+        &["now has the imported data", "already exists"],
+    );
+    for file in ["other.db", "plain.db"] {
+        import(&format!("%{file} --migrations record")).await.ok();
+        assert_eq!(rows(node, "shared:orders", APPLIED).await, json!([["1.sql,2.sql"]]));
+    }
+    fleet.down("a").await;
+    fleet["a"].up().await;
+    fleet["a"].wait_for_response("shop.mesh", secs(60)).await;
+    let response = http_put(fleet["a"].ingress(), "shop.mesh", "/", b"SELECT a FROM t".into()).await.unwrap();
+    assert_eq!(response.text().trim(), "plain");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -76,6 +76,14 @@ async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
     })
     .await;
 
+    // A lower size is checked in each site.
+    let smaller = fleet.mesh.root.path().join("smaller.yaml");
+    std::fs::write(&smaller, manifest("till", "run-sql", &spec.replace("mirrorTo", "mesh: 4Mi, mirrorTo")))
+        .unwrap();
+    cloud.run(&["sql", "till-at-ship", &fill("more", 2_200)]).await.ok();
+    let refusal = cloud.run(&["deploy", "-f", smaller.to_str().unwrap()]).await.failed();
+    assert_contains(&refusal, &["till-at-ship/sqlite:default has", "would limit it"]);
+
     // The keys that an earlier release has exported are imported only if they are a whole version.
     let file = fleet.mesh.root.path().join("keys.backup");
     let import = format!("store import till-at-ship {} --replace", file.display());

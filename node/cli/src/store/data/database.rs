@@ -6,14 +6,14 @@ use super::remote::{
     StoreClient, UNAVAILABLE_STORE_RETRY_TIMEOUT, format_store_names, retry_while_unavailable,
 };
 use super::{TransferTotals, format_transfer_summary, new_progress_bar};
-use crate::args::store::{ExportArgs, ImportArgs, StoreName};
+use crate::args::store::{ExportArgs, ImportArgs, MigrationsAction, StoreName};
 use crate::client::percent_encode;
 use crate::output;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
-use orbweave_api::sql::{DatabaseInfo, FILE_EXCESS_BYTES_MAX};
+use orbweave_api::sql::{DatabaseInfo, FILE_EXCESS_BYTES_MAX, ImportResult};
 use orbweave_api::{Client, ClientError};
 use orbweave_data::archive::{BackupSection, Record};
 use orbweave_failure::Failure;
@@ -136,8 +136,8 @@ pub async fn import_file(store: &StoreClient<'_>, file: File, args: &ImportArgs)
     refuse_file_in_use(&args.file, advice)?;
     let bytes = file.metadata().map_err(Failure::new)?.len();
     check_before_import(store, bytes, args.replace).await?;
-    let mode = Mode::of(store, args.replace);
-    upload(store, (file_chunks(file), bytes), mode, &new_progress_bar("importing", bytes)).await?;
+    let options = (Mode::of(store, args.replace), args.migrations);
+    upload(store, (file_chunks(file), bytes), options, &new_progress_bar("importing", bytes)).await?;
     output::print(&format_transfer_summary(
         "Imported",
         &[TransferTotals::new(store, 0, bytes)],
@@ -172,7 +172,7 @@ pub async fn check_before_import(store: &StoreClient<'_>, bytes: u64, replace: b
 pub enum Mode {
     Refuse,
     Replace,
-    /// The contents are those of an interrupted restore. A database stays if its store cannot hold it twice.
+    /// The contents are those of an interrupted restore.
     Restore,
 }
 
@@ -186,19 +186,21 @@ impl Mode {
     }
 }
 
-/// Imports the database in a section of a backup file.
+/// Imports the database in a section of a backup file. Returns false if a restore has to leave it out.
 pub async fn import_section(
     section: &BackupSection,
     store: &StoreClient<'_>,
-    mode: Mode,
+    options: (Mode, Option<MigrationsAction>),
     bar: &ProgressBar,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     if !section.is_container {
         return match assemble_from_keys(section).await? {
-            Ok(file) => upload(store, (file_chunks(file), section.data_bytes), mode, bar).await,
-            Err(failure) if mode == Mode::Restore => {
+            Ok(file) => {
+                upload(store, (file_chunks(file), section.data_bytes), options, bar).await.map(|()| true)
+            }
+            Err(failure) if options.0 == Mode::Restore => {
                 bar.suspend(|| output::warn(&format!("{store} stays empty: {}", failure.message())));
-                Ok(())
+                Ok(false)
             }
             Err(failure) => Err(failure),
         };
@@ -209,39 +211,74 @@ pub async fn import_section(
         records.map_err(|failure| io::Error::other(failure.to_string())).try_filter_map(async |record| {
             Ok(if let Record::ObjectChunk(bytes) = record { Some(bytes.into()) } else { None })
         });
-    upload(store, (chunks.boxed(), section.data_bytes), mode, bar).await
+    upload(store, (chunks.boxed(), section.data_bytes), options, bar).await.map(|()| true)
 }
 
 async fn upload(
     store: &StoreClient<'_>,
     (chunks, bytes): (Chunks, u64),
-    mode: Mode,
+    (mode, migrations): (Mode, Option<MigrationsAction>),
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    if mode == Mode::Restore {
-        let info = fetch_info(store).await?;
-        if !info.empty && info.file_bytes + bytes > info.file_bytes_max {
-            bar.inc(bytes);
-            return Ok(());
-        }
-    }
-    let (bar, end) = (bar.clone(), bar.position() + bytes);
+    let (progress, end) = (bar.clone(), bar.position() + bytes);
     let storing = format!("{store}: the node checks and stores it");
     let chunks = chunks.inspect_ok(move |chunk| {
-        bar.inc(chunk.len() as u64);
-        if bar.position() >= end {
-            bar.set_message(storing.clone());
+        progress.inc(chunk.len() as u64);
+        if progress.position() >= end {
+            progress.set_message(storing.clone());
         }
     });
-    let path = store.build_request_path("database/file", "replace", (mode != Mode::Refuse).then_some("true"));
-    store.client.post_stream(&path, chunks.boxed()).await.map_err(|error| match &error {
-        ClientError::Refused(refusal) if refusal.status != http::StatusCode::GATEWAY_TIMEOUT => {
-            store.to_failure(error).about("not applied")
-        }
-        _ => Failure::new(format!("indeterminate: {store} may have been replaced: {error}"))
-            .fix(format!("see `orbweave sql {store}`"))
-            .code(EXIT_INDETERMINATE),
-    })
+    let mut path =
+        store.build_request_path("database/file", "replace", (mode != Mode::Refuse).then_some("true"));
+    path += if mode == Mode::Restore { "&restore=true" } else { "" };
+    path += match migrations {
+        Some(MigrationsAction::Run) => "&migrations=run",
+        Some(MigrationsAction::Record) => "&migrations=record",
+        None => "",
+    };
+    let result =
+        store.client.post_stream_for_json(&path, chunks.boxed()).await.map_err(|error| match &error {
+            ClientError::Refused(refusal) if refusal.status != http::StatusCode::GATEWAY_TIMEOUT => {
+                store.to_failure(error).about("not applied")
+            }
+            _ => Failure::new(format!("indeterminate: {store} may have been replaced: {error}"))
+                .fix(format!("see `orbweave sql {store}`"))
+                .code(EXIT_INDETERMINATE),
+        })?;
+    bar.suspend(|| report_migrations(store, result, (mode, migrations)))
+}
+
+/// Fails if missing migrations could not be run, unless that would keep a restore from finishing.
+fn report_migrations(
+    store: &StoreClient<'_>,
+    result: ImportResult,
+    (mode, action): (Mode, Option<MigrationsAction>),
+) -> Result<(), Failure> {
+    let format = |names: &[String]| output::sanitise_for_terminal(&names.join(", "));
+    if !result.migrations.is_empty() {
+        let verb = if action == Some(MigrationsAction::Record) { "Recorded" } else { "Ran" };
+        output::note(&format!("{verb} these migrations in {store}: {}", format(&result.migrations)));
+    }
+    if !result.unchecked_workloads.is_empty() {
+        output::warn(&format!(
+            "{store} may lack migrations of {}, whose component is not on this node. They run when a replica \
+             starts: if replicas are still running, deploy a new version",
+            format(&result.unchecked_workloads)
+        ));
+    }
+    let Some(error) = result.migration_error else { return Ok(()) };
+    let problem = format!(
+        "{store} now has the imported data, but lacks migrations, so replicas may fail and be unable to start: {}",
+        output::sanitise_for_terminal(&error)
+    );
+    if mode == Mode::Restore {
+        output::warn(&format!("{problem}. After the restore, correct the data with `orbweave sql`"));
+        return Ok(());
+    }
+    Err(Failure::new(problem).fix(
+        "import a corrected file with --replace, or this one with `--replace --migrations record` if it already has \
+         their schema",
+    ))
 }
 
 /// Builds the SQLite file from the keys that an earlier release copied, which took the database for a key-value

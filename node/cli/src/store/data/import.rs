@@ -3,7 +3,7 @@
 use super::database::{self, Mode, is_database, is_sqlite_file, select_database};
 use super::remote::{StoreClient, format_store_names};
 use super::{TransferTotals, format_transfer_summary, is_stdio_path, new_progress_bar};
-use crate::args::store::{ImportArgs, StoreName};
+use crate::args::store::{ImportArgs, MigrationsAction, StoreName};
 use crate::output;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -40,7 +40,9 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
         return database::import_file(&store, file, &args).await;
     }
     let backup = verify_backup(file, &args.file)?;
-    let pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;
+    let mut pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;
+    // The node can still refuse a database, and the other stores should then be unchanged.
+    pairs.sort_by_key(|(_, store)| !store.is_database());
     for (section, store) in &pairs {
         match store.is_database() {
             true => database::check_before_import(store, section.data_bytes, args.replace).await?,
@@ -62,11 +64,12 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
     let mut imported = Vec::new();
     for (section, store) in pairs {
         bar.set_message(store.to_string());
-        import_section(section, store, Mode::of(store, args.replace), &bar).await.map_err(|failure| {
+        let options = (Mode::of(store, args.replace), args.migrations);
+        let totals = import_section(section, store, options, &bar).await.map_err(|failure| {
             let first = failure.way_out().map(|fix| format!("{fix}; then ")).unwrap_or_default();
             failure.about("the import is incomplete").fix(format!("{first}{RETRY_ADVICE}"))
         })?;
-        imported.push(TransferTotals::new(store, section.key_count, section.data_bytes));
+        imported.push(totals);
     }
     drop(bar);
     output::print(&format_transfer_summary("Imported", &imported, args.output.format)?)
@@ -256,12 +259,24 @@ impl SectionReader {
 pub async fn import_section(
     section: &BackupSection,
     store: &StoreClient<'_>,
+    options: (Mode, Option<MigrationsAction>),
+    bar: &ProgressBar,
+) -> Result<TransferTotals, Failure> {
+    let mut totals = TransferTotals::new(store, section.key_count, section.data_bytes);
+    if !store.is_database() {
+        import_keys(section, store, options.0, bar).await?;
+    } else if !database::import_section(section, store, options, bar).await? {
+        totals.skipped = Some(1);
+    }
+    Ok(totals)
+}
+
+async fn import_keys(
+    section: &BackupSection,
+    store: &StoreClient<'_>,
     mode: Mode,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    if store.is_database() {
-        return database::import_section(section, store, mode, bar).await;
-    }
     if mode != Mode::Refuse {
         delete_keys_not_in_backup(section, store).await?;
     }

@@ -1,7 +1,7 @@
 //! Stores that workloads share by name. Each is represented by an owner record, which `deploy` creates or
 //! updates before the workloads that use the store.
 
-use super::PreparedWorkload;
+use super::{PreparedWorkload, sizes};
 use crate::client::workloads::{fetch_spec, fetch_workload_options};
 use crate::output;
 use crate::store::voters;
@@ -166,6 +166,7 @@ pub async fn prepare_shared_stores(
         let others = fetch_store_users(client, name, &own).await?;
         let mut options = merge_store_settings(name, &specified, &current, &others)?;
         sites::check_change(client, name.owner_workload(), (record.as_ref(), &recorded), &options).await?;
+        sizes::check_databases(client, name.owner_workload(), &current, &options).await?;
         sites::warn_of_unmatched(client, name.owner_workload(), None, &options).await?;
         let known_requires = record.as_ref().map(|record| record.requires.clone()).unwrap_or_default();
         let requires =

@@ -2,6 +2,7 @@
 //! describes the routes.
 
 mod databases;
+mod migrations;
 mod statements;
 
 use crate::inbox::ActorHandle;
@@ -23,6 +24,7 @@ use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_data::{MeshContainer, Page, SharedStore, StoreDriver};
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::{MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName, workload_at_site};
+use orbweave_net::Net;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,6 +43,8 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct StoreRoutesState {
     pub actor: ActorHandle,
     pub store_driver: StoreDriver,
+    /// Has the components, with the migrations of their databases.
+    pub net: Net,
 }
 
 pub fn write_routes() -> Router<StoreRoutesState> {

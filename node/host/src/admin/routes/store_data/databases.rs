@@ -1,5 +1,6 @@
 //! The routes of SQLite databases, which [`orbweave_api::sql`] describes.
 
+use super::migrations::{DeployedMigrations, ImportPlan};
 use super::{StoreRoutesState, WorkloadWithStores};
 use crate::admin::scope::Rights;
 use crate::disk::check_free_space_for_upload;
@@ -13,12 +14,12 @@ use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use orbweave_api::ApiError;
-use orbweave_api::sql::{DatabaseInfo, FILE_EXCESS_BYTES_MAX};
-use orbweave_data::{DatabaseId, StoreDriver};
+use orbweave_api::sql::{DatabaseInfo, FILE_EXCESS_BYTES_MAX, ImportResult, MissingMigrations};
+use orbweave_data::DatabaseId;
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName};
 use orbweave_sql::sqlite::Error;
 use orbweave_sqlite::protocol::PAGE_BYTES;
-use orbweave_sqlite::{FileError, Limits};
+use orbweave_sqlite::{Database, FileError, Limits};
 use orbweave_trust::access::Role;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -33,6 +34,9 @@ const REQUESTS_PER_NAMESPACE_MAX: usize = 8;
 /// The time limit of an export, an import or a check is this, and the time for its bytes at the minimum rate.
 const TRANSFER_TIME_BASE: Duration = Duration::from_secs(600);
 const TRANSFER_BYTES_PER_SECOND_MIN: u64 = 100_000;
+/// A restore repeats an import this often while the store deletes the previous contents.
+const RESTORE_ATTEMPTS_MAX: u32 = 5;
+const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(3);
 const DOWNLOAD_CHUNK_BYTES: usize = 256 << 10;
 
 static REQUESTS_BY_NAMESPACE: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
@@ -46,6 +50,8 @@ pub(super) struct TargetDatabase {
     file_bytes_max: u64,
     verify: bool,
     replace: bool,
+    migrations: Option<MissingMigrations>,
+    restore: bool,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +64,9 @@ struct DatabaseQuery {
     verify: bool,
     #[serde(default)]
     replace: bool,
+    migrations: Option<MissingMigrations>,
+    #[serde(default)]
+    restore: bool,
 }
 
 impl FromRequestParts<StoreRoutesState> for TargetDatabase {
@@ -65,7 +74,7 @@ impl FromRequestParts<StoreRoutesState> for TargetDatabase {
 
     async fn from_request_parts(parts: &mut Parts, state: &StoreRoutesState) -> Result<Self, ApiError> {
         let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let Query(DatabaseQuery { store, read_only, verify, replace }) = query;
+        let Query(DatabaseQuery { store, read_only, verify, replace, migrations, restore }) = query;
         let WorkloadWithStores(workload, stores, suffix) =
             WorkloadWithStores::from_request_parts(parts, state).await?;
         let Some(info) = stores.iter().find(|info| info.name == store && is_database(&store)) else {
@@ -88,6 +97,8 @@ impl FromRequestParts<StoreRoutesState> for TargetDatabase {
             store,
             verify,
             replace,
+            migrations,
+            restore,
         })
     }
 }
@@ -166,46 +177,79 @@ pub(super) async fn export_file(
 }
 
 pub(super) async fn import_file(
-    State(StoreRoutesState { store_driver: driver, .. }): State<StoreRoutesState>,
+    State(state): State<StoreRoutesState>,
     target: Result<TargetDatabase, ApiError>,
     body: Body,
-) -> Result<(), ApiError> {
+) -> Result<Json<ImportResult>, ApiError> {
     let mut chunks = body.into_data_stream();
-    let imported = async { import(&driver, target?, &mut chunks).await }.await;
+    let imported = async { import(&state, target?, &mut chunks).await }.await;
     // A client that is still sending would see a broken connection instead of the error.
     while let Some(Ok(_)) = chunks.next().await {}
-    imported
+    imported.map(Json)
 }
 
 async fn import(
-    driver: &StoreDriver,
+    state: &StoreRoutesState,
     target: TargetDatabase,
     chunks: &mut BodyDataStream,
-) -> Result<(), ApiError> {
+) -> Result<ImportResult, ApiError> {
     if target.id.is_read_only {
         return Err(ApiError::refused("the database is read-only"));
     }
+    let driver = &state.store_driver;
     let (permit, open) =
         (target.take_permit()?, driver.open_database(&target.id).await.map_err(to_api_error)?);
     let path = open.database.temporary_file().map_err(disk_error)?;
     let bytes = receive_file(chunks, &path, target.file_bytes_max + FILE_EXCESS_BYTES_MAX).await?;
     // The import makes a normalised copy.
     check_free_space_for_upload(&path, bytes)?;
-    if !target.replace && !is_empty(driver.database_file_bytes(&target.id).await.map_err(to_api_error)?) {
+    let old_bytes = driver.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+    if !target.replace && !is_empty(old_bytes) {
         return Err(ApiError::refused("the database is not empty").fix("add --replace"));
     }
+    let deployed = DeployedMigrations::read(state, &target.id.workload, &target.store).await?;
     run_to_end(async move {
-        let replaced = open.database.replace(&path, transfer_timeout(bytes)).await;
-        // The file is in the database's directory.
-        drop((path, open, permit));
+        // The file is in the database's directory, so it is dropped first.
+        let (_permit, open) = (permit, open);
+        let (path, database, timeout) = (path, &open.database, transfer_timeout(bytes));
+        let plan = match target.restore {
+            true => ImportPlan::for_restore(deployed, target.migrations),
+            false => ImportPlan::check(database, &path, deployed, target.migrations, timeout)
+                .await
+                .map_err(file_error)??,
+        };
+        let replaced =
+            match target.restore && !is_empty(old_bytes) && old_bytes + bytes > target.file_bytes_max {
+                true => replace_in_two_steps(database, &path, timeout).await,
+                false => database.replace(&path, timeout).await,
+            };
         replaced.map_err(|error| match error {
             FileError::Database(Error::Full(reason)) => ApiError::refused(reason).fix(
                 "raise the database's size in the manifest: its store must hold the old and the new contents",
             ),
             other => file_error(other),
-        })
+        })?;
+        Ok(plan.finish(database).await)
     })
     .await
+}
+
+/// Empties the database first, for a store that may be unable to hold both contents.
+async fn replace_in_two_steps(database: &Database, file: &Path, timeout: Duration) -> Result<(), FileError> {
+    for file in [&database.temporary_file()?, file] {
+        for attempt in 1.. {
+            match database.replace(file, timeout).await {
+                Err(FileError::Database(Error::Full(_))) if attempt < RESTORE_ATTEMPTS_MAX => {
+                    tokio::time::sleep(RESTORE_RETRY_DELAY).await;
+                }
+                result => {
+                    result?;
+                    break;
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 async fn receive_file(chunks: &mut BodyDataStream, path: &Path, bytes_max: u64) -> Result<u64, ApiError> {

@@ -3,7 +3,7 @@
 use super::Body::{Bytes, Lines};
 use super::Token::Admin;
 use super::{Operation, Parameter, schema};
-use orbweave_api::sql::{DatabaseInfo, SqlBatch, SqlReply};
+use orbweave_api::sql::{DatabaseInfo, ImportResult, SqlBatch, SqlReply};
 use orbweave_model::WorkloadName;
 
 pub(super) fn all() -> Vec<Operation> {
@@ -16,6 +16,14 @@ pub(super) fn all() -> Vec<Operation> {
     );
     let verify = Parameter::new::<bool>("verify", "Read every key, to find one that the store has lost.");
     let replace = Parameter::new::<bool>("replace", "Also replace a database that is not empty.");
+    let migrations = Parameter::new::<String>(
+        "migrations",
+        "`run` or `record` the migrations that the file lacks, instead of refusing it.",
+    );
+    let restore = Parameter::new::<bool>(
+        "restore",
+        "The contents are those of an interrupted restore, and may be deleted first. Migrations refuse no file.",
+    );
     let read_only = Parameter::new::<bool>("readOnly", "Refuse statements that write.");
     let (file, statements) =
         ("/v1/store-data/{workload}/database/file", "/v1/store-data/{workload}/database/statements");
@@ -27,8 +35,9 @@ pub(super) fn all() -> Vec<Operation> {
             .with(&[owner, store, aside, access])
             .returns(Bytes("An SQLite file.")),
         Operation::new("post", file, Admin, "Replace a database; after status 504 the outcome is unknown")
-            .with(&[owner, store, access, replace])
-            .takes(Bytes("An SQLite file.")),
+            .with(&[owner, store, access, replace, migrations, restore])
+            .takes(Bytes("An SQLite file."))
+            .json::<ImportResult>(),
         Operation::new("post", statements, Admin, "Run statements on one connection, until either body ends")
             .with(&[owner, store, aside, access, read_only])
             .takes(Lines(vec![schema::<SqlBatch>]))
