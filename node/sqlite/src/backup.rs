@@ -15,6 +15,8 @@ use std::time::Duration;
 use tempfile::{NamedTempFile, TempPath};
 
 const BLOBS_PER_REQUEST: usize = 32;
+/// Number of attempts to replace a head that its writer keeps renewing.
+const SWAPS_MAX: usize = 8;
 
 impl Database {
     /// Creates an empty file beside the cache. If the process dies, the next [`Database::open`] deletes it.
@@ -36,7 +38,7 @@ impl Database {
         Ok(blocking(write_header).await?.map_err(io::Error::other)?)
     }
 
-    /// Imports a temporary file, even if the store has lost so much that the database cannot be loaded. Such a
+    /// Imports a temporary file, even if the store has lost so much that the database cannot be written. Such a
     /// database is emptied first, once the file has proved intact.
     pub async fn replace(&self, file: &Path, timeout: Duration) -> Result<(), FileError> {
         // SQLite leaves these beside a file that was written in WAL mode.
@@ -45,9 +47,13 @@ impl Database {
             path.push(suffix);
             RemoveOnDrop(path.into())
         });
-        match self.import(file.to_owned(), timeout).await {
-            Err(FileError::Database(Error::NotApplied(_))) if self.empty_if_unloadable().await => {
-                self.import(file.to_owned(), timeout).await
+        let deadline = deadline_after(timeout);
+        let copy = self.checked_copy(file.to_owned(), deadline).await?;
+        match self.import_copy(copy.clone(), deadline).await {
+            Err(FileError::Database(Error::NotApplied(_)))
+                if self.empty_if_damaged(timeout).await.is_some() =>
+            {
+                self.import_copy(copy, deadline_after(timeout)).await
             }
             result => result,
         }
@@ -95,20 +101,28 @@ impl Database {
         Ok(None)
     }
 
-    /// Returns whether it replaced the head. The swap fails if another node could still write meanwhile.
-    async fn empty_if_unloadable(&self) -> bool {
-        let (driver, key) = (&self.0.driver, HEAD_KEY.to_owned());
-        let Ok(mut values) = driver.store.get(vec![key.clone()], BULK_TIMEOUT).await else { return false };
-        let value = values.pop().flatten();
-        let (Ok(old), Err(Failure::Missing(_))) = (Head::from_value(value.as_deref()), driver.read().await)
-        else {
-            return false;
+    /// Returns `Some` if it replaced the head.
+    async fn empty_if_damaged(&self, timeout: Duration) -> Option<()> {
+        let driver = &self.0.driver;
+        let read_head = async || {
+            let value = driver.store.get(vec![HEAD_KEY.to_owned()], BULK_TIMEOUT).await.ok()?.pop().flatten();
+            Some((Head::from_value(value.as_deref()).ok()?, value))
         };
-        let mut empty = Head::default();
-        (empty.revision, empty.epoch) = (old.revision + 1, old.epoch + 1);
-        let is_swapped = driver.store.swap(key, value, empty.to_value(), BULK_TIMEOUT).await == Ok(true);
-        driver.request_sweep();
-        is_swapped
+        let (damaged, _) = read_head().await?;
+        self.find_lost_key(timeout).await.ok()??;
+        for _ in 0..SWAPS_MAX {
+            // Another import may have repaired the database meanwhile.
+            let (old, value) = read_head().await.filter(|(head, _)| head.has_same_base(&damaged))?;
+            let is_swapped =
+                driver.store.swap(HEAD_KEY.to_owned(), value, old.emptied().to_value(), BULK_TIMEOUT).await;
+            driver.request_sweep();
+            if is_swapped.ok()? {
+                // The machine would otherwise keep waiting for the compaction of the old log.
+                drop(driver.read().await);
+                return Some(());
+            }
+        }
+        None
     }
 }
 

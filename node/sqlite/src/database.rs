@@ -1,9 +1,10 @@
 //! A node's handle to one database.
 
 use crate::cache::Cache;
+use crate::capacity::Capacity;
 use crate::driver::Driver;
 use crate::engine;
-use crate::protocol::{Defect, Limits, Machine, PAGE_BYTES};
+use crate::protocol::{Limits, Machine, PAGE_BYTES};
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::store::Store;
@@ -27,8 +28,8 @@ pub struct Options {
     pub limits: Limits,
     /// Refuses all writes, as on a mirror.
     pub is_read_only: bool,
-    /// An injected defect.
-    pub defect: Option<Defect>,
+    /// The memory and the threads, which all databases of a node should share.
+    pub capacity: Capacity,
 }
 
 /// The sizes of a database.
@@ -47,7 +48,7 @@ impl Options {
             directory: directory.into(),
             limits: Limits::for_store(store_bytes),
             is_read_only: false,
-            defect: None,
+            capacity: Capacity::default(),
         }
     }
 }
@@ -56,7 +57,7 @@ impl Database {
     /// Opens a database, within a Tokio runtime. It does not contact the store yet. An empty store is an empty
     /// database.
     pub fn open(store: Arc<dyn Store>, options: Options) -> std::io::Result<Self> {
-        let Options { directory, limits, is_read_only, defect } = options;
+        let Options { directory, limits, is_read_only, capacity } = options;
         engine::initialise()?;
         std::fs::create_dir_all(&directory)?;
         for entry in std::fs::read_dir(&directory)?.flatten() {
@@ -66,13 +67,18 @@ impl Database {
             }
         }
         let cache = Cache::open(&directory.join("pages"))?;
-        let driver = Driver::start(Machine::new(limits, random_seed(), defect), store, cache);
-        Ok(Self(Arc::new(Shared::new(driver, directory, limits, is_read_only))))
+        let driver = Driver::start(Machine::new(limits, random_seed()), store, cache);
+        Ok(Self(Arc::new(Shared::new(driver, directory, limits, is_read_only, &capacity))))
     }
 
     /// Opens a connection, which costs nothing until it runs a statement.
     pub fn connect(&self) -> Arc<dyn Connection> {
-        Arc::new(Session::new(self.0.clone()))
+        Arc::new(self.session())
+    }
+
+    /// Like [`Self::connect`].
+    pub fn session(&self) -> Session {
+        Session::new(self.0.clone())
     }
 
     /// Returns the current sizes.

@@ -2,19 +2,19 @@
 
 use crate::database::{Database, random_seed};
 use crate::driver::{CHUNKS_PER_REQUEST, Driver, blocking};
-use crate::engine::{Fault, without_counters};
+use crate::engine::{Fault, with_untrusted_file, without_counters};
 use crate::protocol::{
     BlobId, CHUNK_BYTES, CHUNK_PAGES, Checkpoint, Commit, Failure, Image, Import, PAGE_BYTES,
 };
 use crate::shared::Shared;
 use crate::transaction::{deadline_after, within};
 use orbweave_sql::sqlite::Error;
-use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::Connection;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::NamedTempFile;
 use tokio::time::{Instant, timeout_at};
@@ -49,11 +49,27 @@ impl Database {
     ///
     /// The store needs space for both, and the cache's directory for a copy of the file.
     pub async fn import(&self, path: PathBuf, timeout: Duration) -> Result<(), FileError> {
-        let (shared, deadline) = (self.0.clone(), deadline_after(timeout));
+        let deadline = deadline_after(timeout);
+        self.import_copy(self.checked_copy(path, deadline).await?, deadline).await
+    }
+
+    pub(crate) async fn checked_copy(
+        &self,
+        path: PathBuf,
+        deadline: Instant,
+    ) -> Result<Arc<NamedTempFile>, FileError> {
+        let shared = self.0.clone();
         if shared.is_read_only {
             return Err(Fault::NeedsWrite.into());
         }
-        let copy = blocking(move || normalised_copy(&shared, &path, deadline)).await??;
+        blocking(move || normalised_copy(&shared, &path, deadline)).await?.map(Arc::new)
+    }
+
+    pub(crate) async fn import_copy(
+        &self,
+        copy: Arc<NamedTempFile>,
+        deadline: Instant,
+    ) -> Result<(), FileError> {
         let (grant, version) = within(deadline, self.0.driver.begin(true)).await?;
         let (driver, import) = (self.0.driver.clone(), Import::new(&version, random_seed()));
         let commit = async {
@@ -66,7 +82,7 @@ impl Database {
     }
 }
 
-fn export(driver: &std::sync::Arc<Driver>, path: &Path, deadline: Instant) -> Result<u64, FileError> {
+fn export(driver: &Arc<Driver>, path: &Path, deadline: Instant) -> Result<u64, FileError> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let mut file = NamedTempFile::new_in(directory.unwrap_or(Path::new(".")))?;
     let (mut copied, mut missing_at) = (BTreeMap::new(), None);
@@ -125,32 +141,37 @@ fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<Na
     // This gives a clear error for a missing file, and keeps SQLite from reading the path as a URI.
     let path = path.canonicalize()?;
     let copy = NamedTempFile::new_in(shared.directory.canonicalize()?)?;
-    let check_and_copy = || {
-        let mut source = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-        source.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        source.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
-        source.progress_handler(1000, Some(move || Instant::now() >= deadline))?;
+    let check_and_copy = |source: &Connection| {
         let verdict: String = source.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
         if verdict == "ok" {
             source.pragma_update(None, "page_size", PAGE_BYTES as i64)?;
             source.execute("VACUUM INTO ?", [copy.path().to_string_lossy()])?;
         }
-        Ok::<_, rusqlite::Error>(verdict)
+        Ok(verdict)
     };
-    match check_and_copy().unwrap_or_else(|error| error.to_string()) {
-        _ if Instant::now() >= deadline => Err(Fault::timeout().into()),
-        problem if problem != "ok" => Err(FileError::Invalid(problem)),
-        _ if copy.as_file().metadata()?.len() > shared.limits.database_bytes => Err(shared.full().into()),
-        _ => Ok(copy),
+    match with_untrusted_file(
+        &path,
+        &shared.working_memory,
+        shared.limits.memory_bytes,
+        deadline,
+        check_and_copy,
+    ) {
+        Ok(problem) | Err(Fault::Refused(Error::Statement(_, problem))) if problem != "ok" => {
+            Err(FileError::Invalid(problem))
+        }
+        Err(fault) => Err(fault.into()),
+        Ok(_) if copy.as_file().metadata()?.len() > shared.limits.database_bytes => Err(shared.full().into()),
+        Ok(_) => Ok(copy),
     }
 }
 
 fn upload(
     driver: &Driver,
-    file: &File,
+    mut file: &File,
     mut import: Import,
     deadline: Instant,
 ) -> Result<Checkpoint, FileError> {
+    file.rewind()?;
     let page_count = (file.metadata()?.len() / PAGE_BYTES as u64) as u32;
     let store = |writes: &[_]| driver.runtime.block_on(within(deadline, driver.write_blobs(writes)));
     let (mut writes, mut content) = (Vec::new(), Box::new([0; CHUNK_BYTES]));

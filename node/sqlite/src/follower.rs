@@ -31,8 +31,6 @@ pub enum Progress {
     Current,
     /// The source lacks keys of its version. Those that it has are kept for the next attempt.
     Incomplete,
-    /// The source has an older version than the copy, which is unchanged.
-    SourceIsOlder,
 }
 
 /// A failed attempt to follow. The copy still holds its version.
@@ -80,8 +78,8 @@ impl Follower {
 
     /// Moves to the source's version if the source has all of it, and replaces damaged files.
     ///
-    /// The source needs only `get`. Set `accepts_older` after its home was recovered to an earlier state.
-    pub async fn sync(&self, source: Arc<dyn Store>, accepts_older: bool) -> Result<Progress, FollowError> {
+    /// The source needs only `get`. The copy also follows it back, as after a recovery of its home.
+    pub async fn sync(&self, source: Arc<dyn Store>) -> Result<Progress, FollowError> {
         let (follower, runtime) = (self.clone(), Handle::current());
         blocking(move || {
             let get = |keys| runtime.block_on(source.get(keys, BULK_TIMEOUT)).map_err(Failure::before_commit);
@@ -89,9 +87,6 @@ impl Follower {
             let Some(value) = get(vec![HEAD_KEY.to_owned()])?.pop().flatten() else {
                 return Ok(Progress::Incomplete);
             };
-            if !accepts_older && Some(Head::from_value(Some(&value))?.revision) < follower.revision() {
-                return Ok(Progress::SourceIsOlder);
-            }
             follower.0.follow(&mut state, value, &get)
         })
         .await?

@@ -136,8 +136,15 @@ impl Inner {
             kind if kind.writes() => Mode::Write,
             _ => Mode::Read,
         };
+        let mut permit = None;
+        if mode == Mode::Read && matches!(statement.kind, Kind::Begin | Kind::BeginDeferred | Kind::Savepoint)
+        {
+            let acquired = timeout_at(deadline, self.shared.snapshots.clone().acquire_owned()).await;
+            permit = acquired.map_err(|_| Fault::busy("open transactions"))?.ok();
+        }
         loop {
             let mut transaction = Transaction::begin(&self.shared, mode, deadline).await?;
+            transaction.snapshot_permit = permit.take();
             match run(&mut transaction, statement, counters, deadline).await {
                 Err(Fault::NeedsWrite) if mode == Mode::Read => mode = Mode::Write,
                 Ok(output) if transaction.is_open() => {

@@ -37,7 +37,8 @@ pub(crate) struct Transaction {
     version: Version,
     grant: Option<Grant>,
     worker: Option<Worker>,
-    permit: Option<Arc<OwnedSemaphorePermit>>,
+    /// Counts a reading transaction that lasts beyond its first statement.
+    pub snapshot_permit: Option<OwnedSemaphorePermit>,
     /// The version had every finished commit when the transaction began.
     is_fresh: bool,
     is_confirmed: bool,
@@ -51,23 +52,22 @@ impl Transaction {
         }
         let start = async {
             if mode == Mode::Read {
-                let version = shared.driver.read().await?;
-                return Ok((version, None, shared.readers.clone().acquire_owned().await.ok().map(Arc::new)));
+                return Ok((shared.driver.read().await?, None));
             }
             if mode == Mode::Interactive {
                 shared.driver.read().await?;
             }
             let (grant, version) = shared.driver.begin(mode == Mode::Exclusive).await?;
-            Ok((version, Some(grant), shared.writers.clone().acquire_owned().await.ok().map(Arc::new)))
+            Ok((version, Some(grant)))
         };
-        let (version, grant, permit) = within(deadline, start).await?;
+        let (version, grant) = within(deadline, start).await?;
         let (is_fresh, is_confirmed) = (matches!(mode, Mode::Read | Mode::Interactive), mode == Mode::Read);
         Ok(Self {
             shared: shared.clone(),
             version,
             grant,
             worker: None,
-            permit,
+            snapshot_permit: None,
             is_fresh,
             is_confirmed,
             only_deletes: true,
@@ -138,7 +138,9 @@ impl Transaction {
         let (shared, version, is_writable) =
             (self.shared.clone(), self.version.clone(), self.grant.is_some());
         // The thread keeps the permit, because it can outlast a caller that has timed out.
-        let (worker, permit) = (self.worker.take(), self.permit.clone());
+        let threads = if is_writable { &self.shared.writers } else { &self.shared.readers };
+        let permit = timeout_at(deadline, threads.acquire()).await.map_err(|_| Fault::busy("threads"))?;
+        let worker = self.worker.take();
         let thread = blocking(move || {
             let _permit = permit;
             let mut worker =
@@ -155,7 +157,6 @@ impl Transaction {
 
     async fn commit(&mut self, commit: Commit, deadline: Instant) -> Result<(), Fault> {
         self.release_worker();
-        self.permit = None;
         let Some(grant) = self.grant.take().filter(|_| Instant::now() < deadline) else {
             return Err(Fault::timeout());
         };
@@ -178,10 +179,11 @@ impl Transaction {
 
     fn release_worker(&mut self) {
         let Some(mut worker) = self.worker.take() else { return };
-        let is_reusable = worker.detach();
+        let mut charge = self.shared.idle_memory.charge();
+        let is_reusable = worker.detach(&mut charge);
         let mut idle = lock(&self.shared.idle_workers);
         if is_reusable && idle.len() < IDLE_WORKERS_MAX {
-            idle.push(worker);
+            idle.push((worker, charge));
         } else {
             drop(idle);
             // Closing rolls back, which can take a while. A new thread must not inherit a guest's priority.
@@ -236,9 +238,12 @@ fn attach_worker(
     budget: &Budget,
 ) -> Result<Worker, Fault> {
     let idle = std::iter::from_fn(|| lock(&shared.idle_workers).pop())
+        .map(|(worker, _)| worker)
         .find(|idle| idle.schema_id == version.schema_id);
-    let mut worker =
-        idle.map_or_else(|| Worker::open(shared.driver.clone(), shared.limits, &version, budget), Ok)?;
+    let mut worker = idle.map_or_else(
+        || Worker::open(shared.driver.clone(), shared.limits, &shared.working_memory, &version, budget),
+        Ok,
+    )?;
     worker.attach(version, is_writable);
     Ok(worker)
 }

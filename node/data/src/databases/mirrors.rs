@@ -251,7 +251,7 @@ impl StoreDriver {
         let databases = self.databases();
         (databases.check_space)(&databases.root, if copy.as_of.is_none() { mirror.size.1 } else { 0 })?;
         // A node's own mirror goes back only when its home was recovered, and the copy must then follow.
-        let progress = copy.follower.sync(source, true).await.map_err(|error| error.to_string())?;
+        let progress = copy.follower.sync(source).await.map_err(|error| error.to_string())?;
         Ok((progress == Progress::Current).then_some(hash))
     }
 }

@@ -24,7 +24,7 @@ use orbweave_core::{DataHistory, Node};
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, is_plain_name};
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_sql::sqlite::{Connection, Error};
-use orbweave_sqlite::{Database, Options, Store};
+use orbweave_sqlite::{Capacity, Database, Options, Store};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -80,6 +80,7 @@ pub(crate) struct Databases {
     root: PathBuf,
     check_space: SpaceCheck,
     runtime: Handle,
+    capacity: Mutex<Capacity>,
     open: Mutex<BTreeMap<DatabaseId, Arc<OpenDatabase>>>,
     mirrors: Arc<mirrors::Copies>,
 }
@@ -115,7 +116,14 @@ impl Databases {
     pub fn new(root: PathBuf, check_space: SpaceCheck) -> Self {
         remove_directory(&root.join("cache"));
         let mirrors = Arc::new(mirrors::Copies::open(root.join("mirrors")));
-        Self { root, check_space, runtime: Handle::current(), open: Mutex::default(), mirrors }
+        Self {
+            root,
+            check_space,
+            runtime: Handle::current(),
+            capacity: Mutex::default(),
+            open: Mutex::default(),
+            mirrors,
+        }
     }
 
     fn find(&self, id: &DatabaseId) -> Option<Arc<OpenDatabase>> {
@@ -142,6 +150,11 @@ impl OpenDatabase {
 }
 
 impl StoreDriver {
+    /// Sizes the memory and the threads of SQL by the node's memory. Call it before any database is opened.
+    pub fn size_databases_for(&self, memory_bytes: u64) {
+        *lock(&self.databases().capacity) = Capacity::for_node(memory_bytes);
+    }
+
     /// Returns a connection that opens the database with its first statement, and again after its settings have
     /// changed. It needs no Tokio runtime.
     pub fn connect(&self, id: DatabaseId) -> Arc<dyn Connection> {
@@ -190,6 +203,7 @@ impl StoreDriver {
             _ => Arc::new(home),
         };
         let mut options = Options::new(cache.path(), settings.store_bytes);
+        options.capacity = lock(&self.databases().capacity).clone();
         options.is_read_only = id.is_read_only || settings.history.is_none();
         let (database, used_at) = (Database::open(store, options)?, Mutex::new(Instant::now()));
         Ok(OpenDatabase { database, settings, health, is_retired: AtomicBool::new(false), used_at, cache })

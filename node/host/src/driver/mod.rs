@@ -324,6 +324,7 @@ async fn run_node(
     node.handle_input(now, Input::Addresses { addresses });
     let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
     let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files, dir.databases());
+    stores.size_databases_for(options.capacity.memory_bytes);
     provider_options.mesh = Some(Arc::new(stores.clone()));
     let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();

@@ -3,10 +3,10 @@
 //! SQLite checks the deadline only between instructions, and one call of these could take hours. Each is replaced
 //! by a function that checks the lengths, and then calls the original on an empty database.
 
-use super::guard;
+use super::settings;
 use crate::sync::lock;
 use rusqlite::functions::{Context, FunctionFlags, SubType};
-use rusqlite::types::{Value, ValueRef};
+use rusqlite::types::{Assign, ToSql, Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
 use std::sync::{Arc, Mutex};
 
@@ -45,15 +45,34 @@ pub(super) fn limit(
             let mut originals = lock(&originals);
             let originals = match &mut *originals {
                 Some(connection) => connection,
-                none => none.insert(Connection::open_in_memory().and_then(guard::restricted)?),
+                none => none.insert(Connection::open_in_memory().and_then(settings::restricted)?),
             };
             let arguments = params_from_iter((0..count).map(|position| call.get_raw(position)));
-            let value: Value = originals.prepare_cached(&sql)?.query_row(arguments, |row| row.get(0))?;
+            let value =
+                originals.prepare_cached(&sql)?.query_row(arguments, |row| match row.get_ref(0)? {
+                    ValueRef::Text(bytes) => Ok(Output::Text(bytes.to_vec())),
+                    _ => row.get(0).map(Output::Other),
+                })?;
             let subtype: SubType = (name == "json_patch").then_some(JSON_SUBTYPE);
             Ok((value, subtype))
         })?;
     }
     Ok(())
+}
+
+/// A function's result. Unlike that of a [`Value`], its text need not be UTF-8.
+enum Output {
+    Text(Vec<u8>),
+    Other(Value),
+}
+
+impl ToSql for Output {
+    fn to_sql(&self, assign: Assign) -> Result<()> {
+        match self {
+            Self::Text(bytes) => ValueRef::Text(bytes).to_sql(assign),
+            Self::Other(value) => value.to_sql(assign),
+        }
+    }
 }
 
 fn length(value: ValueRef<'_>) -> u64 {

@@ -1,6 +1,6 @@
 //! The database file of one connection: a version, and the pages that the open transaction has written.
 
-use super::Fault;
+use super::{Fault, heap};
 use crate::driver::Driver;
 use crate::protocol::{Changes, Commit, Failure, PAGE_BYTES, Page, Patch, Version};
 use orbweave_sql::sqlite::Error;
@@ -69,6 +69,10 @@ impl File {
         self.dirty.is_empty()
     }
 
+    pub fn dirty_bytes(&self) -> u64 {
+        (self.dirty.len() * PAGE_BYTES) as u64
+    }
+
     pub fn size_bytes(&self) -> u64 {
         u64::from(self.page_count) * PAGE_BYTES as u64
     }
@@ -102,6 +106,12 @@ impl File {
         let count = (self.dirty.len() as u64).max(number.saturating_sub(stored_count).into());
         if count * PAGE_BYTES as u64 >= self.dirty_bytes_max && !self.dirty.contains_key(&number) {
             self.fault = Some(too_large(self.dirty_bytes_max));
+            return ffi::SQLITE_FULL;
+        }
+        if !self.dirty.contains_key(&number)
+            && let Err(fault) = heap::count_other(PAGE_BYTES)
+        {
+            self.fault = Some(fault);
             return ffi::SQLITE_FULL;
         }
         self.dirty.insert(number, Box::new(page));

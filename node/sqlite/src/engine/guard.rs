@@ -1,14 +1,14 @@
 //! What an untrusted statement may do. Connections are shared, so it may leave no state in one.
 
-use rusqlite::config::DbConfig;
+use super::{costly, math};
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
-use rusqlite::limits::Limit;
 use rusqlite::{Connection, Result};
 
-/// Maximum size of a text, a blob or a row.
-const VALUE_BYTES_MAX: i32 = 4 << 20;
-const SQL_BYTES_MAX: i32 = 1 << 20;
-const LIKE_PATTERN_BYTES_MAX: i32 = 256;
+/// Number of SQLite's instructions between checks of the deadline.
+const PROGRESS_INSTRUCTIONS: i32 = 200;
+
+pub(super) const TRANSACTION_IN_MIGRATION: &str =
+    "migrations already run in a transaction; remove BEGIN, COMMIT and ROLLBACK";
 
 /// Pragmas that only read, or that change the database within a transaction.
 const ALLOWED_PRAGMAS: &[&str] = &[
@@ -48,35 +48,36 @@ const READABLE_PRAGMAS: &[&str] = &[
 const IGNORED_PRAGMAS: &[&str] =
     &["busy_timeout", "cache_size", "journal_mode", "mmap_size", "synchronous", "temp_store"];
 
-pub(super) fn restricted(connection: Connection) -> Result<Connection> {
-    connection.execute_batch(
-        "PRAGMA journal_mode = MEMORY; PRAGMA temp_store = MEMORY; PRAGMA cell_size_check = ON",
-    )?;
-    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_WORKER_THREADS, 0)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, SQL_BYTES_MAX)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, LIKE_PATTERN_BYTES_MAX)?;
-    Ok(connection)
+pub(super) fn add_callbacks(
+    connection: &mut Connection,
+    is_spent: impl Fn() -> bool + Clone + Send + 'static,
+) -> Result<()> {
+    math::add_functions(connection)?;
+    costly::limit(connection, is_spent.clone())?;
+    connection.progress_handler(PROGRESS_INSTRUCTIONS, Some(is_spent))
 }
 
-pub(super) fn authorise(context: &AuthContext<'_>, is_migration: bool) -> Authorization {
-    let is_allowed = match context.action {
+/// Returns the decision, or the reason for a denial.
+pub(super) fn authorise(context: &AuthContext<'_>, is_migration: bool) -> Result<Authorization, String> {
+    let reason = match context.action {
         AuthAction::Pragma { pragma_name, pragma_value } => {
             return authorise_pragma(&pragma_name.to_ascii_lowercase(), pragma_value, is_migration);
         }
-        AuthAction::Attach { .. } | AuthAction::Detach { .. } | AuthAction::Unknown { .. } => false,
-        // Every temporary table, view, index or trigger starts with a row in the temporary schema.
-        AuthAction::Insert { .. } => context.database_name != Some("temp"),
-        AuthAction::Function { function_name } => {
-            !["load_extension", "fts3_tokenizer"].contains(&function_name)
+        AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
+            "ATTACH, DETACH and VACUUM are not allowed; to copy or shrink a database, use `orbweave store export` and `orbweave store import`"
         }
-        AuthAction::Transaction { .. } => !is_migration,
-        _ => true,
+        AuthAction::Unknown { .. } => "this kind of statement is not allowed",
+        // Every temporary table, view, index or trigger starts with a row in the temporary schema.
+        AuthAction::Insert { .. } if context.database_name == Some("temp") => {
+            "temporary tables, views and triggers are not allowed; use WITH, or an ordinary table"
+        }
+        AuthAction::Function { function_name: "load_extension" | "fts3_tokenizer" } => {
+            "load_extension() and fts3_tokenizer() are not allowed; use the built-in extensions"
+        }
+        AuthAction::Transaction { .. } if is_migration => TRANSACTION_IN_MIGRATION,
+        _ => return Ok(Authorization::Allow),
     };
-    if is_allowed { Authorization::Allow } else { Authorization::Deny }
+    Err(reason.to_owned())
 }
 
 /// Returns whether a statement changes a setting that can outlast its transaction.
@@ -85,14 +86,23 @@ pub(super) fn changes_setting(context: &AuthContext<'_>) -> bool {
         if pragma_name.eq_ignore_ascii_case("defer_foreign_keys"))
 }
 
-fn authorise_pragma(name: &str, value: Option<&str>, is_migration: bool) -> Authorization {
+fn authorise_pragma(name: &str, value: Option<&str>, is_migration: bool) -> Result<Authorization, String> {
     let is_ignored = IGNORED_PRAGMAS.contains(&name);
     let is_on = |value: &str| ["1", "on", "true", "yes"].iter().any(|on| value.eq_ignore_ascii_case(on));
     match value {
-        _ if ALLOWED_PRAGMAS.contains(&name) => Authorization::Allow,
-        None if is_ignored || READABLE_PRAGMAS.contains(&name) => Authorization::Allow,
-        Some(_) if is_ignored => Authorization::Ignore,
-        Some(value) if name == "foreign_keys" && (is_on(value) || is_migration) => Authorization::Ignore,
-        _ => Authorization::Deny,
+        _ if ALLOWED_PRAGMAS.contains(&name) => Ok(Authorization::Allow),
+        _ if name == "optimize" => Ok(Authorization::Ignore),
+        None if is_ignored || READABLE_PRAGMAS.contains(&name) => Ok(Authorization::Allow),
+        Some(_) if is_ignored => Ok(Authorization::Ignore),
+        Some(value) if name == "foreign_keys" && (is_on(value) || is_migration) => Ok(Authorization::Ignore),
+        Some(_) if name == "foreign_keys" => {
+            Err("PRAGMA foreign_keys can be turned off only in a migration; \
+            instead of a dump, load the SQLite file with `orbweave store import`"
+                .to_owned())
+        }
+        Some(_) if READABLE_PRAGMAS.contains(&name) => {
+            Err(format!("PRAGMA {name} can only be read; remove the statement"))
+        }
+        _ => Err(format!("PRAGMA {name:.64} is not allowed; remove the statement")),
     }
 }

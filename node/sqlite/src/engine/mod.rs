@@ -4,13 +4,20 @@ mod costly;
 mod file;
 mod guard;
 mod heap;
+mod math;
+mod script;
+mod settings;
 mod text;
+mod untrusted;
 mod vfs;
 mod worker;
 
 pub(crate) use file::without_counters;
+pub use script::split_statements;
+pub(crate) use script::statements;
 pub(crate) use text::Kind;
-pub use text::{counts_changes, split_statements};
+pub use text::counts_changes;
+pub(crate) use untrusted::with_untrusted_file;
 pub(crate) use worker::{Budget, Counters, Statement, Worker};
 
 use crate::protocol::{Failure, StoreError};
@@ -33,6 +40,19 @@ pub(crate) enum Fault {
 impl Fault {
     pub fn timeout() -> Self {
         Self::Fatal(Error::NotApplied("the statement did not finish in time, and was rolled back".to_owned()))
+    }
+
+    /// The deadline passed while the statement waited for one of the database's `resources`.
+    pub fn busy(resources: &str) -> Self {
+        Self::Fatal(Error::NotApplied(format!(
+            "the statement did not start in time, because the database has reached its limit of {resources} on this node; end transactions and slow queries sooner"
+        )))
+    }
+
+    pub fn no_memory() -> Self {
+        Self::Fatal(Error::NotApplied(
+            "other statements and transactions use the memory that this node has for the database; repeat the transaction, run fewer large queries concurrently, or raise the node's --memory".to_owned(),
+        ))
     }
 
     pub fn is_transient(&self) -> bool {

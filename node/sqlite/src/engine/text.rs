@@ -1,7 +1,5 @@
 //! What the text of a statement reveals before SQLite parses it. A wrong guess costs time, but is safe.
 
-use std::ffi::CString;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Starts a transaction that probably writes.
@@ -41,20 +39,6 @@ impl Kind {
     }
 }
 
-/// Splits a script into its statements, for a connection that runs one at a time. The last may be incomplete.
-pub fn split_statements(script: &str) -> Vec<&str> {
-    let (mut statements, mut start) = (Vec::new(), 0);
-    for end in script.match_indices(';').map(|(at, _)| at + 1) {
-        if CString::new(&script[start..end]).is_ok_and(|text| super::vfs::is_complete(&text)) {
-            statements.push(script[start..end].trim());
-            start = end;
-        }
-    }
-    statements.push(script[start..].trim());
-    statements.retain(|statement| !skip_blank(statement).is_empty());
-    statements
-}
-
 /// Returns the value to which a statement sets `PRAGMA foreign_keys`, negated.
 pub(super) fn disables_foreign_keys(sql: &str) -> Option<bool> {
     let words: Vec<String> = words(sql).take(3).map(str::to_ascii_lowercase).collect();
@@ -77,7 +61,7 @@ fn words(mut sql: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn skip_blank(mut sql: &str) -> &str {
+pub(super) fn skip_blank(mut sql: &str) -> &str {
     loop {
         sql = sql.trim_start_matches(|c: char| c.is_whitespace() || c == ';' || c == '\u{feff}');
         let (rest, end) = match (sql.strip_prefix("--"), sql.strip_prefix("/*")) {

@@ -216,9 +216,3 @@ pub(super) fn set_last_insert_rowid(connection: &Connection, rowid: i64) {
     // SAFETY: The handle is valid while the connection is borrowed, and no other thread uses it.
     unsafe { ffi::sqlite3_set_last_insert_rowid(connection.handle(), rowid) }
 }
-
-/// Returns whether a text ends with a complete statement.
-pub(super) fn is_complete(sql: &CStr) -> bool {
-    // SAFETY: The text ends with a null byte. The function only scans it, and needs no initialisation.
-    unsafe { ffi::sqlite3_complete(sql.as_ptr()) == 1 }
-}

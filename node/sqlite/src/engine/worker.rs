@@ -1,7 +1,9 @@
 //! One SQLite connection, which serves one transaction at a time. All its methods block.
 
 use super::file::File;
-use super::{Fault, Kind, costly, guard, heap, text, vfs};
+use super::heap::{self, Heap};
+use super::{Fault, Kind, guard, settings, text, vfs};
+use crate::capacity::{Charge, Share};
 use crate::driver::Driver;
 use crate::protocol::{Commit, Limits, Version};
 use crate::sync::lock;
@@ -9,26 +11,25 @@ use orbweave_sql::sqlite::{Error, Rows, Value};
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::functions::FunctionFlags;
-use rusqlite::hooks::AuthContext;
+use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{Batch, Connection, ffi};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 
-/// Number of SQLite's instructions between checks of the deadline.
-const PROGRESS_INSTRUCTIONS: i32 = 200;
 const CACHED_SQL_BYTES_MAX: usize = 4096;
 const CACHED_STATEMENTS_MAX: usize = 64;
 /// Memory above which a connection is closed instead of kept.
-const IDLE_BYTES_MAX: i64 = 8 << 20;
+const IDLE_BYTES_MAX: u64 = 8 << 20;
 
 pub(crate) struct Worker {
     connection: Connection,
     file: Arc<Mutex<File>>,
     context: Arc<Mutex<Context>>,
     limits: Limits,
-    heap_bytes: i64,
+    /// Locked while statements run.
+    heap: Mutex<Heap>,
     /// The schema that SQLite has parsed.
     pub schema_id: u64,
 }
@@ -40,6 +41,8 @@ struct Context {
     is_migration: bool,
     /// The connection has state that the next transaction must not see.
     is_spoiled: bool,
+    /// The reason why the authoriser denied the current statement.
+    denial: Option<String>,
 }
 
 #[derive(Clone)]
@@ -79,25 +82,32 @@ impl Worker {
     pub fn open(
         driver: Arc<Driver>,
         limits: Limits,
+        memory: &Arc<Share>,
         version: &Version,
         budget: &Budget,
     ) -> Result<Self, Fault> {
         let file = Arc::new(Mutex::new(File::new(driver, limits.dirty_bytes)));
         let (budget, counters) = (budget.clone(), Counters::default());
-        let context =
-            Arc::new(Mutex::new(Context { budget, counters, is_migration: false, is_spoiled: false }));
+        let context = Arc::new(Mutex::new(Context {
+            budget,
+            counters,
+            is_migration: false,
+            is_spoiled: false,
+            denial: None,
+        }));
         // The file is empty until it is attached, so nothing here parses a schema.
-        let mut connection = guard::restricted(vfs::connect(&file)?)?;
+        let mut connection = settings::restricted(vfs::connect(&file)?)?;
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS_MAX);
         let shared = context.clone();
-        let is_spent = move || lock(&shared).budget.is_spent();
-        costly::limit(&connection, is_spent.clone())?;
-        connection.progress_handler(PROGRESS_INSTRUCTIONS, Some(is_spent))?;
+        guard::add_callbacks(&mut connection, move || lock(&shared).budget.is_spent())?;
         let shared = context.clone();
         connection.authorizer(Some(move |action: AuthContext<'_>| {
             let mut context = lock(&shared);
             context.is_spoiled |= guard::changes_setting(&action);
-            guard::authorise(&action, context.is_migration)
+            guard::authorise(&action, context.is_migration).unwrap_or_else(|reason| {
+                context.denial = Some(reason);
+                Authorization::Deny
+            })
         }))?;
         for (name, is_total) in [("changes", false), ("total_changes", true)] {
             let (shared, flags) =
@@ -107,7 +117,14 @@ impl Worker {
                 Ok(if is_total { counters.total_changes } else { counters.changes } as i64)
             })?;
         }
-        Ok(Self { connection, file, context, limits, heap_bytes: 0, schema_id: version.schema_id })
+        Ok(Self {
+            connection,
+            file,
+            context,
+            limits,
+            heap: Mutex::new(Heap::new(memory)),
+            schema_id: version.schema_id,
+        })
     }
 
     pub fn attach(&mut self, version: Version, is_writable: bool) {
@@ -115,10 +132,13 @@ impl Worker {
         lock(&self.file).attach(version, is_writable);
     }
 
-    /// Returns whether the worker can serve another transaction.
-    pub fn detach(&mut self) -> bool {
+    /// Returns whether the worker can serve another transaction, and if so moves its memory to `idle`.
+    pub fn detach(&mut self, idle: &mut Charge) -> bool {
         let is_clean = lock(&self.file).detach() && !lock(&self.context).is_spoiled;
-        is_clean && !self.is_in_transaction() && self.heap_bytes <= IDLE_BYTES_MAX
+        let mut heap = lock(&self.heap);
+        // Otherwise a repeated transaction would compete with this connection while it closes in the background.
+        heap.hold(0);
+        is_clean && !self.is_in_transaction() && heap.bytes() <= IDLE_BYTES_MAX && idle.set(heap.bytes())
     }
 
     pub fn allow_writes(&mut self) {
@@ -141,19 +161,27 @@ impl Worker {
     ) -> Result<T, Fault> {
         lock(&self.context).budget = budget.clone();
         lock(&self.file).deadline = budget.deadline;
-        let journal_bytes = if lock(&self.file).is_writable { 2 * self.limits.dirty_bytes } else { 0 };
-        let result;
-        let bytes_max = self.limits.memory_bytes + journal_bytes;
-        (result, self.heap_bytes) = heap::limited(self.heap_bytes, bytes_max, budget.deadline, || work(self));
+        let (is_writable, mut heap) = (lock(&self.file).is_writable, lock(&self.heap));
+        let bytes_max = self.limits.memory_bytes + if is_writable { 2 * self.limits.dirty_bytes } else { 0 };
+        let (dirty_bytes, share) = (lock(&self.file).dirty_bytes(), heap.share.clone());
+        let result = heap.limited(bytes_max, dirty_bytes, budget.deadline, || {
+            let result = work(self);
+            // Many open snapshots must not fill the budget with their page caches.
+            if !is_writable && self.is_in_transaction() && !share.is_within_allowance() {
+                self.connection.release_memory()?;
+            }
+            result
+        });
+        let held_bytes = heap.bytes() + lock(&self.file).dirty_bytes();
         let cause = lock(&self.file).fault.take();
         let result = match (result, cause) {
             (Err(_), _) if budget.is_spent() => Err(Fault::timeout()),
             // Some statements, such as `integrity_check`, turn an I/O error into a row.
             (_, Some(cause)) => Err(cause),
-            (Err(Fault::Refused(Error::Statement(code, _))), _) if code & 0xff == ffi::SQLITE_NOMEM => {
-                let message =
-                    format!("the statement is nested too deeply, or needs over {} MiB", bytes_max >> 20);
-                Err(Fault::Fatal(Error::Statement(ffi::SQLITE_NOMEM, message)))
+            (Ok(_) | Err(Fault::Refused(_) | Fault::NeedsWrite), _)
+                if self.is_in_transaction() && !heap.hold(held_bytes) =>
+            {
+                Err(Fault::no_memory())
             }
             (result, None) => result,
         };
@@ -166,12 +194,16 @@ impl Worker {
         lock(&self.context).counters = *counters;
         vfs::set_last_insert_rowid(&self.connection, counters.last_insert_rowid);
         let sql = statement.sql.trim_end_matches(|c: char| c == ';' || c.is_ascii_whitespace());
-        let (mut rows, has_written) = self.with_prepared(sql, |prepared| {
+        let result = self.with_prepared(sql, |prepared| {
             if !prepared.readonly() && !lock(&self.file).is_writable {
                 return Err(Fault::NeedsWrite);
             }
             Ok((self.query(prepared, &statement.parameters)?, !prepared.readonly()))
-        })?;
+        });
+        let (mut rows, has_written) = match (result, lock(&self.context).denial.take()) {
+            (Err(Fault::Refused(Error::Statement(code, _))), Some(reason)) => Err(refusal(code, reason)),
+            (result, _) => result,
+        }?;
         if has_written && text::counts_changes(sql) {
             counters.changes = self.connection.changes();
             counters.total_changes += counters.changes;
@@ -183,9 +215,12 @@ impl Worker {
 
     /// Runs a statement of a migration, which may not end the transaction. Returns whether it disabled foreign keys.
     pub fn execute_migration(&self, sql: &str, counters: &mut Counters) -> Result<bool, Fault> {
+        // A short statement never reaches the progress handler.
+        if lock(&self.context).budget.is_spent() {
+            return Err(Fault::timeout());
+        }
         if matches!(Kind::of(sql), Kind::Begin | Kind::BeginDeferred | Kind::Commit | Kind::Rollback) {
-            let message = "migrations already run in a transaction; remove BEGIN, COMMIT and ROLLBACK";
-            return Err(refusal(ffi::SQLITE_AUTH, message.to_owned()));
+            return Err(refusal(ffi::SQLITE_AUTH, guard::TRANSACTION_IN_MIGRATION.to_owned()));
         }
         let disables = text::disables_foreign_keys(sql);
         if let Some(is_disabled) = disables {
@@ -257,6 +292,7 @@ impl Worker {
         let mut cursor = prepared.raw_query();
         while let Some(row) = cursor.next()? {
             let mut values = Vec::with_capacity(column_count);
+            let earlier_bytes = bytes;
             bytes += size_of::<Vec<Value>>();
             for column in 0..column_count {
                 let (value, value_bytes) = from_sqlite(row.get_ref(column)?);
@@ -272,6 +308,7 @@ impl Worker {
                 }
                 values.push(value);
             }
+            heap::count_other(bytes - earlier_bytes)?;
             rows.push(values);
         }
         drop(cursor);

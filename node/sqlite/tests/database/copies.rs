@@ -69,7 +69,7 @@ async fn a_follower_shows_whole_transactions_in_order_whatever_its_mirror_lacks(
         node.sql().ok("UPDATE t SET n = n + 1, data = randomblob(3000)").await;
         let is_whole = round % 5 == 1;
         mirror_keys(&home, &mirror, if is_whole { 100 } else { 70 });
-        let progress = follower.sync(mirror.link(), false).await.unwrap();
+        let progress = follower.sync(mirror.link()).await.unwrap();
         incomplete_count += u32::from(progress == Progress::Incomplete);
         if round % 3 == 0 {
             std::fs::remove_dir_all(directory.path().join("cache")).unwrap();
@@ -87,13 +87,12 @@ async fn a_follower_shows_whole_transactions_in_order_whatever_its_mirror_lacks(
     database.export(file.clone(), TIMEOUT).await.unwrap();
     restored.database.import(file, TIMEOUT).await.unwrap();
     assert_eq!(restored.sql().number("SELECT sum(n) FROM t").await, shown * 100);
-    assert_eq!(follower.sync(restored.link.clone(), false).await.unwrap(), Progress::SourceIsOlder);
 
     std::fs::read_dir(&copy)
         .unwrap()
         .for_each(|entry| std::fs::write(entry.unwrap().path(), "damage").unwrap());
     mirror_keys(&home, &mirror, 100);
     (follower, sql, _) = open();
-    assert_eq!(follower.sync(mirror.link(), false).await.unwrap(), Progress::Current);
+    assert_eq!(follower.sync(mirror.link()).await.unwrap(), Progress::Current);
     sql.assert_intact().await;
 }

@@ -153,3 +153,47 @@ async fn migrations_run_once_in_order_and_all_or_nothing() {
     assert_eq!(migrate(&nodes[1], &[first, second, rebuild]).await, Ok(1));
     assert_eq!(nodes[2].sql().number("SELECT count(x) FROM c, p").await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mathematical_functions_have_the_results_of_sqlites_own() {
+    let (_node, sql) = with_table().await;
+    for (call, expected) in [
+        ("floor(-1.5)", Value::Real(-2.0)),
+        ("ceil(7)", Value::Integer(7)),
+        ("floor('8')", Value::Integer(8)),
+        ("sqrt(' 6.25')", Value::Real(2.5)),
+        ("sqrt(-1)", Value::Null),
+        ("ln(0)", Value::Null),
+        ("log(100)", Value::Real(2.0)),
+        ("log(2, 8)", Value::Real(3.0)),
+        ("pow(NULL, 0)", Value::Null),
+        ("exp('inf')", Value::Null),
+        ("mod(7, 4)", Value::Real(3.0)),
+    ] {
+        assert_eq!(sql.run(&format!("SELECT {call}")).await.unwrap().rows, [[expected]], "{call}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_names_its_cause_and_a_remedy() {
+    let (_node, sql) = with_table().await;
+    for (statement, expected) in [
+        ("PRAGMA foreign_keys=OFF", "store import"),
+        ("PRAGMA Writable_Schema = ON", "PRAGMA writable_schema is not allowed"),
+        ("PRAGMA page_size = 512", "PRAGMA page_size can only be read"),
+        ("VACUUM", "store export"),
+        ("CREATE TEMP TABLE x (a)", "temporary tables"),
+        ("SELECT * FROM absent", "no such table"),
+    ] {
+        let error = sql.run(statement).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{statement}: {error}");
+    }
+    sql.ok("PRAGMA optimize; PRAGMA optimize = 0x10002").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limited_functions_keep_text_that_is_not_utf8() {
+    let (_node, sql) = with_table().await;
+    let query = "SELECT hex(x), typeof(x) FROM (SELECT replace(CAST(x'ff61' AS TEXT), 'a', 'b') AS x)";
+    assert_eq!(sql.run(query).await.unwrap().rows, [["FF62", "text"].map(|text| Value::Text(text.into()))]);
+}

@@ -3,8 +3,11 @@
 mod bank;
 mod copies;
 mod guests;
+mod imports;
 mod measure;
 mod memory;
+mod scripts;
+mod sharing;
 mod sizes;
 
 use memory::{Link, Memory};

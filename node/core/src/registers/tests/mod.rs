@@ -136,6 +136,22 @@ fn the_last_swaps_of_large_values_keep_their_promises_until_another_node_writes(
 }
 
 #[test]
+fn a_refused_swap_does_not_keep_an_outdated_store_size() {
+    let mut cluster = TestCluster::new(3, 3, 6);
+    cluster.limits.total_bytes_max = 1_000;
+    let swap = |cluster: &mut TestCluster, key: &str, old: Option<usize>, new: usize| {
+        let operation = StoreOperation::Swap(key.to_owned(), old.map(|old| vec![1; old]), vec![1; new]);
+        let id = cluster.request(0, cluster::STORE, operation);
+        cluster.advance_ms(300);
+        cluster.responses[&id] == Some(Ok(StoreOutcome::Swapped(true)))
+    };
+    assert!(swap(&mut cluster, "large", None, 800) && swap(&mut cluster, "a", None, 1));
+    assert!(!swap(&mut cluster, "a", Some(1), 500));
+    assert!(swap(&mut cluster, "large", Some(800), 1));
+    assert!(swap(&mut cluster, "a", Some(1), 500));
+}
+
+#[test]
 fn undeclared_stores_are_limited_in_number_and_expire() {
     let (mut replica, wall) = (Replica::new(Wall(0)), Wall(60_000));
     let try_create = |replica: &mut Replica, store: String| {

@@ -1,0 +1,45 @@
+//! Opens a file from a user. Its schema is SQL that SQLite runs, and so needs the limits of a guest's statement.
+
+use super::heap::Heap;
+use super::{Fault, guard, settings};
+use crate::capacity::Share;
+use orbweave_sql::sqlite::Error;
+use rusqlite::{Connection, OpenFlags, ffi};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// Runs `work` on a read-only connection. The fault is `Refused` if the file is damaged, and `Fatal` at a limit.
+pub(crate) fn with_untrusted_file<T>(
+    path: &Path,
+    memory: &Arc<Share>,
+    bytes_max: u64,
+    deadline: Instant,
+    work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+) -> Result<T, Fault> {
+    let result = Heap::new(memory).limited(bytes_max, 0, deadline, || {
+        let mut connection =
+            settings::limited(Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?)?;
+        guard::add_callbacks(&mut connection, move || Instant::now() >= deadline)?;
+        // The file's header can suggest any size.
+        connection.execute_batch("PRAGMA cache_size = -2000")?;
+        Ok(work(&connection)?)
+    });
+    let (code, problem) = match result {
+        _ if Instant::now() >= deadline => return Err(Fault::timeout()),
+        Err(Fault::Refused(Error::Statement(code @ ffi::SQLITE_TOOBIG, _))) => {
+            let [value_mib, sql_mib] = [settings::VALUE_BYTES_MAX >> 20, settings::SQL_BYTES_MAX >> 20];
+            (
+                code,
+                format!(
+                    "has a row or a computed value over {value_mib} MiB, or a definition over {sql_mib} MiB"
+                ),
+            )
+        }
+        Err(Fault::Fatal(Error::Statement(code, _))) => {
+            (code, format!("has a schema that is nested too deeply, or needs over {} MiB", bytes_max >> 20))
+        }
+        result => return result,
+    };
+    Err(Fault::Fatal(Error::Statement(code, format!("the file {problem}; remove that, and import it again"))))
+}

@@ -1,0 +1,75 @@
+//! Imports of hostile files, and into damaged databases.
+
+use crate::{Memory, Node, TABLE, TIMEOUT, fill, until};
+use orbweave_sql::sqlite::Error;
+use orbweave_sqlite::FileError;
+use rusqlite::functions::FunctionFlags;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::SeqCst;
+
+fn file_with(node: &Node, name: &str, script: &str) -> PathBuf {
+    let path = node.directory.path().join(name);
+    let file = rusqlite::Connection::open(&path).unwrap();
+    let flags = FunctionFlags::SQLITE_DETERMINISTIC;
+    file.create_scalar_function("sqrt", 1, flags, |call| Ok(call.get::<f64>(0)?.sqrt())).unwrap();
+    file.execute_batch(script).unwrap();
+    path
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_schema_of_an_imported_file_runs_within_a_guests_limits() {
+    let node = Node::with(&Memory::new(64 << 20, 0), |options| options.limits.memory_bytes = 6 << 20);
+    let import = async |name: &str, expression: &str| {
+        let script =
+            format!("CREATE TABLE w (n); CREATE INDEX i ON w ({expression}); INSERT INTO w VALUES (1000000)");
+        node.database.import(file_with(&node, name, &script), TIMEOUT).await
+    };
+    let many = format!("length(max({}))", ["hex(zeroblob(n))"; 8].join(", "));
+    for (name, expression, expected) in [
+        ("value", "length(hex(zeroblob(3 * n)))", "over 4 MiB"),
+        ("memory", &many, "over 6 MiB"),
+        ("time", "length(trim(hex(zeroblob(n / 10)), hex(zeroblob(n / 100))))", "too long"),
+    ] {
+        let error = import(name, expression).await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{name}: {error}");
+    }
+    import("math", "sqrt(n)").await.unwrap();
+    node.sql().assert_intact().await;
+    let large = format!(
+        "{TABLE}; CREATE INDEX i ON t (data); {}; PRAGMA default_cache_size = 100000",
+        fill(8000, 900)
+    );
+    node.database.import(file_with(&node, "large", &large), TIMEOUT).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
+    let memory = Memory::new(64 << 20, 0);
+    let start = || Node::with(&memory, |options| options.limits.log_bytes = 128 << 10);
+    let (writer, node) = (start(), start());
+    let file = file_with(&node, "in", &format!("{TABLE}; {}", fill(10, 3000)));
+    writer.database.import(file.clone(), TIMEOUT).await.unwrap();
+    let sql = writer.sql();
+    sql.ok(&format!("BEGIN; {}", fill(60, 3000))).await;
+    // Only the chunk is that large. The writer's cache loses it too, before compaction can start.
+    memory.values.lock().unwrap().map.retain(|_, value| value.len() < 20_000);
+    memory.holds_swaps.store(true, SeqCst);
+    let lose_cache = async {
+        until(async || memory.values.lock().unwrap().map.values().map(Vec::len).sum::<usize>() > 128 << 10)
+            .await;
+        std::fs::write(writer.directory.path().join("pages"), "").unwrap();
+        memory.holds_swaps.store(false, SeqCst);
+    };
+    tokio::join!(sql.ok("COMMIT"), lose_cache);
+    assert!(node.database.usage(TIMEOUT).await.unwrap().log_bytes >= 128 << 10);
+    let refused = node.database.import(file.clone(), TIMEOUT).await;
+    assert!(matches!(refused, Err(FileError::Database(Error::NotApplied(_)))), "{refused:?}");
+
+    let bad = node.directory.path().join("bad");
+    std::fs::write(&bad, [1; 5000]).unwrap();
+    assert!(matches!(node.database.replace(&bad, TIMEOUT).await, Err(FileError::Invalid(_))));
+    assert!(node.database.find_lost_key(TIMEOUT).await.unwrap().is_some());
+    node.database.replace(&file, TIMEOUT).await.unwrap();
+    assert_eq!(writer.sql().number("SELECT count(*) FROM t").await, 10);
+    start().sql().assert_intact().await;
+}
