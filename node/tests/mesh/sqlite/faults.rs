@@ -179,7 +179,7 @@ impl Bank {
     async fn leave_behind(&mut self, machine: usize) {
         self.wait_for_progress(Some(machine)).await;
         let shared = self.shared.clone();
-        self.clients.spawn(async move { drop(call(&shared, machine, Script::read()).await) });
+        self.clients.spawn(async move { _ = call(&shared, machine, Script::read()).await });
         self.wait_for_progress(Some(machine)).await;
     }
 
