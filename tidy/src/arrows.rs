@@ -198,6 +198,7 @@ pub const SANS_IO: &[&str] = &[
     "orbweave-paths",
     "orbweave-scheduler",
     "orbweave-core",
+    "orbweave-pages",
     "orbweave-simnet",
 ];
 

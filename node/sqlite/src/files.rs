@@ -150,7 +150,7 @@ fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<Na
         Ok(verdict)
     };
     match with_untrusted_file(
-        &path,
+        (&path, rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY),
         &shared.working_memory,
         shared.limits.memory_bytes,
         deadline,

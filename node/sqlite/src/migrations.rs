@@ -6,11 +6,10 @@ use crate::engine::{Counters, Fault, Statement, Worker, statements, with_untrust
 use crate::files::FileError;
 use crate::transaction::{Mode, Transaction, deadline_after, repeat};
 use orbweave_sql::sqlite::{Error, Value};
-use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use rusqlite::ffi::{SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR};
-use rusqlite::limits::Limit;
-use std::path::{Path, PathBuf};
+use rusqlite::{Connection, OpenFlags};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -21,8 +20,6 @@ const CREATE_TABLE: &str = "CREATE TABLE IF NOT EXISTS _orbweave_migrations \
 const FIND_TABLE: &str = "SELECT 1 FROM sqlite_schema WHERE name = '_orbweave_migrations'";
 const SELECT_ROWS: &str = "SELECT name, checksum FROM _orbweave_migrations ORDER BY position";
 const INSERT_ROW: &str = "INSERT INTO _orbweave_migrations VALUES (?, ?, ?, datetime())";
-/// Maximum size of a value that is read from a file to import.
-const FILE_VALUE_BYTES_MAX: i32 = 4 << 20;
 
 /// A script of statements. It may not start or end a transaction.
 ///
@@ -73,7 +70,6 @@ impl Database {
         count: usize,
         timeout: Duration,
     ) -> Result<Vec<MigrationRecord>, FileError> {
-        let (shared, path, deadline) = (self.0.clone(), file.canonicalize()?, deadline_after(timeout));
         let read = move |file: &Connection| {
             if !file.prepare(FIND_TABLE)?.exists([])? {
                 return Ok(Vec::new());
@@ -83,8 +79,24 @@ impl Database {
                 .query_map([], |row| Ok(MigrationRecord { name: row.get(0)?, checksum: row.get(1)? }))?;
             rows.take(count).collect()
         };
+        self.with_file((file, OpenFlags::SQLITE_OPEN_READ_ONLY), timeout, read).await
+    }
+
+    async fn with_file<T: Send + 'static>(
+        &self,
+        (file, flags): (&Path, OpenFlags),
+        timeout: Duration,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, FileError> {
+        let (shared, path, deadline) = (self.0.clone(), file.canonicalize()?, deadline_after(timeout));
         let limited = move || {
-            with_untrusted_file(&path, &shared.working_memory, shared.limits.memory_bytes, deadline, read)
+            with_untrusted_file(
+                (&path, flags),
+                &shared.working_memory,
+                shared.limits.memory_bytes,
+                deadline,
+                work,
+            )
         };
         blocking(limited).await?.map_err(|fault| match fault {
             Fault::Refused(Error::Statement(_, problem)) => FileError::Invalid(problem),
@@ -93,15 +105,14 @@ impl Database {
     }
 
     /// Has a temporary file list `records` after its first `kept` migrations, without running them.
-    ///
-    /// Call [`Self::migrations_of_file`] first, which limits the memory for the file's schema.
     pub async fn record_migrations_in_file(
         &self,
         file: &Path,
         (kept, records): (usize, Vec<MigrationRecord>),
         timeout: Duration,
     ) -> Result<(), FileError> {
-        with_file(file.to_owned(), timeout, move |file| {
+        self.with_file((file, OpenFlags::SQLITE_OPEN_READ_WRITE), timeout, move |file| {
+            file.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
             file.execute_batch(&format!(
                 "BEGIN; {CREATE_TABLE}; DELETE FROM _orbweave_migrations WHERE position > {kept}"
             ))?;
@@ -138,29 +149,6 @@ impl Database {
         transaction.only_deletes = false;
         transaction.run(deadline, move |worker| work(worker, &migrations)).await
     }
-}
-
-/// Opens a file for writing. Its triggers and views do not run.
-async fn with_file<T: Send + 'static>(
-    path: PathBuf,
-    timeout: Duration,
-    work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
-) -> Result<T, FileError> {
-    let (path, deadline) = (path.canonicalize()?, deadline_after(timeout));
-    let run = move || {
-        let mut file = Connection::open(path)?;
-        file.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        file.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
-        file.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_TRIGGER, false)?;
-        file.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_VIEW, false)?;
-        file.set_limit(Limit::SQLITE_LIMIT_LENGTH, FILE_VALUE_BYTES_MAX)?;
-        file.progress_handler(1000, Some(move || Instant::now() >= deadline))?;
-        work(&file)
-    };
-    blocking(run).await?.map_err(|error| match Instant::now() >= deadline {
-        true => Fault::timeout().into(),
-        false => FileError::Invalid(error.to_string()),
-    })
 }
 
 fn apply(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {

@@ -9,17 +9,16 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Runs `work` on a read-only connection. The fault is `Refused` if the file is damaged, and `Fatal` at a limit.
+/// Runs `work` on a connection to the file. The fault is `Refused` if the file is damaged, and `Fatal` at a limit.
 pub(crate) fn with_untrusted_file<T>(
-    path: &Path,
+    (path, flags): (&Path, OpenFlags),
     memory: &Arc<Share>,
     bytes_max: u64,
     deadline: Instant,
     work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
 ) -> Result<T, Fault> {
     let result = Heap::new(memory).limited(bytes_max, 0, deadline, || {
-        let mut connection =
-            settings::limited(Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?)?;
+        let mut connection = settings::limited(Connection::open_with_flags(path, flags)?)?;
         guard::add_callbacks(&mut connection, move || Instant::now() >= deadline)?;
         // The file's header can suggest any size.
         connection.execute_batch("PRAGMA cache_size = -2000")?;
