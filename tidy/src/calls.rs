@@ -13,6 +13,7 @@ pub const SANS_IO: &[&str] = &[
     "mesh/paths",
     "scheduler",
     "node/core",
+    "node/pages",
     "simnet",
 ];
 

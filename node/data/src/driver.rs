@@ -1,6 +1,5 @@
 //! The interface between the store drivers and the node that runs them.
 
-use crate::databases::Databases;
 use crate::files::Files;
 use futures::future::BoxFuture;
 use orbweave_core::durability::StoreError;
@@ -8,7 +7,6 @@ use orbweave_core::register::{StoreOutcome, StoreRequest};
 use orbweave_core::{DataHistory, Node};
 use orbweave_model::{NodeId, UploadId, Wall};
 use orbweave_net::Net;
-use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -68,18 +66,12 @@ struct Inner {
     node_id: NodeId,
     net: Net,
     files: Arc<Files>,
-    databases: Databases,
 }
 
 impl StoreDriver {
-    /// Creates the driver for node `id`, within a Tokio runtime.
-    pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>, database_dir: PathBuf) -> Self {
-        let databases = Databases::new(database_dir, files.check_space);
-        Self(Arc::new(Inner { host: Box::new(host), node_id: id, net, files, databases }))
-    }
-
-    pub(crate) fn databases(&self) -> &Databases {
-        &self.0.databases
+    /// Creates the driver for node `id`.
+    pub fn new(host: impl Host, id: NodeId, net: Net, files: Arc<Files>) -> Self {
+        Self(Arc::new(Inner { host: Box::new(host), node_id: id, net, files }))
     }
 
     /// Returns the object files on this node's disk.

@@ -11,11 +11,13 @@ mod objects;
 mod page;
 mod provider;
 
-pub use databases::{DatabaseId, DatabaseProblem, DatabaseReport, MigrationError, MirrorCopy, OpenDatabase};
 pub use databases::Console;
+pub use databases::{
+    DatabaseId, DatabaseProblem, DatabaseReport, Databases, MigrationError, MirrorCopy, OpenDatabase,
+};
 pub use driver::{Host, Operation, Question, StoreDriver};
 pub use files::{Files, Place};
 pub use keyvalue::SharedStore;
 pub use objects::MeshContainer;
 pub use page::Page;
-pub use provider::ProviderSwapPeerLookup;
+pub use provider::{MeshProvider, ProviderSwapPeerLookup};

@@ -1,7 +1,7 @@
 //! Connects this crate to `orbweave-providers`: the `mesh` provider, and the membership that provider swaps need.
 
-use crate::databases::DatabaseId;
-use crate::driver::{Host, StoreDriver};
+use crate::databases::{DatabaseId, Databases};
+use crate::driver::Host;
 use crate::keyvalue::SharedStore;
 use crate::objects::MeshContainer;
 use futures::FutureExt;
@@ -13,17 +13,20 @@ use orbweave_wasm::{Container, Later, Store};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-impl MeshStores for StoreDriver {
+/// The `mesh` provider: the databases of a node, and the stores on which they run.
+pub struct MeshProvider(pub Databases);
+
+impl MeshStores for MeshProvider {
     fn open(&self, workload: &str, store: &str) -> Option<Arc<dyn Store>> {
-        Some(Arc::new(SharedStore::new(self, workload.parse().ok()?, store.to_owned())))
+        Some(Arc::new(SharedStore::new(&self.0.stores, workload.parse().ok()?, store.to_owned())))
     }
 
     fn container(&self, workload: &str, container: &str) -> Option<Arc<dyn Container>> {
-        Some(Arc::new(MeshContainer::new(self, workload.parse().ok()?, container.to_owned())))
+        Some(Arc::new(MeshContainer::new(&self.0.stores, workload.parse().ok()?, container.to_owned())))
     }
 
     fn sqlite(&self, workload: &str, store: &str) -> Option<Arc<dyn Connection>> {
-        Some(self.connect(DatabaseId {
+        Some(self.0.connect(DatabaseId {
             workload: workload.parse().ok()?,
             store: store.to_owned(),
             is_read_only: false,

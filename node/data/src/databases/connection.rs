@@ -1,7 +1,6 @@
 //! A connection that outlives changes of its database's settings, as those in a guest's pool do.
 
-use super::{DatabaseId, OpenDatabase, lock, stopping_error};
-use crate::driver::StoreDriver;
+use super::{DatabaseId, Databases, OpenDatabase, lock, stopping_error};
 use futures::future::BoxFuture;
 use orbweave_sql::sqlite::{Connection, Error, Rows, Value};
 use orbweave_sqlite::Session;
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 pub(super) struct NodeConnection(Arc<Inner>);
 
 struct Inner {
-    driver: StoreDriver,
+    databases: Databases,
     id: DatabaseId,
     state: Mutex<State>,
     /// Keeps statements in their order while the database is opened.
@@ -26,8 +25,8 @@ struct State {
 }
 
 impl NodeConnection {
-    pub fn new(driver: StoreDriver, id: DatabaseId) -> Self {
-        Self(Arc::new(Inner { driver, id, state: Mutex::default(), order: tokio::sync::Mutex::default() }))
+    pub fn new(databases: Databases, id: DatabaseId) -> Self {
+        Self(Arc::new(Inner { databases, id, state: Mutex::default(), order: tokio::sync::Mutex::default() }))
     }
 }
 
@@ -39,7 +38,7 @@ impl Connection for NodeConnection {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Rows, Error>> {
         let (inner, started) = (Arc::clone(&self.0), Instant::now());
-        let (generation, runtime) = (lock(&inner.state).generation, inner.driver.databases().runtime.clone());
+        let (generation, runtime) = (lock(&inner.state).generation, inner.databases.runtime.clone());
         let mut statement = Box::pin(async move {
             let timed_out = |_| Error::NotApplied("the statement did not start in time".to_owned());
             let prepare = async { Ok::<_, Error>((inner.order.lock().await, inner.open_if_needed().await?)) };
@@ -63,7 +62,7 @@ impl Connection for NodeConnection {
     }
 
     fn abandon_transaction(&self) {
-        let (_runtime, mut state) = (self.0.driver.databases().runtime.enter(), lock(&self.0.state));
+        let (_runtime, mut state) = (self.0.databases.runtime.enter(), lock(&self.0.state));
         state.generation += 1;
         state.session.iter().for_each(|(_, session)| session.abandon_transaction());
         state.session.take_if(|(open, _)| !open.is_current());
@@ -84,9 +83,9 @@ impl Inner {
         if lock(&self.state).session.as_ref().is_some_and(is_usable) {
             return Ok(());
         }
-        let open = match self.driver.databases().find(&self.id).filter(|open| open.is_current()) {
+        let open = match self.databases.find(&self.id).filter(|open| open.is_current()) {
             Some(open) => open,
-            None => self.driver.open_database(&self.id).await?,
+            None => self.databases.open_database(&self.id).await?,
         };
         let session = open.database.session();
         lock(&self.state).session = Some((open, session));

@@ -1,7 +1,6 @@
 //! The sizes and problems of the databases that this node uses.
 
-use super::{OpenDatabase, lock};
-use crate::driver::StoreDriver;
+use super::{Databases, OpenDatabase, lock};
 use orbweave_model::WorkloadName;
 use orbweave_sql::sqlite::Value;
 use orbweave_sqlite::Limits;
@@ -131,10 +130,10 @@ pub(super) fn measure_if_due(open: Arc<OpenDatabase>) {
     });
 }
 
-impl StoreDriver {
+impl Databases {
     /// Returns the state of the databases that this node has open for writing.
     pub fn database_reports(&self) -> Vec<DatabaseReport> {
-        let all = self.databases().all().into_iter().filter(|(id, _)| !id.is_read_only);
+        let all = self.all().into_iter().filter(|(id, _)| !id.is_read_only);
         all.filter_map(|(id, open)| {
             let (name, "") = id.name_and_suffix()? else { return None };
             let (used_bytes, file_bytes) = lock(&open.health.measured).1.unzip();

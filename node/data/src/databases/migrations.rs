@@ -3,8 +3,7 @@
 //! A node records which migrations it has seen applied, so that it can restart a replica while the database has no
 //! quorum.
 
-use super::{DatabaseId, OpenDatabase, entries, lock, remove_directory};
-use crate::driver::StoreDriver;
+use super::{DatabaseId, Databases, OpenDatabase, entries, lock, remove_directory};
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_sql::sqlite::Error;
 use orbweave_sqlite::Migration;
@@ -24,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 #[error("{0}")]
 pub struct MigrationError(String);
 
-impl StoreDriver {
+impl Databases {
     /// Applies the migrations that a database lacks, and returns their number. While the database is unavailable, it
     /// passes each new reason to `report_wait`, and retries.
     pub async fn migrate(
@@ -61,19 +60,19 @@ impl StoreDriver {
 
     fn record_path(&self, id: &DatabaseId, open: &OpenDatabase) -> Option<PathBuf> {
         let (data_id, (name, _)) = (open.settings.history?.data_id, id.name_and_suffix()?);
-        Some(self.databases().root.join(format!("migrated/{}/{}/{name}", id.workload, data_id.0)))
+        Some(self.root.join(format!("migrated/{}/{}/{name}", id.workload, data_id.0)))
     }
 
     /// Deletes the records of databases that were deleted or replaced.
     pub(super) async fn forget_deleted_migrations(&self) {
-        let root = self.databases().root.join("migrated");
+        let root = self.root.join("migrated");
         let of_workload = |(workload, path): (WorkloadName, PathBuf)| {
             entries::<u64>(&path).into_iter().map(move |(id, path)| (workload.clone(), Wall(id), path))
         };
         let all =
             spawn_blocking(move || entries(&root).into_iter().flat_map(of_workload).collect::<Vec<_>>());
         let Some(mut outdated) = all.await.ok().filter(|all| !all.is_empty()) else { return };
-        let outdated = self.query_node(move |node| {
+        let outdated = self.stores.query_node(move |node| {
             outdated.retain(|(workload, id, _)| {
                 node.has_caught_up() && node.data_history(workload).map(|of| of.data_id) != Some(*id)
             });

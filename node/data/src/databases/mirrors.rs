@@ -3,8 +3,7 @@
 //! A copy is the directory `WORKLOAD/DATA-ID/NAME`. It outlives its mirror while it may be the last of its data.
 
 use super::store::HomeStore;
-use super::{DatabaseId, entries, lock, remove_directory};
-use crate::driver::StoreDriver;
+use super::{DatabaseId, Databases, entries, lock, remove_directory};
 use orbweave_core::{Node, OwnMirror};
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, is_plain_name};
 use orbweave_model::{Wall, WorkloadName};
@@ -157,17 +156,17 @@ fn survey(node: &Node, held: Vec<Key>) -> (BTreeMap<Key, OwnMirror>, Vec<(Key, O
     (followed, orphans)
 }
 
-impl StoreDriver {
+impl Databases {
     /// Returns this node's copies of mirrored databases.
     pub fn mirror_copies(&self) -> Vec<MirrorCopy> {
-        lock(&self.databases().mirrors.entries).values().map(|entry| entry.copy.clone()).collect()
+        lock(&self.mirrors.entries).values().map(|entry| entry.copy.clone()).collect()
     }
 
     /// Starts the work that is due. Returns `None` if the node is stopping.
     pub(super) async fn follow_mirrors(&self) -> Option<()> {
-        let copies = &self.databases().mirrors;
+        let copies = &self.mirrors;
         let held = lock(&copies.entries).keys().cloned().collect();
-        let (followed, orphans) = self.query_node(|node| survey(node, held)).await?;
+        let (followed, orphans) = self.stores.query_node(|node| survey(node, held)).await?;
         for (key, verdict) in orphans {
             let is_deleted = lock(&copies.entries).get_mut(&key).is_some_and(|entry| {
                 (entry.is_serving, entry.copy.has_mirror) = (verdict == Orphan::Serve, false);
@@ -203,7 +202,7 @@ impl StoreDriver {
     }
 
     async fn sync_copy(self, key: Key, mirror: OwnMirror, (copy, head): (MirrorCopy, Option<blake3::Hash>)) {
-        let copies = &self.databases().mirrors;
+        let copies = &self.mirrors;
         let (_permit, started) = (copies.permits.acquire().await, Instant::now());
         let result = self.copy_version(&copy, &mirror, head).await;
         let (as_of_file, follower) = (copies.path(&key).join(AS_OF_FILE), copy.follower);
@@ -240,7 +239,7 @@ impl StoreDriver {
     ) -> Result<Option<blake3::Hash>, String> {
         let mut id = DatabaseId::new(copy.workload.clone(), &copy.name);
         id.store += MIRROR_SUFFIX;
-        let source = Arc::new(HomeStore::new(self, &id, None, Arc::default()));
+        let source = Arc::new(HomeStore::new(&self.stores, &id, None, Arc::default()));
         let head = source.get(vec![HEAD_KEY.to_owned()], READ_TIMEOUT).await.map_err(|e| e.to_string())?;
         let head = head.into_iter().flatten().next();
         let hash = blake3::hash(head.as_deref().unwrap_or_default());
@@ -248,8 +247,7 @@ impl StoreDriver {
         if known_head == Some(hash) || (head.is_none() && copy.follower.revision().is_none()) {
             return Ok(Some(hash));
         }
-        let databases = self.databases();
-        (databases.check_space)(&databases.root, if copy.as_of.is_none() { mirror.size.1 } else { 0 })?;
+        self.check_space(if copy.as_of.is_none() { mirror.size.1 } else { 0 })?;
         // A node's own mirror goes back only when its home was recovered, and the copy must then follow.
         let progress = copy.follower.sync(source).await.map_err(|error| error.to_string())?;
         Ok((progress == Progress::Current).then_some(hash))

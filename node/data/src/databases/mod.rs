@@ -16,7 +16,6 @@ pub use mirrors::MirrorCopy;
 pub use operator::Console;
 
 use crate::driver::StoreDriver;
-use crate::files::SpaceCheck;
 use connection::NodeConnection;
 use health::Health;
 use orbweave_core::register::STORE_BYTES;
@@ -75,13 +74,14 @@ struct Settings {
     store_bytes: u64,
 }
 
-/// The databases of one node.
-pub(crate) struct Databases {
-    root: PathBuf,
-    check_space: SpaceCheck,
+/// The databases of one node. Clones share their state.
+#[derive(Clone)]
+pub struct Databases {
+    pub(crate) stores: StoreDriver,
+    root: Arc<Path>,
     runtime: Handle,
-    capacity: Mutex<Capacity>,
-    open: Mutex<BTreeMap<DatabaseId, Arc<OpenDatabase>>>,
+    capacity: Capacity,
+    open: Arc<Mutex<BTreeMap<DatabaseId, Arc<OpenDatabase>>>>,
     mirrors: Arc<mirrors::Copies>,
 }
 
@@ -113,17 +113,16 @@ impl DatabaseId {
 
 impl Databases {
     /// Deletes the caches of the previous process. Must be called within a Tokio runtime.
-    pub fn new(root: PathBuf, check_space: SpaceCheck) -> Self {
+    pub fn new(stores: StoreDriver, root: PathBuf, node_memory_bytes: u64) -> Self {
         remove_directory(&root.join("cache"));
         let mirrors = Arc::new(mirrors::Copies::open(root.join("mirrors")));
-        Self {
-            root,
-            check_space,
-            runtime: Handle::current(),
-            capacity: Mutex::default(),
-            open: Mutex::default(),
-            mirrors,
-        }
+        let (runtime, capacity) = (Handle::current(), Capacity::for_node(node_memory_bytes));
+        Self { stores, root: root.into(), runtime, capacity, open: Arc::default(), mirrors }
+    }
+
+    /// Checks that the disk can take `bytes` more.
+    fn check_space(&self, bytes: u64) -> Result<(), String> {
+        (self.stores.files().check_space)(&self.root, bytes)
     }
 
     fn find(&self, id: &DatabaseId) -> Option<Arc<OpenDatabase>> {
@@ -149,12 +148,7 @@ impl OpenDatabase {
     }
 }
 
-impl StoreDriver {
-    /// Sizes the memory and the threads of SQL by the node's memory. Call it before any database is opened.
-    pub fn size_databases_for(&self, memory_bytes: u64) {
-        *lock(&self.databases().capacity) = Capacity::for_node(memory_bytes);
-    }
-
+impl Databases {
     /// Returns a connection that opens the database with its first statement, and again after its settings have
     /// changed. It needs no Tokio runtime.
     pub fn connect(&self, id: DatabaseId) -> Arc<dyn Connection> {
@@ -164,35 +158,36 @@ impl StoreDriver {
     /// Opens a database, unless it is open with its current settings. It does not contact the store.
     pub async fn open_database(&self, id: &DatabaseId) -> Result<Arc<OpenDatabase>, Error> {
         let queried = id.clone();
-        let settings = self.query_node(move |node| queried.settings(node)).await;
+        let settings = self.stores.query_node(move |node| queried.settings(node)).await;
         let settings = settings.ok_or_else(stopping_error)?.ok_or_else(|| {
             Error::NotApplied(format!("this node does not know the store of the database {}", id.store))
         })?;
-        match self.databases().find(id) {
+        match self.find(id) {
             Some(open) if open.settings == settings && open.is_current() => return Ok(open),
-            Some(outdated) => self.databases().retire(id, &outdated),
+            Some(outdated) => self.retire(id, &outdated),
             None => {}
         }
-        let (driver, opened) = (self.clone(), id.clone());
+        let (databases, opened) = (self.clone(), id.clone());
         // A blocking thread that a guest's thread started would inherit its low priority.
-        let create = async move { spawn_blocking(move || driver.create_database(&opened, settings)).await };
-        let open = self.databases().runtime.spawn(create).await.flatten();
+        let create =
+            async move { spawn_blocking(move || databases.create_database(&opened, settings)).await };
+        let open = self.runtime.spawn(create).await.flatten();
         let open = open.map_err(|_| stopping_error())?.map_err(|error| {
-            let root = self.databases().root.display();
+            let root = self.root.display();
             Error::NotApplied(format!("cannot create the database's cache in {root}: {error}"))
         })?;
         // Of concurrent calls, the first wins.
-        Ok(Arc::clone(lock(&self.databases().open).entry(id.clone()).or_insert_with(|| Arc::new(open))))
+        Ok(Arc::clone(lock(&self.open).entry(id.clone()).or_insert_with(|| Arc::new(open))))
     }
 
     fn create_database(&self, id: &DatabaseId, settings: Settings) -> std::io::Result<OpenDatabase> {
-        let (caches, health) = (self.databases().root.join("cache"), Arc::new(Health::default()));
+        let (caches, health) = (self.root.join("cache"), Arc::new(Health::default()));
         fs::create_dir_all(&caches)?;
         let cache = TempDir::with_prefix_in(format!("{}.", id.workload), caches)?;
-        let home = HomeStore::new(self, id, settings.history, Arc::clone(&health));
+        let home = HomeStore::new(&self.stores, id, settings.history, Arc::clone(&health));
         let store: Arc<dyn Store> = match id.name_and_suffix() {
             Some((name, MIRROR_SUFFIX)) => {
-                let copies = Arc::clone(&self.databases().mirrors);
+                let copies = Arc::clone(&self.mirrors);
                 Arc::new(MirrorStore {
                     copies,
                     workload: id.workload.clone(),
@@ -203,7 +198,7 @@ impl StoreDriver {
             _ => Arc::new(home),
         };
         let mut options = Options::new(cache.path(), settings.store_bytes);
-        options.capacity = lock(&self.databases().capacity).clone();
+        options.capacity = self.capacity.clone();
         options.is_read_only = id.is_read_only || settings.history.is_none();
         let (database, used_at) = (Database::open(store, options)?, Mutex::new(Instant::now()));
         Ok(OpenDatabase { database, settings, health, is_retired: AtomicBool::new(false), used_at, cache })
@@ -211,7 +206,7 @@ impl StoreDriver {
 
     /// Closes outdated and idle databases, measures the others, and keeps the copies of mirrors current, until the
     /// node stops.
-    pub async fn maintain_databases(self) {
+    pub async fn maintain(self) {
         let mut cleanup_at = Instant::now();
         while self.review_open_databases().await.and(self.follow_mirrors().await).is_some() {
             if Instant::now() >= cleanup_at {
@@ -220,22 +215,22 @@ impl StoreDriver {
             }
             tokio::time::sleep(MAINTENANCE_INTERVAL).await;
         }
-        // Open databases refer to this driver.
-        lock(&self.databases().open).clear();
+        lock(&self.open).clear();
     }
 
     async fn review_open_databases(&self) -> Option<()> {
-        let (databases, all) = (self.databases(), self.databases().all());
+        let all = self.all();
         if all.is_empty() {
             return Some(());
         }
         let ids: Vec<DatabaseId> = all.iter().map(|(id, _)| id.clone()).collect();
-        let current = self.query_node(move |node| ids.iter().map(|id| id.settings(node)).collect::<Vec<_>>());
-        let is_disk_full = (databases.check_space)(&databases.root, CACHE_HEADROOM_BYTES).is_err();
+        let current =
+            self.stores.query_node(move |node| ids.iter().map(|id| id.settings(node)).collect::<Vec<_>>());
+        let is_disk_full = self.check_space(CACHE_HEADROOM_BYTES).is_err();
         for ((id, open), settings) in all.into_iter().zip(current.await?) {
             let is_idle = lock(&open.used_at).elapsed() > IDLE_TIME_MAX && !open.health.has_problem();
             if settings != Some(open.settings) || is_idle {
-                databases.retire(&id, &open);
+                self.retire(&id, &open);
                 spawn_blocking(move || drop(open));
             } else if is_disk_full {
                 spawn_blocking(move || empty_cache(open.cache.path()));

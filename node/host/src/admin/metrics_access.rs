@@ -157,7 +157,7 @@ impl Listener for BoundedListener {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use tokio::net::TcpSocket;

@@ -3,7 +3,7 @@
 use orbweave_api::databases::DatabaseMetrics;
 use orbweave_api::finding::Finding;
 use orbweave_api::sql::FILE_EXCESS_BYTES_MAX;
-use orbweave_data::{DatabaseProblem, DatabaseReport, MirrorCopy, StoreDriver};
+use orbweave_data::{DatabaseProblem, DatabaseReport, Databases, MirrorCopy};
 use orbweave_input::words::{age, bytes};
 use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{Wall, WorkloadName};
@@ -12,13 +12,13 @@ use std::time::Duration;
 /// Time for which a copy may lag behind its mirror without a finding, as it does while the mirror catches up.
 const COPY_LAG_MAX: Duration = Duration::from_secs(60);
 
-pub(super) fn findings(stores: &StoreDriver, now: Wall) -> Vec<Finding> {
-    let open = stores.database_reports().into_iter().filter_map(database_finding);
-    open.chain(stores.mirror_copies().into_iter().filter_map(|copy| copy_finding(&copy, now))).collect()
+pub(super) fn findings(databases: &Databases, now: Wall) -> Vec<Finding> {
+    let open = databases.database_reports().into_iter().filter_map(database_finding);
+    open.chain(databases.mirror_copies().into_iter().filter_map(|copy| copy_finding(&copy, now))).collect()
 }
 
-pub fn metrics(stores: &StoreDriver) -> Vec<DatabaseMetrics> {
-    let open = stores.database_reports().into_iter().map(|of| DatabaseMetrics {
+pub fn metrics(databases: &Databases) -> Vec<DatabaseMetrics> {
+    let open = databases.database_reports().into_iter().map(|of| DatabaseMetrics {
         workload: of.workload,
         name: of.name,
         used_bytes: of.used_bytes,
@@ -26,7 +26,7 @@ pub fn metrics(stores: &StoreDriver) -> Vec<DatabaseMetrics> {
         is_damaged: Some(of.problem == Some(DatabaseProblem::Damaged)),
         mirror_as_of_ms: None,
     });
-    let copies = stores.mirror_copies().into_iter().filter(|of| of.has_mirror).map(|of| DatabaseMetrics {
+    let copies = databases.mirror_copies().into_iter().filter(|of| of.has_mirror).map(|of| DatabaseMetrics {
         workload: of.workload,
         name: of.name,
         used_bytes: None,
@@ -38,10 +38,10 @@ pub fn metrics(stores: &StoreDriver) -> Vec<DatabaseMetrics> {
 }
 
 /// Names the copies that other nodes cannot rebuild from this node's mirrors.
-pub fn irreplaceable_copies(stores: &StoreDriver) -> impl Iterator<Item = String> {
+pub fn irreplaceable_copies(databases: &Databases) -> impl Iterator<Item = String> {
     let is_stalled =
         |copy: &MirrorCopy| copy.behind_since.is_some_and(|since| since.elapsed() > COPY_LAG_MAX / 6);
-    let copies = stores.mirror_copies().into_iter();
+    let copies = databases.mirror_copies().into_iter();
     copies
         .filter(move |copy| copy.as_of.is_some() && is_stalled(copy))
         .map(|copy| format!("the last whole version of {}", subject(&copy.workload, &copy.name)))

@@ -76,7 +76,7 @@ pub struct Diagnostics {
     pub secrets: SecretsHandle,
     pub certificates: crate::certificates::CertificatesHandle,
     pub providers: ProviderQueries,
-    pub stores: orbweave_data::StoreDriver,
+    pub databases: orbweave_data::Databases,
     pub activity: ActivityQueries,
     pub policies: crate::policy::Policies,
     pub audit: Arc<crate::audit::AuditLog>,
@@ -288,7 +288,7 @@ pub async fn findings(handle: &Diagnostics) -> Vec<Finding> {
     }
     found.extend(mesh::workloads_stopped_by_revocation_finding(&facts.workload_stop_reasons));
     found.extend(stores::findings(&facts.voter_groups));
-    found.extend(databases::findings(&handle.stores, now));
+    found.extend(databases::findings(&handle.databases, now));
     found.extend(
         facts.integrity_findings.iter().chain(&facts.schedule_findings).chain(&facts.copy_findings).cloned(),
     );

@@ -177,7 +177,7 @@ impl Backend for NodeHandle {
     }
 
     fn database_metrics(&self) -> Vec<orbweave_api::databases::DatabaseMetrics> {
-        crate::diagnostics::databases::metrics(&self.0.store_driver)
+        crate::diagnostics::databases::metrics(&self.0.diagnostics.databases)
     }
 
     async fn message_storage(&self) -> MessageStorageView {

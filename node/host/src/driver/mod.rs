@@ -323,9 +323,10 @@ async fn run_node(
     );
     node.handle_input(now, Input::Addresses { addresses });
     let files = Files::open(dir.objects(), |folder, bytes| Ok(disk::check_free_space(folder, bytes)?));
-    let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files, dir.databases());
-    stores.size_databases_for(options.capacity.memory_bytes);
-    provider_options.mesh = Some(Arc::new(stores.clone()));
+    let stores = StoreDriver::new(store_host, key.node_id(), net.clone(), files);
+    let databases =
+        orbweave_data::Databases::new(stores.clone(), dir.databases(), options.capacity.memory_bytes);
+    provider_options.mesh = Some(Arc::new(orbweave_data::MeshProvider(databases.clone())));
     let providers = NodeProviders::new(provider_options);
     let mesh_name = document.name.clone();
     let parts = Arc::new(NodeParts::new(Resources {
@@ -346,6 +347,7 @@ async fn run_node(
         started_at: started,
         load_balancer_seed: u64::from_le_bytes(random_bytes().map_err(DriverError::Random)?),
         store_driver: stores.clone(),
+        databases: databases.clone(),
         telemetry: telemetry::create(telemetry, providers.clone(), keyring.clone()),
         keyring,
         providers,
@@ -395,7 +397,7 @@ async fn run_node(
     tokio::spawn(secrets::maintain_keyring(parts.secrets.clone(), parts.routes.subscribe()));
     tokio::spawn(crate::keys::watch_held_keys(parts.actor.clone(), dir));
     tokio::spawn(stores.clone().run_scrubber());
-    tokio::spawn(stores.clone().maintain_databases());
+    tokio::spawn(databases.maintain());
     tokio::spawn(stores.run_sweeper());
     tokio::spawn(parts.diagnostics.policies.clone().monitor(parts.actor.clone()));
     if let Some(links) = links {

@@ -28,7 +28,7 @@ use crate::queries::zones::ZoneQueries;
 use crate::secrets::{Keyring, SecretsHandle};
 use crate::spares::SpareTransfers;
 use orbweave_api::types::{NodeSettings, Ports};
-use orbweave_data::StoreDriver;
+use orbweave_data::{Databases, StoreDriver};
 use orbweave_dir::StateDir;
 use orbweave_ingress::Traffic;
 use orbweave_ingress::tls::Certificates;
@@ -51,6 +51,7 @@ pub struct Resources {
     pub authorizer: Arc<NodeGate>,
     pub network: Network,
     pub store_driver: StoreDriver,
+    pub databases: Databases,
     pub keyring: Keyring,
     pub providers: NodeProviders,
     pub mesh_name: String,
@@ -175,7 +176,7 @@ impl NodeParts {
             contacts_file_fault: SharedFailureReason::default(),
             journal_fault: SharedFailureReason::default(),
             memory_findings: Arc::default(),
-            stores: stores.clone(),
+            databases: resources.databases.clone(),
         };
         Self {
             ingress,
@@ -187,7 +188,7 @@ impl NodeParts {
                 secrets: secrets.clone(),
                 zones: zones.clone(),
                 dir: resources.dir,
-                stores: stores.clone(),
+                databases: resources.databases.clone(),
             },
             logs: Arc::new(GuestLogBuffer::new(RETAINED_LOG_BYTES_MAX)),
             mesh_name: resources.mesh_name,
@@ -265,7 +266,7 @@ impl NodeParts {
             local_replicas: self.local_replicas.clone(),
             ingress: self.ingress.clone(),
             logs: self.logs.clone(),
-            stores: self.store_driver.clone(),
+            databases: self.diagnostics.databases.clone(),
             uplink: Arc::clone(&self.network.state.uplink),
             blob_dir: self.authorizer.large_files(),
         }

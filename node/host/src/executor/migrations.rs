@@ -35,7 +35,7 @@ pub async fn apply(plan: &InstancePlan) -> Result<(), String> {
     let log = logs::create_host_line_writer(context, start);
     for (name, id, migrations) in pending {
         let report_wait = |reason: &str| log(format!("the migrations of the database {name} wait: {reason}"));
-        match context.stores.migrate(&id, migrations, report_wait).await {
+        match context.databases.migrate(&id, migrations, report_wait).await {
             Ok(0) => {}
             Ok(1) => log(format!("applied 1 migration to the database {name}")),
             Ok(count) => log(format!("applied {count} migrations to the database {name}")),

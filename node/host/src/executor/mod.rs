@@ -36,7 +36,7 @@ use orbweave_model::uses::Uses;
 use orbweave_model::{Hash, InstanceId, NodeId, WorkloadName};
 use orbweave_net::Net;
 use orbweave_providers::NodeProviders;
-use orbweave_trust::{Release, Component};
+use orbweave_trust::{Component, Release};
 use orbweave_wasm::{Loaded, Runtime};
 use program::ProgramSlots;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ pub struct ReplicaContext {
     /// The ingress, through which replicas call other workloads.
     pub ingress: IngressHandle,
     pub logs: Arc<GuestLogBuffer>,
-    pub stores: orbweave_data::StoreDriver,
+    pub databases: orbweave_data::Databases,
     pub uplink: Arc<crate::peers::uplink::Uplink>,
     /// The directory of the blob store.
     pub blob_dir: PathBuf,

@@ -44,7 +44,7 @@ pub struct DrainQueries {
     pub secrets: SecretsHandle,
     pub zones: ZoneQueries,
     pub dir: StateDir,
-    pub stores: orbweave_data::StoreDriver,
+    pub databases: orbweave_data::Databases,
 }
 
 pub fn read_routes() -> Router<DrainQueries> {
@@ -72,7 +72,7 @@ pub async fn build_drain_report(handle: &DrainQueries, drained: NodeId) -> Optio
     }
     let mut report =
         handle.actor.query_node(move |node| node.drain_report(drained, components, secrets)).await?;
-    report.add_lone_copies(crate::diagnostics::databases::irreplaceable_copies(&handle.stores));
+    report.add_lone_copies(crate::diagnostics::databases::irreplaceable_copies(&handle.databases));
     Some(report)
 }
 

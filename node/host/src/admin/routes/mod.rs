@@ -67,8 +67,12 @@ pub fn of(
         .route("/v1/certificates", get(list_certificates).with_state(certificates.clone()))
         .route("/v1/plugins", get(list_plugins).with_state(providers.clone()))
         .route("/v1/workloads/{name}/outages", get(list_provider_outages).with_state(providers.clone()));
-    let access =
-        StoreRoutesState { actor: actor.clone(), store_driver: stores.clone(), net: drain.net.clone() };
+    let access = StoreRoutesState {
+        actor: actor.clone(),
+        store_driver: stores.clone(),
+        databases: drain.databases.clone(),
+        net: drain.net.clone(),
+    };
     let mut writing = store_data::write_routes().with_state(access);
     writing = writing.merge(conflicts::write_routes().with_state(actor.clone()));
     writing = writing.merge(messages::write_routes().with_state(drain.zones.clone()));

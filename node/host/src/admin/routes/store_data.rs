@@ -43,6 +43,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub struct StoreRoutesState {
     pub actor: ActorHandle,
     pub store_driver: StoreDriver,
+    pub databases: orbweave_data::Databases,
     /// Has the components, with the migrations of their databases.
     pub net: Net,
 }

@@ -139,17 +139,17 @@ pub(super) fn is_database(store: &str) -> bool {
 }
 
 pub(super) async fn get_info(
-    State(StoreRoutesState { store_driver: driver, .. }): State<StoreRoutesState>,
+    State(StoreRoutesState { databases, .. }): State<StoreRoutesState>,
     Extension(rights): Extension<Rights>,
     target: TargetDatabase,
 ) -> Result<Json<DatabaseInfo>, ApiError> {
-    let mirror_age_ms = driver.mirror_age_ms(&target.id).await.map_err(to_api_error)?;
-    let file_bytes = driver.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+    let mirror_age_ms = databases.mirror_age_ms(&target.id).await.map_err(to_api_error)?;
+    let file_bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
     let mut lost_key = None;
     if target.verify {
         rights.require(Role::Deployer, Some(&target.namespace))?;
         let (_permit, open) =
-            (target.take_permit()?, driver.open_database(&target.id).await.map_err(to_api_error)?);
+            (target.take_permit()?, databases.open_database(&target.id).await.map_err(to_api_error)?);
         lost_key = open.database.find_lost_key(transfer_timeout(file_bytes)).await.map_err(to_api_error)?;
     }
     let (file_bytes_max, empty) = (target.file_bytes_max, is_empty(file_bytes));
@@ -157,12 +157,12 @@ pub(super) async fn get_info(
 }
 
 pub(super) async fn export_file(
-    State(StoreRoutesState { store_driver: driver, .. }): State<StoreRoutesState>,
+    State(StoreRoutesState { databases, .. }): State<StoreRoutesState>,
     target: TargetDatabase,
 ) -> Result<Response, ApiError> {
     let (permit, open) =
-        (target.take_permit()?, driver.open_database(&target.id).await.map_err(to_api_error)?);
-    let bytes = driver.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+        (target.take_permit()?, databases.open_database(&target.id).await.map_err(to_api_error)?);
+    let bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
     let (file, permit) = run_to_end(async move {
         check_free_space_for_upload(&open.database.temporary_file().map_err(disk_error)?, bytes)?;
         let path = open.database.snapshot(transfer_timeout(bytes)).await.map_err(file_error)?;
@@ -196,14 +196,14 @@ async fn import(
     if target.id.is_read_only {
         return Err(ApiError::refused("the database is read-only"));
     }
-    let driver = &state.store_driver;
+    let databases = &state.databases;
     let (permit, open) =
-        (target.take_permit()?, driver.open_database(&target.id).await.map_err(to_api_error)?);
+        (target.take_permit()?, databases.open_database(&target.id).await.map_err(to_api_error)?);
     let path = open.database.temporary_file().map_err(disk_error)?;
     let bytes = receive_file(chunks, &path, target.file_bytes_max + FILE_EXCESS_BYTES_MAX).await?;
     // The import makes a normalised copy.
     check_free_space_for_upload(&path, bytes)?;
-    let old_bytes = driver.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+    let old_bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
     if !target.replace && !is_empty(old_bytes) {
         return Err(ApiError::refused("the database is not empty").fix("add --replace"));
     }

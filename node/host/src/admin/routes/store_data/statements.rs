@@ -57,7 +57,7 @@ pub(super) async fn run_statements(
     body: Body,
 ) -> Result<Response, ApiError> {
     let permit = target.take_permit()?;
-    let console = Console::open(&state.store_driver, target.id.clone()).await.map_err(to_api_error)?;
+    let console = Console::open(&state.databases, target.id.clone()).await.map_err(to_api_error)?;
     let ((replies, mut unsent), (batches, waiting)) = (mpsc::channel(2), mpsc::channel(1));
     let (user, last) = (user.map(|Extension(User(key))| key), replies.clone());
     let connection = Connection { console, target, user, spares, replies };
