@@ -8,7 +8,7 @@ use crate::args::sql::SqlArgs;
 use crate::output::failure::report_failure;
 use crate::output::{self, Format};
 use crate::signing;
-use crate::store::data::database::{EXIT_INDETERMINATE, select_database};
+use crate::store::data::database::{EXIT_INDETERMINATE, format_mirror_age, select_database};
 use connection::{Connection, Settings};
 use input::{Input, Statement};
 use orbweave_api::Client;
@@ -155,7 +155,7 @@ impl Runner<'_> {
             };
             self.is_in_transaction = result.in_transaction;
             if let Some(age_ms) = result.mirror_age_ms.filter(|_| self.is_shell || !self.has_shown_age) {
-                output::note(&format!("The mirror is {} old.", output::age(age_ms)));
+                output::note(&format_mirror_age("The mirror", age_ms));
                 self.has_shown_age = true;
             }
             // A closed pipe must not end a script halfway with the exit code of success.
@@ -197,6 +197,8 @@ impl Runner<'_> {
         let failure = Failure::new(format!("not applied: {place}{message}{earlier}"));
         let Settings { database, key, is_read_only, .. } = self.settings;
         match error.kind {
+            SqlErrorKind::Refused if message.contains("near \".\"") => failure
+                .fix("the dot commands of sqlite3 do not exist here; try SELECT name, sql FROM sqlite_schema"),
             SqlErrorKind::Refused => failure,
             SqlErrorKind::ReadOnly if database.is_mirror() => failure.fix("write at its home: omit @mirror"),
             SqlErrorKind::ReadOnly if !database.is_writable() => failure,
@@ -206,7 +208,7 @@ impl Runner<'_> {
             SqlErrorKind::Full => failure.fix("the size is `mesh` in the manifest's `uses.sqlite`"),
             SqlErrorKind::Unavailable if database.is_mirror() => failure.fix("see `orbweave sites`"),
             SqlErrorKind::Unavailable => failure.fix(
-                "try again, or raise --timeout; if `orbweave store ls` shows no quorum, NAME@mirror reads a mirror",
+                "try again, or raise --timeout; if `orbweave store ls` shows no quorum and `orbweave sites` a mirror, read NAME@mirror in its zone",
             ),
             SqlErrorKind::Indeterminate => {
                 Failure::new(format!("indeterminate: {place}{message}. It may have been committed"))

@@ -111,7 +111,7 @@ impl Input {
                 self.line_count + text.split('\0').next().unwrap_or_default().matches('\n').count() + 1;
             return Err(self
                 .unusable(format!("line {line} is not UTF-8 text"))
-                .fix("to load an SQLite file, use `orbweave store import`"));
+                .fix("convert a script to UTF-8, for example with `iconv`; to load an SQLite file, use `orbweave store import`"));
         }
         // More text keeps an unfinished statement from ending where the input does.
         let extended = format!("{text}{}", if self.has_ended { "" } else { "\nmore" });

@@ -35,6 +35,10 @@ pub fn findings(mut outages: Vec<OutageView>) -> Vec<Finding> {
         let first = OutageView { node: format_names(&nodes), ..all.first()?.clone() };
         let fix = match first.name.as_str() {
             "mqtt" => format!("check the broker, and `mqtt` in the manifest of {}", first.workload),
+            name if name.starts_with("postgres.") => format!(
+                "check the server, its login, and `uses.postgres` in the manifest of {}",
+                first.workload
+            ),
             name => format!(
                 "check the provider's server and its login; or change the provider: orbweave provider set {} \
                  {name}=ADDRESS --secret NAME",

@@ -41,9 +41,29 @@ pub fn is_database(name: &str) -> bool {
     matches!(DatabaseKind::of_store_key(store), Some((DatabaseKind::Sqlite, _)))
 }
 
+/// Describes the age of a mirror. In the database's home zone, a read of its mirror goes to the database itself.
+pub fn format_mirror_age(mirror: &str, age_ms: u64) -> String {
+    match age_ms {
+        0 => format!(
+            "{mirror} is current, or none exists and this is the database's home: see `orbweave sites`."
+        ),
+        _ => format!("{mirror} is {} old.", output::age(age_ms)),
+    }
+}
+
 pub fn is_sqlite_file(file: &File) -> bool {
     let mut start = [0; SQLITE_MAGIC.len()];
     file.read_at(&mut start, 0).is_ok() && start == *SQLITE_MAGIC
+}
+
+/// Returns whether replacing an SQLite file loses nothing but an earlier export.
+fn is_unchanged_export(file: &File) -> bool {
+    let mut header = [0; 28];
+    // SQLite counts its changes in the header, and an export has none. A file of one page has no tables.
+    let is_empty = |page_bytes: u16| file.metadata().is_ok_and(|file| file.len() == u64::from(page_bytes));
+    is_sqlite_file(file)
+        && file.read_at(&mut header, 0).is_ok()
+        && (header[24..] == [0; 4] || is_empty(u16::from_be_bytes([header[16], header[17]])))
 }
 
 /// Returns the only database among the stores that `name` selects.
@@ -89,7 +109,7 @@ pub async fn download(
 ) -> Result<u64, Failure> {
     let info = fetch_info(store).await?;
     if let Some(age_ms) = info.mirror_age_ms {
-        bar.suspend(|| output::note(&format!("The mirror {store} is {} old.", output::age(age_ms))));
+        bar.suspend(|| output::note(&format_mirror_age(&format!("The mirror {store}"), age_ms)));
     }
     // The bar's total has the store's compressed size.
     bar.set_length(bar.length().unwrap_or(0).saturating_sub(store.info.bytes) + info.file_bytes);
@@ -109,12 +129,12 @@ pub async fn download(
 
 /// Runs `store export` for one database.
 pub async fn export_file(store: &StoreClient<'_>, args: &ExportArgs) -> Result<(), Failure> {
-    const KIND: &str = "database";
+    const KIND: &str = "backup";
     refuse_file_in_use(&args.file, "choose another name")?;
     let bytes = write_file_atomically(
         &args.file,
         KIND,
-        |existing| is_sqlite_file(&existing),
+        |existing| is_unchanged_export(&existing),
         async |out| {
             let failed = |error| write_error(KIND, &args.file, error);
             let bar = new_progress_bar("exporting", store.info.bytes);

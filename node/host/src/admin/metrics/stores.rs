@@ -49,7 +49,10 @@ pub fn write_store_metrics(groups: &[GroupView], out: &mut Metrics) {
     let mut per_store = |name, help, value: fn(&UsageView) -> Option<u64>| {
         let stores = groups.iter().flat_map(|group| group.stores.iter().map(move |store| (group, store)));
         let samples = stores.filter_map(|(group, store)| {
-            let kind = if store.container { "blobstore" } else { "keyvalue" };
+            let kind = match store.container {
+                true => "blobstore",
+                false => orbweave_model::uses::store_field_and_name(&store.name).0,
+            };
             let own = [("store", store.name.clone()), ("kind", kind.to_owned())];
             Some((group_labels(group).into_iter().chain(own).collect(), value(store)? as f64))
         });
