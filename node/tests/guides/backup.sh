@@ -1,5 +1,15 @@
 # shellcheck shell=bash disable=SC2034,SC2154
 page docs/operate/BACKUP.md
+mesh_with_databases
+doc 'orbweave store export shop/orders' 'SQLite database'
+doc 'orbweave store export till' 'SQLite database'
+orbweave sql shop 'DELETE FROM orders'
+doc 'orbweave store import shop/orders'
+expect apples orbweave sql shop 'SELECT * FROM orders'
+orbweave down
+on ship
+orbweave down
+
 mesh a
 deploy_store shop '{ keyvalue: { default: mesh, carts: mesh } }'
 deploy_store archive '{ keyvalue: { old-carts: mesh } }'

@@ -31,7 +31,7 @@ macro_rules! pages {
     )*};
 }
 
-pages!(readme, backup, contacts, jobs, links, secrets, stores, troubleshooting, zones);
+pages!(readme, backup, contacts, jobs, links, secrets, sqlite, stores, troubleshooting, zones);
 pages!(composition, dashboard, fleets, messages, migrating, plugins, policies, schedules, sites, teams);
 pages!(observability: "openssl", registries: "docker-registry", providers: "toolchains" "redis-server");
 
