@@ -12,8 +12,6 @@ pub mod access;
 pub mod activity;
 pub mod backend;
 #[doc(hidden)]
-pub mod databases;
-#[doc(hidden)]
 pub mod certificate;
 pub mod client;
 mod compat;
@@ -22,6 +20,8 @@ pub mod conflicts;
 #[doc(hidden)]
 pub mod contacts;
 pub mod dashboard;
+#[doc(hidden)]
+pub mod databases;
 #[doc(hidden)]
 pub mod drain;
 pub mod error;

@@ -46,8 +46,9 @@ async fn plain_sqlite_opens_an_export_and_makes_files_to_import() {
     assert_contains(&run("store export shop %own.db").await.failed(), &["is in use"]);
     plain("own.db", "", "SELECT * FROM u").await;
     assert_contains(&run("store export shop %own.db").await.failed(), &["exists and is not a backup"]);
-    run("store export shop %empty.db").await.ok();
-    run("store export shop %empty.db").await.ok();
+    std::fs::copy(format!("{root}/empty.db"), format!("{root}/again.db")).unwrap();
+    run("store export shop %again.db").await.ok();
+    run("store export shop %again.db").await.ok();
     assert_contains(&run("store import shop %own.db").await.failed(), &["not empty", "--replace"]);
 
     let exported = std::fs::read(format!("{root}/shop.db")).unwrap();
