@@ -83,6 +83,7 @@ impl Node {
         self.purge_foreign_records();
         self.tick_own_uplink();
         self.offer_unneeded_links();
+        self.zones.take_reattached_leaves().into_iter().for_each(|leaf| self.on_carrier_changed(leaf));
         let links = &self.links;
         let mut lost = self
             .carried_uplinks

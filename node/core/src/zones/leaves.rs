@@ -22,6 +22,8 @@ pub(super) struct Leaves {
     carried_at: Option<Mono>,
     /// For the gateway of each leaf, the hubs' gateways that report its uplink, with the time of the report.
     carriers_by_leaf: BTreeMap<NodeId, BTreeMap<NodeId, Hlc>>,
+    /// The leaves whose carriers have changed since they were last taken.
+    reattached: BTreeSet<NodeId>,
 }
 
 impl Zones {
@@ -84,7 +86,12 @@ impl Zones {
         if carriers.is_empty() {
             self.leaves.carriers_by_leaf.remove(&leaf);
         }
+        self.leaves.reattached.insert(leaf);
         self.is_leader_selection_deferred = true;
+    }
+
+    pub fn take_reattached_leaves(&mut self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.leaves.reattached)
     }
 
     /// Sets the role that a gateway's summary states, and the time at which it was written.

@@ -4,7 +4,7 @@ use super::Actor;
 use crate::view;
 use orbweave_core::Node;
 use orbweave_ingress::RouteTable;
-use orbweave_ingress::channels::{Routes, WebSocketRoute};
+use orbweave_ingress::channels::{ALL_OTHER_ZONES, Routes, WebSocketRoute};
 use orbweave_model::WorkloadName;
 use orbweave_model::uses::Uses;
 
@@ -65,6 +65,7 @@ fn update_websocket_route(node: &Node, routes: &mut Routes, name: &WorkloadName)
         }
         return;
     };
+    let uplinks = node.push_uplinks(name);
     let route = WebSocketRoute {
         is_closed: false,
         message_bytes_max: settings.message_bytes_max as usize,
@@ -72,8 +73,12 @@ fn update_websocket_route(node: &Node, routes: &mut Routes, name: &WorkloadName)
         origins: settings.origins.clone(),
         own_zone: node.zone().to_owned(),
         nodes: node.pushing_nodes(name),
-        zones: node.pushing_zones(name),
-        pushes_stay_in_zone: node.pushes_stay_in_zone(name),
+        carrier: uplinks.iter().flatten().next().copied().filter(|_| node.do_leaves_send_pushes(name)),
+        zones: match uplinks {
+            Some(uplinks) => [(ALL_OTHER_ZONES.to_owned(), uplinks)].into(),
+            None => node.pushing_zones(name),
+        },
+        leaves: node.pushing_leaves(name).collect(),
     };
     routes.insert_mut(name.clone(), route.into());
 }

@@ -7,7 +7,7 @@ const PUSHES_FINDING_CODE: &str = "websocket-pushes";
 
 /// Reports what is degraded.
 pub fn findings(channels: &Channels) -> impl Iterator<Item = Finding> + use<> {
-    let Problems { reached_limit, failed_feeds, has_dropped_pushes, confined_services } = channels.problems();
+    let Problems { reached_limit, failed_feeds, has_dropped_pushes } = channels.problems();
     let limit = reached_limit.map(|limit| {
         Finding::warning(
             "websocket-connections",
@@ -20,29 +20,17 @@ pub fn findings(channels: &Channels) -> impl Iterator<Item = Finding> + use<> {
     let feeds = (!nodes.is_empty()).then(|| {
         Finding::warning(
             PUSHES_FINDING_CODE,
-            format!("this node's WebSocket clients miss the pushes from or through {}", format_names(&nodes)),
+            format!("WebSocket pushes between this node and {} are lost", format_names(&nodes)),
             "check those nodes with `orbweave nodes`; a gateway of an earlier release must be upgraded",
         )
     });
     let dropped = has_dropped_pushes.then(|| {
         Finding::warning(
             PUSHES_FINDING_CODE,
-            "this node has recently dropped WebSocket pushes, because another node did not keep up or had too many \
-             subscriptions",
+            "this node has recently dropped WebSocket pushes, because another node did not keep up, had too many \
+             subscriptions, or was not known to run the service",
             "push less than the slowest link to a subscriber can carry",
         )
     });
-    let services: Vec<String> = confined_services.iter().map(ToString::to_string).collect();
-    let confined = (!services.is_empty()).then(|| {
-        Finding::warning(
-            PUSHES_FINDING_CODE,
-            format!(
-                "this node's WebSocket pushes for {} reach only the clients of this leaf, because a hub runs the \
-                 service too",
-                format_names(&services)
-            ),
-            "send a message to a service in a hub, which pushes; or use `perSite` if each site has its own clients",
-        )
-    });
-    [limit, feeds, dropped, confined].into_iter().flatten()
+    [limit, feeds, dropped].into_iter().flatten()
 }

@@ -6,6 +6,7 @@ use orbweave_model::{NodeId, WorkloadName};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Maximum size of one service's pushes that wait for one node. Further ones are dropped.
@@ -61,6 +62,12 @@ impl FeedQueue {
         self.has_messages.notify_one();
     }
 
+    /// Takes the messages of `other`. This queue must be empty.
+    pub fn take_over(&self, other: &Self) {
+        let state = std::mem::take(&mut *other.lock());
+        *self.lock() = state;
+    }
+
     pub fn pop(&self) -> Option<Bytes> {
         let state = &mut *self.lock();
         let Some((bytes, workload)) = state.messages.pop_front() else {
@@ -98,15 +105,18 @@ pub struct Links {
     pub dropped_pushes: u64,
 }
 
-/// A feed that this node needs. It lasts as long as its subscriptions.
+/// A feed that this node needs. It lasts as long as its subscriptions, or as it leads to a carrier.
 pub struct Upstream {
     pub state: UpstreamState,
     subscriptions: usize,
+    /// When this node last had a push to send on it.
+    last_push_at: Option<Instant>,
     _task: DropGuard,
 }
 
 pub enum UpstreamState {
-    Opening,
+    /// The pushes that wait for the feed.
+    Opening(FeedQueue),
     Open(Arc<FeedQueue>),
     Failed,
 }
@@ -117,13 +127,39 @@ pub struct Downstream {
 }
 
 impl Links {
-    pub fn subscribe(&mut self, node: NodeId, message: &FeedMessage) {
-        let upstream = self.upstreams.entry(node).or_insert_with(|| {
+    fn upstream(&mut self, node: NodeId) -> &mut Upstream {
+        self.upstreams.entry(node).or_insert_with(|| {
             let token = CancellationToken::new();
             self.unopened.push((node, token.clone()));
             self.has_unopened.notify_one();
-            Upstream { state: UpstreamState::Opening, subscriptions: 0, _task: token.drop_guard() }
+            let state = UpstreamState::Opening(FeedQueue::default());
+            Upstream { state, subscriptions: 0, last_push_at: None, _task: token.drop_guard() }
+        })
+    }
+
+    /// Sends a leaf's push towards its carrier. A feed that has failed is reported as such, so it counts no drops.
+    pub fn send_to_carrier(&mut self, node: NodeId, message: &FeedMessage, now: Instant) {
+        let upstream = self.upstream(node);
+        upstream.last_push_at = Some(now);
+        let queue = match &upstream.state {
+            UpstreamState::Opening(queue) => queue,
+            UpstreamState::Open(queue) => &**queue,
+            UpstreamState::Failed => return,
+        };
+        let is_queued = queue.send_push(&message.workload, message.to_bytes());
+        self.dropped_pushes += u64::from(!is_queued);
+    }
+
+    /// Stops keeping feeds for pushes, if `is_unneeded` holds for their node and the time of their last push.
+    pub fn release_carriers(&mut self, is_unneeded: impl Fn(NodeId, Instant) -> bool) {
+        self.upstreams.retain(|node, upstream| {
+            upstream.last_push_at.take_if(|at| is_unneeded(*node, *at));
+            upstream.subscriptions > 0 || upstream.last_push_at.is_some()
         });
+    }
+
+    pub fn subscribe(&mut self, node: NodeId, message: &FeedMessage) {
+        let upstream = self.upstream(node);
         upstream.subscriptions += 1;
         if let UpstreamState::Open(queue) = &upstream.state {
             queue.send(message);
@@ -133,7 +169,7 @@ impl Links {
     pub fn unsubscribe(&mut self, node: NodeId, message: &FeedMessage) {
         let Some(upstream) = self.upstreams.get_mut(&node) else { return };
         upstream.subscriptions -= 1;
-        if upstream.subscriptions == 0 {
+        if upstream.subscriptions == 0 && upstream.last_push_at.is_none() {
             self.upstreams.remove(&node);
         } else if let UpstreamState::Open(queue) = &upstream.state {
             queue.send(message);

@@ -3,6 +3,10 @@
 //! A node with connections subscribes at each node of its zone that holds a replica, and at one relay for each other
 //! zone. A relay subscribes in turn, once for all its subscribers. So a push crosses a link only if a connection
 //! behind it has subscribed, and only once. Nothing is stored or repeated.
+//!
+//! A leaf subscribes only at its carrier, for all other zones together. If other zones run the service too, nobody
+//! subscribes at the leaf, because that would cost it the subscriptions of a whole fleet. It sends each push to its
+//! carrier instead, at which the hubs subscribe as they do at a replica.
 
 mod links;
 mod membership;
@@ -18,7 +22,7 @@ pub(crate) use links::FeedQueue;
 pub(crate) use membership::{CHANNEL_BYTES_MAX, Membership};
 pub(crate) use outbox::{Ending, OUTBOX_BYTES_MAX, Outbox};
 pub use report::Problems;
-pub use route::WebSocketRoute;
+pub use route::{ALL_OTHER_ZONES, WebSocketRoute};
 pub(crate) use topics::{CONNECTION_PREFIX, Confirmation};
 
 use crate::websocket_protocol::{Event, EventError, Kind};
@@ -36,7 +40,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_websockets::Message;
-use topics::{Source, Topics};
+use topics::{Arrival, Source, Topics};
 use wire::{FeedMessage, Push, kind};
 
 /// Maximum number of connections of a node.
@@ -57,14 +61,6 @@ const GUARANTEED_BYTES: usize = MEMORY_BYTES_MAX / CONNECTIONS_MAX / 2;
 
 /// The services that accept connections.
 pub type Routes = RedBlackTreeMapSync<WorkloadName, Arc<WebSocketRoute>>;
-
-/// The connections that a push can reach.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reach {
-    AllSubscribers,
-    /// Only those of this zone, which is a leaf.
-    OwnZone,
-}
 
 /// A node's WebSocket connections and subscriptions.
 pub struct Channels {
@@ -92,8 +88,6 @@ struct State {
     refusals: u64,
     endings: BTreeMap<&'static str, u64>,
     last_drop_at: Option<Instant>,
-    /// When each service last made a push that could not leave this zone.
-    last_confined_push_at: BTreeMap<WorkloadName, Instant>,
 }
 
 struct Service {
@@ -142,15 +136,23 @@ impl State {
     fn deliver(
         &mut self,
         (workload, channel): (&WorkloadName, &str),
-        source: Option<&Source>,
+        arrival: Arrival<'_>,
         push: &Push,
         message: &Message,
     ) {
         let Some(service) = self.services.get_mut(workload) else { return };
         let dropped = self.links.dropped_pushes;
-        service.topics.deliver(channel, source, push, message, &mut self.links);
+        service.topics.deliver(channel, arrival, push, message, &mut self.links);
         if self.links.dropped_pushes > dropped {
             self.last_drop_at = Some(Instant::now());
+        }
+    }
+
+    fn send_to_carrier(&mut self, carrier: NodeId, message: &FeedMessage) {
+        let (dropped, now) = (self.links.dropped_pushes, Instant::now());
+        self.links.send_to_carrier(carrier, message, now);
+        if self.links.dropped_pushes > dropped {
+            self.last_drop_at = Some(now);
         }
     }
 }
@@ -193,11 +195,6 @@ impl Channels {
         self.routes.load().contains_key(workload)
     }
 
-    /// Returns whether the clients of other zones miss the pushes of the service's local guests.
-    fn pushes_stay_in_zone(&self, workload: &WorkloadName) -> bool {
-        self.route(workload).is_some_and(|route| route.pushes_stay_in_zone)
-    }
-
     /// Admits a connection, or returns the limit that it exceeds.
     pub(crate) fn admit(
         self: &Arc<Self>,
@@ -238,28 +235,28 @@ impl Channels {
         Event { kind, content: self.memory.hold(content) }.into_message()
     }
 
-    /// Delivers a local guest's push, and returns how far it goes.
+    /// Delivers a local guest's push.
     pub(crate) fn publish(
         &self,
         workload: &WorkloadName,
         channel: &str,
         event: &Event,
-    ) -> Result<Reach, EventError> {
+    ) -> Result<(), EventError> {
         let message = self.message(event.kind, &event.content)?;
         let (name, content) = (event.kind.name().to_owned(), event.content.to_vec().into());
         let mut state = self.lock();
         state.pushes += 1;
         let push = Push { origin: self.origin, sequence: state.pushes, event: name, content };
-        state.deliver((workload, channel), None, &push, &message);
-        let reach = if self.pushes_stay_in_zone(workload) {
-            state.last_confined_push_at.insert(workload.clone(), Instant::now());
-            Reach::OwnZone
-        } else {
-            Reach::AllSubscribers
-        };
+        state.deliver((workload, channel), Arrival::LocalGuest, &push, &message);
+        if let Some(carrier) = self.route(workload).and_then(|route| route.carrier)
+            && !state.services.get(workload).is_some_and(|service| service.topics.knows_connection(channel))
+        {
+            let head = FeedMessage::new(kind::PUSH, workload, None, channel);
+            state.send_to_carrier(carrier, &FeedMessage { push: Some(push), ..head });
+        }
         drop(state);
         self.limit_memory();
-        Ok(reach)
+        Ok(())
     }
 
     /// Ends the connections that hold most, if all together hold too much.
@@ -277,8 +274,9 @@ impl Channels {
 
     /// Follows a change of the route table. Closes the connections of services that no longer accept any.
     pub(crate) fn follow_routes(&self) {
-        let State { services, links, last_confined_push_at, .. } = &mut *self.lock();
-        last_confined_push_at.retain(|workload, _| self.pushes_stay_in_zone(workload));
+        let State { services, links, .. } = &mut *self.lock();
+        links
+            .release_carriers(|node, _| self.routes.load().values().all(|route| route.carrier != Some(node)));
         for (workload, service) in services {
             let route = self.route(workload);
             for (outbox, _) in service.connections.values().take_while(|_| route.is_none()) {
@@ -322,10 +320,17 @@ impl Channels {
         };
         let new = queue.cloned().map_or(UpstreamState::Failed, UpstreamState::Open);
         match (std::mem::replace(&mut upstream.state, new), queue) {
-            (_, Some(queue)) => state.for_each_service(|topics, _| topics.resubscribe(node, queue)),
+            (previous, Some(queue)) => {
+                if let UpstreamState::Opening(waiting) = previous {
+                    queue.take_over(&waiting);
+                }
+                return state.for_each_service(|topics, _| topics.resubscribe(node, queue));
+            }
             (UpstreamState::Failed, None) => {}
             (_, None) => state.for_each_service(Topics::update_all),
         }
+        // An idle leaf does not keep retrying on its uplink.
+        state.links.release_carriers(|other, at| other == node && at.elapsed() > report::DROP_REPORT_TIME);
     }
 
     /// Tries other relays for the zones that are reached through `node`.
@@ -337,15 +342,33 @@ impl Channels {
         let FeedMessage { kind, workload, zone, name, push } = message;
         let source = Source { node, zone: zone.map(Into::into) };
         if let (kind::PUSH, Some(push)) = (kind, push) {
-            if let Some(Ok(message)) =
-                Kind::from_name(&push.event).map(|kind| self.message(kind, &push.content))
-            {
-                self.lock().deliver((&workload, &name), Some(&source), &push, &message);
-                self.limit_memory();
-            }
+            self.deliver_remote((&workload, &name), Arrival::Subscription(&source), &push);
         } else if kind == kind::CONFIRM {
             let State { services, links, .. } = &mut *self.lock();
             services.get_mut(&workload).into_iter().for_each(|of| of.topics.confirm(&name, &source, links));
+        }
+    }
+
+    fn deliver_remote(&self, to: (&WorkloadName, &str), arrival: Arrival<'_>, push: &Push) {
+        // While a leaf changes its carrier, its own push can come back.
+        let kind = Kind::from_name(&push.event).filter(|_| push.origin != self.origin);
+        if let Some(Ok(message)) = kind.map(|kind| self.message(kind, &push.content)) {
+            self.lock().deliver(to, arrival, push, &message);
+            self.limit_memory();
+        }
+    }
+
+    /// Handles a push on its way from a leaf's replica to the carrier. Only those who run the service may send one.
+    fn handle_push_of_leaf(&self, node: NodeId, message: FeedMessage) {
+        let (Some(route), Some(push)) = (self.route(&message.workload), &message.push) else { return };
+        if route.leaves.contains(&node) && !route.is_in_leaf() {
+            self.deliver_remote((&message.workload, &message.name), Arrival::Leaf(node), push);
+        } else if !(route.is_in_leaf() && route.nodes.contains(&node)) {
+            self.lock().last_drop_at = Some(Instant::now());
+        } else if let (Some(carrier), None) = (route.carrier, &message.zone) {
+            // This gateway's own clients get the push from the replica. The zone prevents a loop between gateways.
+            let zone = Some(route.own_zone.clone());
+            self.lock().send_to_carrier(carrier, &FeedMessage { zone, ..message });
         }
     }
 
@@ -374,6 +397,11 @@ impl Channels {
         (node, queue): (NodeId, &Arc<FeedQueue>),
         message: FeedMessage,
     ) {
+        if !message.is_within_limits() {
+            return;
+        } else if message.kind == kind::PUSH {
+            return self.handle_push_of_leaf(node, message);
+        }
         let mut state = self.lock();
         let feed = state.links.downstreams.get(&node).filter(|feed| Arc::ptr_eq(&feed.queue, queue));
         let is_subscribed = match (message.kind, feed) {

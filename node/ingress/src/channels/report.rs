@@ -1,26 +1,24 @@
 //! The metrics, the counters and the problems of a node's WebSocket connections.
 
 use super::Channels;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::NodeId;
 use orbweave_telemetry::metric::{Labels, Metrics};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Maximum number of services whose connections are exported.
 const SERVICE_SERIES_MAX: usize = 1_000;
-/// Time for which dropped or confined pushes are reported as a problem.
-const DROP_REPORT_TIME: Duration = Duration::from_secs(600);
+/// Time for which dropped pushes are reported as a problem.
+pub(super) const DROP_REPORT_TIME: Duration = Duration::from_secs(600);
 
 /// What is degraded about a node's WebSocket connections.
 pub struct Problems {
     /// The limit on connections, if so few are free that a single service could be refused.
     pub reached_limit: Option<usize>,
-    /// The nodes whose pushes this node needs, and cannot get.
+    /// The nodes with which this node needs to exchange pushes, and cannot.
     pub failed_feeds: Vec<NodeId>,
     /// Whether pushes or subscriptions of other nodes were dropped recently.
     pub has_dropped_pushes: bool,
-    /// The services with recent pushes that could not leave this zone.
-    pub confined_services: Vec<WorkloadName>,
 }
 
 impl Channels {
@@ -29,12 +27,10 @@ impl Channels {
         let state = self.lock();
         let is_full = self.connections_max - state.connection_count <= self.connections_max / 9;
         let upstreams = state.links.upstreams.keys().copied();
-        let confined = state.last_confined_push_at.iter().filter(|(_, at)| at.elapsed() < DROP_REPORT_TIME);
         Problems {
             reached_limit: is_full.then_some(self.connections_max),
             failed_feeds: upstreams.filter(|node| state.links.has_failed(*node)).collect(),
             has_dropped_pushes: state.last_drop_at.is_some_and(|at| at.elapsed() < DROP_REPORT_TIME),
-            confined_services: confined.map(|(workload, _)| workload.clone()).collect(),
         }
     }
 

@@ -3,6 +3,9 @@
 use orbweave_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The zone to which a leaf subscribes. It stands for all others, and is not a valid name of a zone.
+pub const ALL_OTHER_ZONES: &str = "*";
+
 /// A service's settings for WebSockets, and the places from which it pushes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WebSocketRoute {
@@ -16,15 +19,21 @@ pub struct WebSocketRoute {
     pub origins: Vec<String>,
     /// This node's zone.
     pub own_zone: String,
-    /// The other nodes of this zone that hold a replica.
+    /// The other nodes of this zone that hold a replica, or carry one of `leaves`.
     pub nodes: BTreeSet<NodeId>,
     /// The other zones that run the service, each with the nodes through which it is reached, best first.
     pub zones: BTreeMap<String, Vec<NodeId>>,
-    /// Whether the clients of other zones miss the pushes of this zone's replicas.
-    pub pushes_stay_in_zone: bool,
+    /// In a leaf that sends its pushes without a subscription, the next node on their way to a hub.
+    pub carrier: Option<NodeId>,
+    /// The gateways of the leaves that run the service, and so may send pushes.
+    pub leaves: BTreeSet<NodeId>,
 }
 
 impl WebSocketRoute {
+    pub(super) fn is_in_leaf(&self) -> bool {
+        self.zones.contains_key(ALL_OTHER_ZONES)
+    }
+
     /// Returns whether a page from `origin` may connect to `host`. Browsers send cookies with any page's handshake.
     pub(crate) fn allows_origin(&self, origin: &str, host: &str, is_https: bool) -> bool {
         // A proxy may have ended TLS, so an HTTPS page is also the own origin of a plain connection.

@@ -108,6 +108,85 @@ async fn a_push_crosses_a_link_once_and_only_towards_a_subscriber() {
     assert!(nodes.iter().all(|of| of.lock().links.downstreams.is_empty()));
 }
 
+/// Creates two hubs that each carry a leaf, and run no replica themselves. The nodes are the hubs' gateways (0, 1),
+/// the leaves' gateways (2, 3), a replica in the first leaf (4), and another node of the first hub (5).
+fn fleet() -> Network {
+    let nodes = [
+        (channels("east", &[], &[("west", 1)]), None, Some(2)),
+        (channels("west", &[], &[("east", 0)]), None, Some(3)),
+        (channels("ship", &[4], &[(ALL_OTHER_ZONES, 0)]), Some(0), None),
+        (channels("boat", &[], &[(ALL_OTHER_ZONES, 1)]), Some(1), None),
+        (channels("ship", &[], &[(ALL_OTHER_ZONES, 2)]), Some(2), None),
+        (channels("east", &[0], &[("west", 0)]), None, None),
+    ];
+    let nodes = nodes.map(|(channels, carrier, leaf)| {
+        let route = WebSocketRoute::clone(&channels.route(&name("chat")).unwrap());
+        let route = WebSocketRoute {
+            carrier: carrier.map(node),
+            leaves: leaf.map(node).into_iter().collect(),
+            ..route
+        };
+        channels.change_routes(|routes| routes.insert_mut(name("chat"), route.into()));
+        channels
+    });
+    Network(nodes.to_vec(), Vec::new())
+}
+
+#[tokio::test]
+async fn a_push_from_a_leaf_reaches_all_zones_once_and_no_other_zone_subscribes_there() {
+    let mut network = fleet();
+    let nodes = network.0.clone();
+    let clients: Vec<_> = nodes.iter().map(|of| connect(of, "room").0).collect();
+    network.settle();
+    assert!(nodes[2].lock().links.downstreams.keys().eq([&node(4)]));
+    assert_eq!(nodes[0].lock().links.downstreams[&node(2)].subscriptions, 1);
+
+    ["a", "b"].into_iter().for_each(|text| push(&nodes[4], "room", text));
+    assert_eq!(network.settle(), [0, 2, 2, 2, 0, 2]);
+    clients.iter().for_each(|client| assert_eq!(received(client), ["a", "b"]));
+    push(&nodes[3], "room", "c");
+    assert_eq!(network.settle(), [1, 0, 1, 0, 1, 1]);
+    clients.iter().for_each(|client| assert_eq!(received(client), ["c"]));
+
+    let (own, _) = connect(&nodes[2], "connection:2-a");
+    network.settle();
+    push(&nodes[4], "connection:2-a", "d");
+    assert!(network.1.iter().all(|(.., [up, _], _)| up.pop().is_none()), "it stays in the leaf");
+    network.settle();
+    assert_eq!(received(&own), ["d"]);
+}
+
+#[tokio::test]
+async fn a_leaf_without_clients_opens_a_feed_for_its_first_push_and_keeps_it_only_while_needed() {
+    let mut network = fleet();
+    let nodes = network.0.clone();
+    let (client, _) = connect(&nodes[5], "room");
+    network.settle();
+    assert!(nodes[2].lock().links.upstreams.is_empty());
+    push(&nodes[4], "room", "a");
+    network.settle();
+    assert_eq!(received(&client), ["a"]);
+    nodes[2].change_routes(|routes| *routes = Routes::default());
+    nodes[2].follow_routes();
+    assert!(nodes[2].lock().links.upstreams.is_empty());
+}
+
+#[tokio::test]
+async fn a_carrier_takes_pushes_only_from_the_leaves_that_run_the_service() {
+    let carrier = &fleet().0[0];
+    let (client, _) = connect(carrier, "room");
+    let send = |from, sequence, content: Vec<u8>| {
+        let push = Some(Push { origin: 7, sequence, event: "TEXT".to_owned(), content: content.into() });
+        let message = FeedMessage { push, ..FeedMessage::new(kind::PUSH, &name("chat"), None, "room") };
+        carrier.handle_downstream_message((node(from), &carrier.open_downstream(node(from))), message);
+    };
+    send(3, 1, b"a".to_vec());
+    send(2, 2, vec![b'b'; wire::MESSAGE_BYTES_MAX + 1]);
+    (0..2).for_each(|_| send(2, 3, b"c".to_vec()));
+    assert_eq!(received(&client), ["c"]);
+    assert!(carrier.problems().has_dropped_pushes);
+}
+
 #[tokio::test]
 async fn a_push_that_arrives_again_or_unrequested_is_dropped() {
     let channels = channels("a", &[1], &[]);

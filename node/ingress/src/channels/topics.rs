@@ -5,7 +5,7 @@
 
 use super::links::{FeedQueue, Links};
 use super::outbox::Outbox;
-use super::route::WebSocketRoute;
+use super::route::{ALL_OTHER_ZONES, WebSocketRoute};
 use super::wire::{FeedMessage, Push, kind};
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::HashMap;
@@ -27,6 +27,15 @@ const ORIGINS_MAX: usize = 4_096;
 pub struct Source {
     pub node: NodeId,
     pub zone: Option<Arc<str>>,
+}
+
+/// The way in which a push has reached this node.
+#[derive(Clone, Copy)]
+pub enum Arrival<'a> {
+    LocalGuest,
+    Subscription(&'a Source),
+    /// The gateway of a leaf has sent it to this carrier, which passes it on like a push of its own guests.
+    Leaf(NodeId),
 }
 
 /// A subscription that this node has made at `of.node`, or that `of.node` has made here.
@@ -78,6 +87,11 @@ impl Topics {
 
     pub fn channel_count(&self) -> usize {
         self.channels.len()
+    }
+
+    /// Returns whether `channel` is that of a connection whose node has subscribed here.
+    pub fn knows_connection(&self, channel: &str) -> bool {
+        channel.starts_with(CONNECTION_PREFIX) && self.topics.contains_key(topic_of(channel))
     }
 
     /// Follows the service's replicas. A zone keeps its relay, because a change loses pushes, unless it is `avoided`.
@@ -172,20 +186,25 @@ impl Topics {
         }
     }
 
-    /// Delivers a push from `source`, or from a local guest, to the connections and nodes that have subscribed.
+    /// Delivers a push to the connections and nodes that have subscribed.
     pub fn deliver(
         &mut self,
         channel: &str,
-        source: Option<&Source>,
+        arrival: Arrival<'_>,
         push: &Push,
         message: &Message,
         links: &mut Links,
     ) {
         let Some(topic) = self.topics.get(topic_of(channel)) else { return };
-        if let Some(source) = source {
-            if !topic.upstreams.iter().any(|upstream| upstream.of == *source) {
-                return;
-            }
+        let (source, sender) = match arrival {
+            Arrival::LocalGuest => (None, None),
+            Arrival::Subscription(source) => (Some(source), Some(source.node)),
+            Arrival::Leaf(gateway) => (None, Some(gateway)),
+        };
+        if source.is_some_and(|source| !topic.upstreams.iter().any(|upstream| upstream.of == *source)) {
+            return;
+        }
+        if sender.is_some() {
             if self.last_sequences.len() >= ORIGINS_MAX {
                 self.last_sequences.clear();
             }
@@ -198,10 +217,8 @@ impl Topics {
         }
         let mut encoded = HashMap::new();
         for Subscription { of, .. } in &topic.subscribers {
-            let Some(feed) = links.downstreams.get(&of.node).filter(|_| wants(&self.route, of, source))
-            else {
-                continue;
-            };
+            let is_wanted = Some(of.node) != sender && wants(&self.route, of, source);
+            let Some(feed) = links.downstreams.get(&of.node).filter(|_| is_wanted) else { continue };
             let bytes = encoded.entry(&of.zone).or_insert_with(|| {
                 let head = FeedMessage::new(kind::PUSH, &self.workload, of.zone.as_deref(), channel);
                 FeedMessage { push: Some(push.clone()), ..head }.to_bytes()
@@ -262,6 +279,7 @@ impl Topics {
 fn wants(route: &WebSocketRoute, subscriber: &Source, source: Option<&Source>) -> bool {
     match (subscriber.zone.as_deref(), source) {
         (_, Some(source)) if source.node == subscriber.node => false,
+        (Some(ALL_OTHER_ZONES), _) if !route.is_in_leaf() => true,
         (None, source) => source.is_none(),
         (Some(zone), source) => zone == source.and_then(|of| of.zone.as_deref()).unwrap_or(&route.own_zone),
     }

@@ -17,6 +17,7 @@ pub mod kind {
     pub const UNSUBSCRIBE: u8 = 2;
     /// The subscription is in effect up to the pushing nodes.
     pub const CONFIRM: u8 = 3;
+    /// A subscriber gets it. A leaf also sends it towards its carrier, with its zone once it has been passed on.
     pub const PUSH: u8 = 4;
 }
 
@@ -62,6 +63,13 @@ impl FeedMessage {
             name: name.to_owned(),
             push: None,
         }
+    }
+
+    /// Returns whether the message can be kept and passed on.
+    pub fn is_within_limits(&self) -> bool {
+        let names = self.name.len() + self.zone.as_ref().map_or(0, String::len);
+        names <= SUBSCRIPTION_BYTES_MAX / 2
+            && self.push.as_ref().is_none_or(|push| push.content.len() <= MESSAGE_BYTES_MAX)
     }
 
     /// Returns the message with its length prefix.

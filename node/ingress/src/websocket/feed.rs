@@ -48,8 +48,7 @@ async fn keep_open<M: Mesh>(mesh: M, node: NodeId, token: CancellationToken) {
                 channels.set_upstream(node, &token, Some(&queue));
                 let handle = |message| channels.handle_upstream_message(node, message);
                 let opened_at = Instant::now();
-                let error =
-                    exchange(streams, &queue, MESSAGE_BYTES_MAX + SUBSCRIPTION_BYTES_MAX, handle).await;
+                let error = exchange(streams, &queue, handle).await;
                 if opened_at.elapsed() > REOPEN_BACKOFF.max_delay {
                     failures = 0;
                 }
@@ -105,7 +104,7 @@ pub(crate) async fn serve_feed<M: Mesh>(
     let channels = mesh.traffic().channels();
     let queue = channels.open_downstream(node);
     let handle = |message| channels.handle_downstream_message((node, &queue), message);
-    let error = exchange((send, recv), &queue, SUBSCRIPTION_BYTES_MAX, handle).await;
+    let error = exchange((send, recv), &queue, handle).await;
     channels.close_downstream(node, &queue);
     Err(error)
 }
@@ -114,7 +113,6 @@ pub(crate) async fn serve_feed<M: Mesh>(
 async fn exchange(
     (mut send, mut recv): (impl AsyncWrite + Unpin, impl AsyncRead + Unpin),
     queue: &FeedQueue,
-    message_bytes_max: usize,
     handle: impl Fn(FeedMessage),
 ) -> io::Error {
     let writing = async {
@@ -127,7 +125,13 @@ async fn exchange(
     };
     let reading = async {
         loop {
-            match frame::read_head("a message of a feed", &mut recv, message_bytes_max).await {
+            match frame::read_head(
+                "a message of a feed",
+                &mut recv,
+                MESSAGE_BYTES_MAX + SUBSCRIPTION_BYTES_MAX,
+            )
+            .await
+            {
                 Ok(message) => handle(message),
                 Err(error) => return error,
             }

@@ -271,6 +271,10 @@ impl<M: Mesh> Guest<M> {
         match serde_json::from_slice(json)
             .map_err(|error| invalid_response(format!("invalid control: {error}")))?
         {
+            // A leaf keeps the pushes to its own connections, so nobody else may listen to them.
+            Control::Subscribe { channel } if channel.starts_with(CONNECTION_PREFIX) => {
+                Err(invalid_response(format!("a channel's name must not start with `{CONNECTION_PREFIX}`")))
+            }
             Control::Subscribe { channel } => self.membership.subscribe(&channel).map_err(invalid_response),
             Control::Unsubscribe { channel } => {
                 self.membership.unsubscribe(|other| other == channel);

@@ -1,8 +1,8 @@
 //! The URL at which guests push to their connections, in the JSON format of GRIP.
 
 use crate::body::{self, Held, Holding, IngressBody};
+use crate::channels::CHANNEL_BYTES_MAX;
 use crate::channels::wire::MESSAGE_BYTES_MAX;
-use crate::channels::{CHANNEL_BYTES_MAX, Reach};
 use crate::mesh::Mesh;
 use crate::websocket_protocol::{Event, Kind};
 use http::header::CONTENT_TYPE;
@@ -63,11 +63,7 @@ pub async fn publish<M: Mesh>(
     request: Request<IngressBody>,
 ) -> Response<IngressBody> {
     let (status, text) = match try_publish(mesh, caller, request).await {
-        Ok(Reach::AllSubscribers) => (StatusCode::OK, "Published".to_owned()),
-        Ok(Reach::OwnZone) => (
-            StatusCode::ACCEPTED,
-            "Published only to the clients of this leaf, because a hub runs the service too".to_owned(),
-        ),
+        Ok(()) => (StatusCode::OK, "Published".to_owned()),
         Err(refusal) => refusal,
     };
     let mut response = Response::new(body::full(text + "\n"));
@@ -80,7 +76,7 @@ async fn try_publish<M: Mesh>(
     mesh: &M,
     caller: &str,
     request: Request<IngressBody>,
-) -> Result<Reach, (StatusCode, String)> {
+) -> Result<(), (StatusCode, String)> {
     let invalid = |why: String| (StatusCode::BAD_REQUEST, format!("cannot push: {why}"));
     if request.method() != Method::POST || request.uri().path().trim_end_matches('/') != "/publish" {
         return Err((StatusCode::NOT_FOUND, "this host serves only POST /publish/".to_owned()));
@@ -100,17 +96,15 @@ async fn try_publish<M: Mesh>(
         }
         Err(error) => return Err(invalid(error.to_string())),
     };
-    let mut reach = Reach::AllSubscribers;
     for (channel, event) in parse(&json).map_err(invalid)? {
-        reach = mesh
-            .traffic()
+        mesh.traffic()
             .channels()
             .publish(&workload, &channel, &event)
             .map_err(|error| invalid(error.to_string()))?;
         // A push can wake thousands of connections.
         tokio::task::yield_now().await;
     }
-    Ok(reach)
+    Ok(())
 }
 
 fn parse(json: &[u8]) -> Result<Vec<(String, Event)>, String> {

@@ -1,11 +1,13 @@
 //! Tests connections and pushes while replicas move, between zones, and beside a released node.
 
 use super::assert_nothing_is_forged;
-use super::client::{Client, HOST, chat_manifest, handshake, push, push_message, wait_for_log};
+use super::client::{Client, HOST, chat_manifest, handshake, push, wait_for_log};
 use crate::leaves::{join, wait_for_uplink};
 use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs, wait_for};
+use futures::future::join_all;
+use orbweave_node::api::types::Status;
 use rustix::process::Signal;
-use serde_json::json;
+use tokio::time::{Instant, timeout};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_survives_a_rollout_and_a_lost_replica_and_is_closed_at_shutdown() {
@@ -86,20 +88,36 @@ async fn pushes_cross_zones_and_a_leaf_pays_only_for_its_subscriptions() {
     push(&fleet["engine"], "news", "from the ship").await;
     assert_eq!([clients[0].text().await, clients[1].text().await], ["from the ship"; 2]);
 
-    // Once a hub runs it too, the leaf's pushes stay there, and both the guest and the operator learn that.
-    let is_reported =
-        async || fleet["engine"].run(&["doctor"]).await.stdout.contains("only the clients of this leaf");
-    assert!(!is_reported().await);
+    // If all zones run it, a leaf's push reaches the hubs and the other leaf, and its own clients only once.
+    join(&mut fleet, "deck", "boat", &["--metered=1GB"]).await;
     fleet["east"].deploy(&chat_manifest("replicas: each-node")).await;
-    wait_for("a push that stays in the leaf", CHANGE_TIMEOUT, async || {
-        (push_message(&fleet["engine"], "nobody", json!({ "content": "" })).await == 202).then_some(())
-    })
-    .await;
-    wait_for("the warning", CHANGE_TIMEOUT, async || {
-        push_message(&fleet["engine"], "nobody", json!({ "content": "" })).await;
-        is_reported().await.then_some(())
-    })
-    .await;
+    let mut clients = Vec::new();
+    for node in fleet.running() {
+        node.wait_for_response(HOST, CHANGE_TIMEOUT).await;
+        clients.push(Client::connect(node, "channel=fleet").await);
+    }
+    for from in ["engine", "deck", "bridge", "west"] {
+        let own_pushes =
+            async || fleet[from].get::<Status>("/v1/status").await.counters.get("websockets.pushes").copied();
+        // The hubs learn of a new replica a moment after it has started.
+        let started_at = Instant::now();
+        let mut is_ready = false;
+        while !is_ready {
+            assert!(started_at.elapsed() < CHANGE_TIMEOUT, "the pushes of {from} do not reach all clients");
+            let before = own_pushes().await;
+            push(&fleet[from], "fleet", "probe").await;
+            let probes = clients.iter_mut().map(|client| timeout(secs(1), client.text()));
+            is_ready = join_all(probes).await.iter().all(Result::is_ok) && own_pushes().await > before;
+        }
+        push(&fleet[from], "fleet", from).await;
+        for client in &mut clients {
+            let mut text = client.text().await;
+            while text == "probe" {
+                text = client.text().await;
+            }
+            assert_eq!(text, from);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
