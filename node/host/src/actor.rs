@@ -171,7 +171,12 @@ impl Actor {
             let mut deadline =
                 tokio::time::Instant::now() + self.clock.duration_until(self.node.next_timeout());
             if self.is_stop_requested && self.node.has_left() {
-                let end = *self.leave_deadline.get_or_insert_with(|| Instant::now() + DRAIN_TIMEOUT);
+                let end = *self.leave_deadline.get_or_insert_with(|| {
+                    for (name, why) in self.node.not_handed_over() {
+                        tracing::warn!("a replica of {name} stops without a replacement: {why}");
+                    }
+                    Instant::now() + DRAIN_TIMEOUT
+                });
                 if Instant::now() >= end || self.node.holds_nothing() {
                     break;
                 }

@@ -200,3 +200,28 @@ async fn a_node_that_stops_hands_over_its_only_replica_without_failing_a_request
     // Without a handover, the node leaves before any replacement is placed.
     assert!(mesh.nodes[holder].output().contains("keeps the slot"), "{}", mesh.nodes[holder].output());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_node_of_a_zone_hands_its_replica_to_another_zone_or_says_why_not() {
+    let _permit = acquire_permit().await;
+    let mut fleet = crate::support::Fleet::create("n1", &["--zone=east"]).await;
+    crate::leaves::join(&mut fleet, "n2", "west", &[]).await;
+    let mesh = &mut fleet.mesh;
+    let spec = "env: { GREETING: one }\nroute: { host: hello.mesh }\n";
+    mesh.nodes[0].deploy(&manifest("hello", "hello-http", spec)).await;
+    for node in &mesh.nodes {
+        node.wait_for_response("hello.mesh", secs(30)).await;
+    }
+    let holder = usize::from(!mesh.nodes[0].holders("hello").await.contains(&mesh.ids().await[0]));
+    let load = Load::start(&mesh.nodes[1 - holder]);
+    mesh.nodes[holder].signal(rustix::process::Signal::TERM);
+    assert_eq!(mesh.nodes[holder].wait_for_exit(secs(45)).await, Some(0));
+    assert_eq!(load.finish().await, BTreeSet::from(["one".to_owned()]));
+    mesh.nodes[1 - holder].signal(rustix::process::Signal::TERM);
+    assert_eq!(mesh.nodes[1 - holder].wait_for_exit(secs(45)).await, Some(0));
+    for (node, text) in
+        [(holder, "keeps the slot"), (1 - holder, "hello stops without a replacement: no other")]
+    {
+        assert!(mesh.nodes[node].output().contains(text), "{}", mesh.nodes[node].output());
+    }
+}

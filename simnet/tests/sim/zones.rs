@@ -2,6 +2,7 @@
 
 use crate::{assert_no_violations, secs};
 use orbweave_core::cordon::{Cordon, Service};
+use orbweave_core::interface::Input;
 use orbweave_core::zone::ZoneState;
 use orbweave_scheduler::rivals::Reconcile;
 use orbweave_simnet::check::{self, healthy, members_agree, placed};
@@ -111,6 +112,35 @@ fn replica_with_no_eligible_node_in_any_zone_moves_to_a_reopened_node() {
         });
         assert_no_violations(&cluster);
     }
+}
+
+#[test]
+fn the_last_nodes_of_a_zone_hand_their_replica_to_another_zone_before_they_leave() {
+    for (seed, nodes_per_zone) in [(0, 1), (1, 1), (2, 1), (3, 2), (4, 2), (5, 2)] {
+        let mut cluster = zoned_cluster_with_app(3, nodes_per_zone, 1, seed, Faults::default());
+        let (zone, _) = replicas_by_zone(&cluster).into_iter().find(|(_, count)| *count == 1).unwrap();
+        let stopping = hosts_in_zone(&cluster, &zone);
+        stopping.iter().for_each(|i| cluster.send_input(*i, Input::Stop));
+        let has_left = |c: &Cluster| stopping.iter().all(|i| c.hosts[*i].up().is_none_or(|of| of.has_left()));
+        let took = cluster.until(secs(15), has_left).unwrap();
+        let elsewhere = replicas_by_zone(&cluster).into_iter().filter(|(other, _)| *other != zone);
+        assert_eq!(elsewhere.map(|(_, count)| count).sum::<usize>(), 1, "seed {seed}, after {took:?}");
+        println!("seed {seed}: the handover took {took:?}");
+        stopping.into_iter().for_each(|i| cluster.kill(i));
+        cluster.expect(secs(60), |c| placed(c, "app", 1));
+        assert_no_violations(&cluster);
+    }
+}
+
+#[test]
+fn a_stopping_node_reports_at_once_that_no_other_zone_is_in_reach() {
+    let mut cluster = zoned_cluster_with_app(2, 1, 1, 0, Faults::default());
+    let holder = usize::from(cluster.hosts[0].instances.is_empty());
+    cluster.kill(1 - holder);
+    cluster.run(secs(60));
+    cluster.send_input(holder, Input::Stop);
+    let reasons: Vec<_> = cluster.hosts[holder].up().unwrap().not_handed_over().map(|(_, why)| why).collect();
+    assert_eq!(reasons, ["no other node of this zone or of a hub in reach can run it"]);
 }
 
 #[test]

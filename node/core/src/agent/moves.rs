@@ -7,6 +7,7 @@ use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::claim_fields::{ClaimFields, MoveReason, MoveRequest};
 use crate::context::Context;
 use crate::workload::resources_per_replica;
+use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Mono, WorkloadName};
 use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 /// Time for which a stopping node waits for other nodes to claim its slots.
 const HANDOVER_CLAIM_TIMEOUT: Duration = Duration::from_secs(4);
+/// Time for which it waits for another zone to take them, if one could.
+const HANDOVER_ZONE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which it waits in total, until their replicas are running.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -24,6 +27,8 @@ pub(super) struct Moves {
     reports: BTreeMap<WorkloadName, ClaimFields>,
     /// When this node began to hand over its replicas in order to stop.
     stopping_since: Option<Mono>,
+    /// The workloads whose replicas were still running here when the handover ended, each with the reason.
+    not_handed_over: BTreeMap<WorkloadName, &'static str>,
     workloads_with_failing_plugin: BTreeSet<WorkloadName>,
 }
 
@@ -56,14 +61,52 @@ impl Agent {
     /// Returns whether this node is stopping, and further waiting would move no replica.
     pub fn is_handover_finished(&self, now: Mono, view: &AgentView<'_>) -> bool {
         let Some(waited) = self.moves.stopping_since.map(|since| now.since(since)) else { return false };
-        let is_moving = |name: &WorkloadName, slot: u32| {
-            let holdings = self.claims_on_slot(view, name, slot);
-            holdings.iter().any(|other| other.holder != view.me && other.phase != Phase::Draining)
+        let is_moving = |(name, slot): (&WorkloadName, u32)| {
+            self.has_replacement(view, name, slot)
                 || (waited < HANDOVER_CLAIM_TIMEOUT && view.placement.has_other_candidate(name, slot))
+                || (waited < HANDOVER_ZONE_TIMEOUT && view.zones.can_move_to_other_zone(name, slot))
         };
-        let mut running = self.slots.iter().filter(|(_, slot)| slot.running_instance_id().is_some());
-        waited >= HANDOVER_TIMEOUT
-            || !running.any(|((name, slot), _)| view.is_handed_over_at_stop(name) && is_moving(name, *slot))
+        waited >= HANDOVER_TIMEOUT || !self.slots_to_hand_over(view).any(is_moving)
+    }
+
+    fn slots_to_hand_over<'a>(
+        &'a self,
+        view: &'a AgentView<'_>,
+    ) -> impl Iterator<Item = (&'a WorkloadName, u32)> {
+        let running = self.slots.iter().filter(|(_, slot)| slot.running_instance_id().is_some());
+        running.map(|((name, slot), _)| (name, *slot)).filter(|(name, _)| view.is_handed_over_at_stop(name))
+    }
+
+    /// Returns whether another node or zone has taken a slot, and is starting its replica.
+    fn has_replacement(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> bool {
+        let holdings = self.claims_on_slot(view, name, slot);
+        holdings.iter().any(|other| other.holder != view.me && other.phase != Phase::Draining)
+            || view.zones.slot_zone_assignment(name, slot) == SlotZoneAssignment::PreparingInOtherZone
+    }
+
+    /// Returns the workloads whose replicas still wait for a replacement, each with the reason.
+    pub fn explain_pending_handovers(&self, view: &AgentView<'_>) -> BTreeMap<WorkloadName, &'static str> {
+        let explain = |(name, slot): (&WorkloadName, u32)| {
+            let why = if self.has_replacement(view, name, slot) {
+                "the replacement did not start in time"
+            } else if view.placement.has_other_candidate(name, slot)
+                || view.zones.can_move_to_other_zone(name, slot)
+            {
+                "no other node took it in time"
+            } else {
+                "no other node of this zone or of a hub in reach can run it"
+            };
+            (name.clone(), why)
+        };
+        self.slots_to_hand_over(view).map(explain).collect()
+    }
+
+    pub fn set_not_handed_over(&mut self, reasons: BTreeMap<WorkloadName, &'static str>) {
+        self.moves.not_handed_over = reasons;
+    }
+
+    pub fn not_handed_over(&self) -> &BTreeMap<WorkloadName, &'static str> {
+        &self.moves.not_handed_over
     }
 
     pub fn set_workloads_with_failing_plugin(&mut self, names: BTreeSet<WorkloadName>) {
@@ -82,7 +125,7 @@ impl Agent {
     }
 
     /// Returns the request for the slots of a workload that other nodes should take over.
-    pub fn decide_moves(&self, view: &AgentView<'_>, name: &WorkloadName) -> ClaimFields {
+    pub fn decide_moves(&self, now: Mono, view: &AgentView<'_>, name: &WorkloadName) -> ClaimFields {
         let active = || self.slots_of_workload(name).filter(|(_, slot)| slot.phase != Phase::Draining);
         let Some(desired) = view.catalogue.workloads().get(name).filter(|_| active().next().is_some()) else {
             return ClaimFields::default();
@@ -93,18 +136,25 @@ impl Agent {
         if !view.may_move(name, desired) {
             return ClaimFields { lacks_capacity: too_large().map(|_| true), ..fields };
         }
-        let request = if self.is_stopping() && view.is_handed_over_at_stop(name) {
-            Some((None, MoveReason::STOPPING))
-        } else if self.has_failing_plugin(name) {
-            Some((None, MoveReason::FAILING_PLUGIN))
-        } else if let Some(slot) = self
-            .slot_to_try_elsewhere(view.catalogue, name)
-            .or_else(|| self.slot_to_move_after_trial(desired, name))
-        {
-            Some((Some(slot), MoveReason::FAILING_REVISION))
-        } else {
-            too_large().map(|(slot, _)| (Some(slot), MoveReason::NO_CAPACITY))
-        };
+        let request =
+            if let Some(since) = self.moves.stopping_since.filter(|_| view.is_handed_over_at_stop(name)) {
+                // The nodes of this zone come first.
+                let leaves_zone = active().next().is_some_and(|(slot, _)| {
+                    view.zones.can_move_to_other_zone(name, slot)
+                        && (now.since(since) >= HANDOVER_CLAIM_TIMEOUT
+                            || !view.placement.has_other_candidate(name, slot))
+                });
+                Some((None, if leaves_zone { MoveReason::LEAVING_ZONE } else { MoveReason::STOPPING }))
+            } else if self.has_failing_plugin(name) {
+                Some((None, MoveReason::FAILING_PLUGIN))
+            } else if let Some(slot) = self
+                .slot_to_try_elsewhere(view.catalogue, name)
+                .or_else(|| self.slot_to_move_after_trial(desired, name))
+            {
+                Some((Some(slot), MoveReason::FAILING_REVISION))
+            } else {
+                too_large().map(|(slot, _)| (Some(slot), MoveReason::NO_CAPACITY))
+            };
         ClaimFields { move_request: request.map(|(slot, reason)| MoveRequest { slot, reason }), ..fields }
     }
 

@@ -121,7 +121,7 @@ impl Node {
             };
             self.with_agent(|agent, ctx, catalogue| agent.apply_slot_action(ctx, catalogue, &key, decision));
         }
-        let moves = self.replica_agent.decide_moves(&self.agent_view(), name);
+        let moves = self.replica_agent.decide_moves(self.ctx.now.mono, &self.agent_view(), name);
         self.replica_agent.apply_moves(&self.ctx, name, moves);
     }
 
@@ -134,8 +134,19 @@ impl Node {
     pub(super) fn leave_after_handover(&mut self) {
         if !self.is_leaving && self.replica_agent.is_handover_finished(self.ctx.now.mono, &self.agent_view())
         {
+            // The only node of a mesh has nothing to report.
+            if self.zones.is_multi_zone() || self.alive_count() > 1 {
+                let reasons = self.replica_agent.explain_pending_handovers(&self.agent_view());
+                self.replica_agent.set_not_handed_over(reasons);
+            }
             self.on_leave();
         }
+    }
+
+    /// Returns the workloads whose replicas this node has stopped before a replacement ran, each with the reason.
+    #[doc(hidden)]
+    pub fn not_handed_over(&self) -> impl Iterator<Item = (&WorkloadName, &'static str)> {
+        self.replica_agent.not_handed_over().iter().map(|(name, why)| (name, *why))
     }
 
     /// Returns whether this node has announced that it leaves.
@@ -371,6 +382,18 @@ impl ZoneQueries for Node {
 
     fn has_remote_capacity(&self, need: &Need<'_>) -> bool {
         self.describe_zones_with_capacity(need).is_some()
+    }
+
+    fn can_move_to_other_zone(&self, name: &WorkloadName, slot: u32) -> bool {
+        let Some(desired) = self.catalogue.workloads().get(name) else { return false };
+        let need = desired.placement_requirements(name, slot);
+        // Leaves take no slot that a hub could run, and no zone takes those that another has added for its load.
+        let hubs = self.zones.hub_zones();
+        let is_hub_in_reach = |zone: &str| hubs.contains(zone) && !self.next_hops_to_zone(zone).is_empty();
+        !self.is_on_scheduled_links()
+            && desired.uses.site.is_none()
+            && slot < desired.shared_slot_count()
+            && self.zones.zones_with_capacity_for_replica(self.zone(), &need).into_iter().any(is_hub_in_reach)
     }
 }
 

@@ -17,7 +17,8 @@ impl Node {
     /// Estimates how many more replicas fit on the nodes in this zone that are eligible for a slot.
     pub(crate) fn estimate_remaining_replica_capacity(&self, name: &WorkloadName, slot: u32) -> u32 {
         let Some(desired) = self.catalogue.workloads().get(name) else { return 0 };
-        let nodes = self.placer_view().eligible_nodes(&desired.spec);
+        let mut nodes = self.placer_view().eligible_nodes(&desired.spec);
+        nodes.retain(|node| *node != self.ctx.me || !self.replica_agent.is_stopping());
         let mut candidates = self.placement_candidates(&nodes, name, &desired.spec);
         // Claims cover all nodes, whereas this node receives load reports from only a few.
         let places = free_capacity_by_node(&self.catalogue, &self.nodes, self.membership.alive());

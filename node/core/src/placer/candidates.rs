@@ -181,7 +181,7 @@ impl<'a> PlacerView<'a> {
     /// Returns why no slot of a workload should move to a node, if that has requested to move some away.
     fn hindrance_of_move_request(&self, name: &WorkloadName, node: NodeId) -> Option<Verdict> {
         Some(match self.catalogue.claim_fields(name, node).move_request?.reason {
-            MoveReason::STOPPING => Verdict::Leaving,
+            MoveReason::STOPPING | MoveReason::LEAVING_ZONE => Verdict::Leaving,
             MoveReason::NO_CAPACITY => Verdict::Instances,
             _ => Verdict::BackingOff,
         })

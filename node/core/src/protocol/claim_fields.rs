@@ -106,10 +106,12 @@ impl MoveReason {
     pub const FAILING_REVISION: Self = Self(2);
     pub const NO_CAPACITY: Self = Self(3);
     pub const FAILING_PLUGIN: Self = Self(4);
+    /// Like [`Self::STOPPING`], and the zone's leader should release the slots to other zones at once.
+    pub const LEAVING_ZONE: Self = Self(5);
 
     pub(crate) fn describe(self) -> &'static str {
         match self {
-            Self::STOPPING => "the replica's node is stopping",
+            Self::STOPPING | Self::LEAVING_ZONE => "the replica's node is stopping",
             Self::FAILING_REVISION => "the new revision keeps failing on the replica's node",
             Self::NO_CAPACITY => "the replica's node lacks the capacity for the new revision",
             Self::FAILING_PLUGIN => "a plugin on the replica's node is not running",

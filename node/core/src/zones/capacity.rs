@@ -34,21 +34,24 @@ impl Zones {
     /// Formats the other zones that have capacity for a replica, as in "in zone a or b". Returns `None` if
     /// there are none.
     pub fn format_zones_with_capacity(&self, own_zone: &str, need: &Need<'_>) -> Option<String> {
+        let zones: Vec<&str> = self.zones_with_capacity_for_replica(own_zone, need).into_iter().collect();
+        (!zones.is_empty()).then(|| format!("in zone {}", zones.join(" or ")))
+    }
+
+    /// Returns the other zones that are not lost and have capacity for a replica.
+    pub fn zones_with_capacity_for_replica(&self, own_zone: &str, need: &Need<'_>) -> BTreeSet<&str> {
         let Need { requires, resources, .. } = need;
         let fits = |place: &Room| {
             requires.matches(&place.labels) && room(&place.total, resources) > 0 && place.most.fits(resources)
         };
-        let zones: BTreeSet<&str> = self
-            .gateways
+        self.gateways
             .iter()
             .filter(|(leader, gateway)| {
                 gateway.summary.zone != own_zone && self.is_recognized_leader(**leader)
             })
             .filter(|(_, gateway)| gateway.summary.rooms.iter().any(fits))
             .map(|(_, gateway)| gateway.summary.zone.as_str())
-            .collect();
-        let zones: Vec<&str> = zones.into_iter().collect();
-        (!zones.is_empty()).then(|| format!("in zone {}", zones.join(" or ")))
+            .collect()
     }
 }
 

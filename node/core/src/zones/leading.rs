@@ -18,7 +18,7 @@ use super::view::LocalNodeView;
 use crate::allotment::Allotment;
 use crate::catalogue::DesiredWorkload;
 use crate::claim::{Claim, ClaimRange, EPOCH_MAX};
-use crate::claim_fields::AllotmentFields;
+use crate::claim_fields::{AllotmentFields, MoveReason};
 use crate::context::Context;
 use crate::interface::{Event, EventKind};
 use orbweave_model::{Hash, NodeId, SlotRange, Slots, WorkloadName, limit, pieces};
@@ -293,14 +293,20 @@ impl Zones {
             .saturating_add(SLOT_RELEASE_BACKOFF.max(CLAIM_DELAY_PER_ZONE_RANK.saturating_mul(zones)));
         let mut placement_failed = false;
         let verdicts = pieces(desired.shared_slot_count(), facts, |facts| {
-            let verdict = decide_slots(now, rule, (placement_timeout, retry_after), facts);
+            // A stopping holder cannot wait. Its slots cause no backoff, so that it can run them after a restart.
+            let is_leaving = winning_local_claim(rule, facts).is_some_and(|(claim, _)| {
+                let request = view.catalogue.claim_fields(name, claim.holder).move_request;
+                claim.yields && request.is_some_and(|request| request.reason == MoveReason::LEAVING_ZONE)
+            });
+            let timeout = if is_leaving { Duration::ZERO } else { placement_timeout };
+            let verdict = decide_slots(now, rule, (timeout, retry_after), facts);
             let previous =
                 facts.iter().any(|fact| matches!(fact, SlotDecisionInput::Held(taken) if taken.is_releasing));
             let is_given_back = match verdict {
                 SlotDecision::Held(taken, _) => taken.is_releasing,
                 _ => verdict == SlotDecision::Released,
             };
-            placement_failed |= is_given_back && !previous;
+            placement_failed |= is_given_back && !previous && !is_leaving;
             verdict
         });
         if placement_failed && !desired.is_on_each_node() {

@@ -84,7 +84,10 @@ impl Zones {
             load: leader.and_then(|leader| self.slot_count_by_leader.get(&leader)).copied().unwrap_or(0),
             ..Candidate::new(node, &room.labels, room.most)
         };
-        let fits = summary.rooms.iter().filter(|room| desired.spec.requires.matches(&room.labels));
+        // The others need not wait for a zone that is releasing slots itself.
+        let is_releasing = record.is_some_and(|record| !record.yields.is_empty());
+        let fits =
+            summary.rooms.iter().filter(|room| !is_releasing && desired.spec.requires.matches(&room.labels));
         let room = fits.map(|room| zones::room(&room.total, &need)).fold(0, u32::saturating_add);
         Zone { places: summary.rooms.iter().map(place).collect(), room }
     }

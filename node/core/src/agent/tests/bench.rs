@@ -111,6 +111,10 @@ impl ZoneQueries for MockNode {
     fn has_remote_capacity(&self, _: &Need<'_>) -> bool {
         self.has_remote_capacity
     }
+
+    fn can_move_to_other_zone(&self, _: &WorkloadName, _: u32) -> bool {
+        self.has_remote_capacity
+    }
 }
 
 impl LocalPlacementQueries for MockNode {
@@ -355,7 +359,7 @@ impl Bench {
             };
             self.agent.apply_slot_action(&mut self.ctx, &self.catalogue, &key, action);
         }
-        let moves = self.agent.decide_moves(&self.view(), name);
+        let moves = self.agent.decide_moves(self.ctx.now.mono, &self.view(), name);
         self.agent.apply_moves(&self.ctx, name, moves);
         if let Some(release) = self.agent.pending_standby_release(&self.view(), name) {
             self.agent.prepare_as_standby(&mut self.ctx, name, release);

@@ -5,6 +5,7 @@ use super::rollouts::update;
 use crate::agent::OfferDecision;
 use crate::claim::{Claim, ClaimRange};
 use crate::claim_fields::{ClaimFields, MoveReason};
+use crate::zones::SlotZoneAssignment;
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
 
@@ -44,6 +45,30 @@ fn a_stopping_node_waits_only_while_a_replica_may_still_move() {
             bench.advance_secs(1);
         }
         assert_eq!(bench.elapsed().as_secs(), wait_s, "{has_candidate}, {claim:?}");
+    }
+}
+
+#[test]
+fn a_stopping_node_turns_to_other_zones_if_its_own_takes_nothing() {
+    for (has_candidate, assignment, wait_s, why) in [
+        (false, SlotZoneAssignment::Vacant, 10, Some("no other node took it in time")),
+        (false, SlotZoneAssignment::PreparingInOtherZone, 15, Some("the replacement did not start in time")),
+        (true, SlotZoneAssignment::RunningInOtherZone, 6, None),
+    ] {
+        let mut bench = holding_one_slot();
+        (bench.mock.has_other_candidate, bench.mock.has_remote_capacity) = (has_candidate, true);
+        bench.agent.start_handover(bench.ctx.now.mono);
+        bench.run_until_idle();
+        let first = if has_candidate { MoveReason::STOPPING } else { MoveReason::LEAVING_ZONE };
+        assert_eq!(request(&bench), Some((None, first)));
+        bench.advance_secs(5);
+        assert_eq!(request(&bench), Some((None, MoveReason::LEAVING_ZONE)));
+        bench.mock.assignment = assignment;
+        while !bench.agent.is_handover_finished(bench.ctx.now.mono, &bench.view()) {
+            bench.advance_secs(1);
+        }
+        let reported = bench.agent.explain_pending_handovers(&bench.view()).remove(&shop());
+        assert_eq!((bench.elapsed().as_secs(), reported), (wait_s, why), "{assignment:?}");
     }
 }
 
