@@ -138,6 +138,27 @@ async fn a_removal_names_the_unreached_nodes_and_reaches_them_later_across_zones
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_reaches_a_leaf_from_every_hub_and_fails_while_the_leaf_is_down() {
+    let _permit = acquire_permit().await;
+    let (north, ship): (&[&str], &[&str]) = (&["--zone=north"], &["--zone=ship", "--leaf"]);
+    let mut mesh = Mesh::prepare(&[("issuer", &[]), ("second", north), ("bridge", ship)]);
+    mesh.init().await;
+    join_as_admitter(&mut mesh, 1).await;
+    let tickets = [mesh.ticket(1, secs(600)).await, mesh.ticket(1, secs(600)).await];
+    join_as_admitter(&mut mesh, 2).await;
+    wait_for_ticket(&mesh.nodes[2], &tickets[0]).await;
+    // Only one of the hubs carries the leaf.
+    for hub in &mesh.nodes[..2] {
+        remove_everywhere(hub, &tickets[0]).await;
+    }
+    mesh.nodes[2].run(&["down"]).await.ok();
+    for hub in &mesh.nodes[..2] {
+        let error = hub.run(&["ticket", "rm", &tickets[1]]).await.failed();
+        assert!(error.contains("but cannot reach node"), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ticket_in_a_released_file_works_from_standard_input_and_errors_hide_tickets() {
     let _permit = acquire_permit().await;
     let mut mesh = Mesh::prepare(&[("n1", &[]), ("n2", &[])]);

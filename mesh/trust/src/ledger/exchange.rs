@@ -69,7 +69,7 @@ impl TicketLedger {
     /// Merges an offer, and returns a reply with the entries that differ from it. Persist the ledger before
     /// sending the reply, which acknowledges everything in the offer.
     pub fn merge_offer(&mut self, me: &Admitter<'_>, offer: &[u8]) -> Result<Vec<u8>, LedgerUpdateError> {
-        let LedgerUpdate { entries: offered, ledger_digest: digest, .. } =
+        let LedgerUpdate { sender, entries: offered, ledger_digest: digest, .. } =
             verify_update(me.authority, me.now, offer)?;
         if let Some(theirs) = digest.filter(|_| offered.is_empty()) {
             let differing = Some(self.digest()).filter(|own| *own != theirs);
@@ -77,9 +77,14 @@ impl TicketLedger {
         }
         self.merge(me, &offered);
         let offered: BTreeMap<Hash, &Entry> = offered.iter().map(|entry| (entry.id(), entry)).collect();
-        let covered = self.0.values().filter(|entry| digest.is_none() || offered.contains_key(&entry.id()));
-        let differing = covered.filter(|entry| offered.get(&entry.id()) != Some(entry));
-        Ok(sign_update(me, Hash::of(offer), differing.cloned().collect(), None))
+        let mut differing = Vec::new();
+        for entry in self.0.values_mut().filter(|entry| digest.is_none() || offered.contains_key(&entry.id()))
+        {
+            // The sender may be cut off right after this reply, and a removal must still wait for it.
+            entry.add_storing_nodes([sender]);
+            differing.extend((offered.get(&entry.id()) != Some(&&*entry)).then(|| entry.clone()));
+        }
+        Ok(sign_update(me, Hash::of(offer), differing, None))
     }
 
     /// Merges the reply to the offer whose hash is `offer`, and returns the node that sent it.

@@ -269,6 +269,12 @@ impl TicketLedger {
         self.0.values().map(summarise).collect()
     }
 
+    /// Returns whether more nodes may store a ticket than [`TicketSummary::storing_nodes`] can list.
+    #[doc(hidden)]
+    pub fn has_unlisted_holders(&self, id: &Hash) -> bool {
+        self.0.get(id).is_some_and(|entry| entry.storing_nodes.len() >= STORING_NODES_MAX)
+    }
+
     /// Drops the tickets that can never work again, and enforces [`LEDGER_ENTRIES_MAX`].
     ///
     /// A full ledger drops the tickets that expire first. It stays full until they have expired, so an outdated
@@ -361,9 +367,12 @@ impl Entry {
                 self.reservation_timestamps.entry(node).or_insert(timestamp);
             }
         }
-        self.storing_nodes.insert(me.node);
-        self.storing_nodes =
-            self.storing_nodes.union(&other.storing_nodes).copied().take(STORING_NODES_MAX).collect();
+        self.add_storing_nodes(other.storing_nodes.iter().copied().chain([me.node]));
+    }
+
+    fn add_storing_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.storing_nodes.extend(nodes);
+        self.storing_nodes = self.storing_nodes.iter().copied().take(STORING_NODES_MAX).collect();
     }
 
     fn is_well_formed(&self, me: &Admitter<'_>) -> bool {

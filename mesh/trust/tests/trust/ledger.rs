@@ -201,6 +201,21 @@ fn a_node_that_missed_the_uses_of_a_ticket_cannot_displace_them() {
 }
 
 #[test]
+fn a_node_that_fetches_a_ticket_is_known_as_its_holder_without_another_exchange() {
+    let world = Fixture::new();
+    let (hub, leaf) = (admitter(&world, 0), admitter(&world, 1));
+    let mut ledgers = vec![TicketLedger::default(); 2];
+    ledgers[0].issue(&hub, &TOKEN, 1, NOW + HOUR).unwrap();
+    exchange_between(&world, &mut ledgers, 1, 0);
+    assert_eq!(ledgers[0].tickets(&hub)[0].storing_nodes, [hub.node, leaf.node]);
+    assert!(!ledgers[0].has_unlisted_holders(&Hash::of(&TOKEN)));
+    for index in 2..70 {
+        exchange((&mut TicketLedger::default(), &admitter(&world, index)), (&mut ledgers[0], &hub));
+    }
+    assert!(ledgers[0].has_unlisted_holders(&Hash::of(&TOKEN)));
+}
+
+#[test]
 fn a_probe_is_small_and_only_an_equal_ledger_acknowledges_it() {
     let world = Fixture::new();
     let (me, other) = (admitter(&world, 0), admitter(&world, 1));

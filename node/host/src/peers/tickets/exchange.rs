@@ -39,6 +39,16 @@ pub struct LedgerExchange {
     responding_hops: Vec<NodeId>,
 }
 
+impl LedgerExchange {
+    /// Returns the other leaves in which no node has confirmed the exchange.
+    pub fn unconfirmed_leaves(&self, node: &Node) -> Vec<UnreachedAdmitter> {
+        let silent = node.zone_statuses().into_iter().filter(|(_, (_, status))| {
+            status.is_leaf && !status.nodes.iter().any(|of| self.confirmed_nodes.contains(&of.id))
+        });
+        silent.map(|(name, _)| UnreachedAdmitter { node: None, name }).collect()
+    }
+}
+
 #[derive(Clone, Copy)]
 pub enum Offering {
     Probe,
@@ -50,7 +60,9 @@ pub enum Recipients {
     OwnZone,
     /// This zone and the hubs.
     All,
-    /// Also the leaves that hold tickets.
+    /// Also the linked leaves that hold tickets.
+    AllWithLinkedLeaves,
+    /// Also those that other gateways carry.
     AllWithLeaves,
     /// Those whose route starts at one of these peers.
     Via(Vec<NodeId>),
@@ -300,8 +312,13 @@ impl Recipients {
         if !matches!(self, Self::OwnZone) {
             routes.extend(transport::routes_to_other_zones(node, net, true));
         }
-        if matches!(self, Self::AllWithLeaves | Self::Via(_)) {
-            routes.extend(transport::routes_to_leaves(node, net, holders));
+        if matches!(self, Self::AllWithLinkedLeaves | Self::AllWithLeaves | Self::Via(_)) {
+            routes.extend(transport::routes_to_leaves(
+                node,
+                net,
+                holders,
+                matches!(self, Self::AllWithLeaves),
+            ));
         }
         if let Self::Via(peers) = self {
             routes.retain(|route| route.next_hops.iter().any(|hop| peers.contains(hop)));

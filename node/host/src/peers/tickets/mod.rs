@@ -190,7 +190,7 @@ impl TicketService {
 
     /// Lists the unexpired tickets of all admitting nodes that can be reached.
     pub async fn list(self: &Arc<Self>) -> Result<TicketList, ApiError> {
-        let exchange = self.reconcile(Recipients::AllWithLeaves).await?;
+        let exchange = self.reconcile(Recipients::AllWithLinkedLeaves).await?;
         let mut tickets = self.unexpired_tickets().await?;
         tickets.sort_by_key(|ticket| ticket.expires);
         let unreached = self.unreached_admitters(&exchange, &tickets).await;
@@ -233,8 +233,12 @@ impl TicketService {
         };
         self.update_ledger(move |ledger, _| ledger.remove(&id)).await?;
         let exchange = self.send_and_merge(Offering::Ledger, Recipients::AllWithLeaves).await?;
-        let unreached =
-            self.unreached_admitters(&exchange, &self.find_by_prefix(&id.to_string()).await?).await;
+        // A holder of any ticket may have received this one too, in an exchange whose reply was lost.
+        let mut unreached = self.unreached_admitters(&exchange, &self.unexpired_tickets().await?).await;
+        if self.update_ledger(move |ledger, _| ledger.has_unlisted_holders(&id)).await? {
+            let silent = self.actor.query_node(move |node| exchange.unconfirmed_leaves(node)).await;
+            unreached.extend(silent.ok_or_else(|| ApiError::unavailable("the node is stopping"))?);
+        }
         Ok(TicketRemoval { id, unreached })
     }
 
@@ -294,23 +298,26 @@ impl TicketService {
     /// Passes an offer on within its scope, and merges it if this node is an addressee that may admit.
     async fn handle_offer(
         self: &Arc<Self>,
-        Offer { forwarding_scope: scope, signed_update: signed }: Offer,
+        Offer { forwarding_scope: scope, signed_update: signed, destination }: Offer,
     ) -> OfferReplies {
         let (net, signed) = (self.net.clone(), Arc::new(signed));
         let plan = self.actor.query_node(move |node| {
-            let routes = match scope {
-                Scope::RecipientOnly => Vec::new(),
-                Scope::Zone => transport::routes_within_zone(node, &net, &BTreeSet::new()),
-                Scope::OtherZones => transport::routes_to_other_zones(node, &net, false),
+            let destination = destination.filter(|to| to.zone != node.zone());
+            let is_addressee = destination.is_none() && scope != Scope::OtherZones;
+            let routes = match (scope, destination) {
+                (Scope::RecipientOnly, _) => Vec::new(),
+                (_, Some(leaf)) => vec![transport::route_towards(node, &net, leaf)],
+                (Scope::Zone, None) => transport::routes_within_zone(node, &net, &BTreeSet::new()),
+                (Scope::OtherZones, None) => transport::routes_to_other_zones(node, &net, false),
             };
-            (routes, node.has_admission_key(node.id()) == Some(true), node.name(node.id()))
+            (routes, is_addressee, node.has_admission_key(node.id()) == Some(true), node.name(node.id()))
         });
-        let (routes, should_admit, name) = plan.await.unwrap_or_default();
+        let (routes, is_addressee, should_admit, name) = plan.await.unwrap_or_default();
         let forwarding = async {
             let replies = transport::send_offer(&self.net, routes, &signed).await;
             replies.into_iter().fold(OfferReplies::default(), OfferReplies::and)
         };
-        if scope == Scope::OtherZones {
+        if !is_addressee {
             return forwarding.await;
         }
         let offer = Arc::clone(&signed);

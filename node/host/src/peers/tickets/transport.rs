@@ -25,6 +25,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before an offer also goes to a zone's next gateway. The link to a failed gateway stays up for a while.
 const NEXT_GATEWAY_DELAY: Duration = Duration::from_millis(500);
+/// Maximum number of gateways on the path of an offer to a leaf.
+const GATEWAYS_MAX: u8 = 4;
 /// Maximum number of unreached nodes and zones that are taken from one response.
 const UNREACHED_RECIPIENTS_MAX: usize = 1_024;
 
@@ -50,6 +52,20 @@ pub struct Offer {
     pub forwarding_scope: Scope,
     #[n(1)]
     pub signed_update: ByteVec,
+    /// Set if the offer is for a leaf to which the sender has no link.
+    #[n(2)]
+    pub destination: Option<Destination>,
+}
+
+/// The leaf towards which gateways pass an offer on, without merging it.
+#[derive(Debug, Clone, Encode, Decode)]
+#[cbor(map)]
+pub struct Destination {
+    #[n(0)]
+    pub zone: String,
+    /// Number of gateways that may follow the receiver.
+    #[n(1)]
+    pub remaining_gateways: u8,
 }
 
 /// The response to an [`Offer`].
@@ -106,6 +122,7 @@ pub struct Route {
     /// The linked nodes to send to, of which one must respond.
     pub next_hops: Vec<NodeId>,
     forwarding_scope: Scope,
+    destination: Option<Destination>,
     /// The nodes or zones that depend on this route.
     final_recipients: Vec<UnreachedRecipient>,
 }
@@ -119,6 +136,7 @@ pub fn routes_within_zone(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) ->
     let route = |id: NodeId| Route {
         next_hops: (net.is_up(id) && !down.contains(&id)).then_some(id).into_iter().collect(),
         forwarding_scope: Scope::RecipientOnly,
+        destination: None,
         final_recipients: vec![UnreachedRecipient { node: Some(id), name: node.name(id) }],
     };
     node.known().filter(admits).filter(is_other).map(route).collect()
@@ -137,6 +155,7 @@ pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<
     let routes = others.into_iter().map(|zone| Route {
         next_hops: linked(&zone.gateways),
         forwarding_scope: Scope::Zone,
+        destination: None,
         final_recipients: vec![UnreachedRecipient { node: None, name: zone.name }],
     });
     let mut routes: Vec<Route> = routes.collect();
@@ -147,6 +166,7 @@ pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<
             routes.push(Route {
                 next_hops: vec![carrier],
                 forwarding_scope: Scope::OtherZones,
+                destination: None,
                 final_recipients,
             });
         }
@@ -159,28 +179,50 @@ pub fn routes_to_other_zones(node: &Node, net: &Net, may_delegate: bool) -> Vec<
     vec![Route {
         next_hops: linked(own_gateways),
         forwarding_scope: Scope::OtherZones,
+        destination: None,
         final_recipients: covers,
     }]
 }
 
-/// Returns the routes to the linked leaves that have one of `holders`.
-pub fn routes_to_leaves(node: &Node, net: &Net, holders: &BTreeSet<NodeId>) -> Vec<Route> {
+/// Returns the routes to the leaves that have one of `holders`. Without `may_delegate`, only linked ones are reached.
+pub fn routes_to_leaves(
+    node: &Node,
+    net: &Net,
+    holders: &BTreeSet<NodeId>,
+    may_delegate: bool,
+) -> Vec<Route> {
     let statuses = node.zone_statuses().into_iter().filter(|(zone, (_, status))| {
         status.is_leaf && zone != node.zone() && status.nodes.iter().any(|of| holders.contains(&of.id))
     });
-    let routes = statuses.map(|(_, (_, status))| Route {
-        next_hops: status.nodes.iter().map(|of| of.id).filter(|id| net.is_up(*id)).collect(),
-        forwarding_scope: Scope::Zone,
+    let routes = statuses.map(|(zone, (_, status))| {
+        let next_hops: Vec<NodeId> =
+            status.nodes.iter().map(|of| of.id).filter(|id| net.is_up(*id)).collect();
+        if next_hops.is_empty() && may_delegate {
+            return route_towards(node, net, Destination { zone, remaining_gateways: GATEWAYS_MAX });
+        }
         // Holders that do not reply are reported by name.
-        final_recipients: Vec::new(),
+        Route { next_hops, forwarding_scope: Scope::Zone, destination: None, final_recipients: Vec::new() }
     });
     routes.collect()
 }
 
+/// Returns the route to the next gateway on the path to a leaf.
+pub fn route_towards(node: &Node, net: &Net, Destination { zone, remaining_gateways }: Destination) -> Route {
+    let remaining = remaining_gateways.min(GATEWAYS_MAX).checked_sub(1);
+    let hops = node.next_hops_to_zone(&zone).into_iter().filter(|id| remaining.is_some() && net.is_up(*id));
+    Route {
+        next_hops: hops.take(1).collect(),
+        forwarding_scope: Scope::Zone,
+        destination: remaining.map(|remaining_gateways| Destination { zone, remaining_gateways }),
+        final_recipients: Vec::new(),
+    }
+}
+
 /// Sends an offer along all routes concurrently, and returns the replies of each, which are not verified yet.
 pub async fn send_offer(net: &Net, routes: Vec<Route>, signed: &[u8]) -> Vec<OfferReplies> {
-    let send = |Route { next_hops: via, forwarding_scope: scope, final_recipients: covers }: Route| async move {
-        let offer = &Offer { forwarding_scope: scope, signed_update: signed.to_vec().into() };
+    let send = |route: Route| async move {
+        let Route { next_hops: via, forwarding_scope: scope, destination, final_recipients: covers } = route;
+        let offer = &Offer { forwarding_scope: scope, signed_update: signed.to_vec().into(), destination };
         let attempt = |(index, peer): (u32, NodeId)| async move {
             sleep(NEXT_GATEWAY_DELAY * index).await;
             match query::call::<OfferReplies>(net, peer, OFFER_QUERY, offer).await.ok()? {
@@ -213,8 +255,11 @@ mod tests {
         let (node, bytes) = (NodeId([1; 32]), || ByteVec::from(vec![2, 3]));
         let unreached =
             [Some(node), None].map(|node| UnreachedRecipient { node, name: "north".to_owned() }).to_vec();
-        let offers = [Scope::RecipientOnly, Scope::Zone, Scope::OtherZones]
-            .map(|scope| Offer { forwarding_scope: scope, signed_update: bytes() });
+        let offers = [Scope::RecipientOnly, Scope::Zone, Scope::OtherZones].map(|scope| Offer {
+            forwarding_scope: scope,
+            signed_update: bytes(),
+            destination: None,
+        });
         let messages = (
             offers,
             OfferReplies { signed_replies: vec![bytes()], unreached_recipients: unreached },
@@ -222,5 +267,8 @@ mod tests {
             JoinVerdict { response: bytes(), refusal: Some("no".to_owned()) },
         );
         pinned!("ticket-messages", &wire::encode(&messages));
+        let destination = Some(Destination { zone: "ship".to_owned(), remaining_gateways: 3 });
+        let offer = Offer { forwarding_scope: Scope::Zone, signed_update: bytes(), destination };
+        pinned!("ticket-offer-for-leaf", &wire::encode(&offer));
     }
 }
