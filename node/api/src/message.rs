@@ -180,8 +180,22 @@ pub struct AsideList {
     pub total: u64,
     /// Whether the list leaves out messages of those nodes.
     pub cut: bool,
-    /// The names of the nodes that did not respond.
+    /// The names of the nodes and zones that did not respond, or were not queried.
     pub missing: Vec<String>,
+}
+
+/// Explains [`AsideList::missing`].
+#[doc(hidden)]
+pub fn describe_unsearched(missing: &[String]) -> String {
+    use crate::zone_reports::QUERIED_LEAVES_MAX;
+    let names = crate::finding::format_names(missing);
+    match missing.iter().filter(|name| name.starts_with("zone ")).count() > QUERIED_LEAVES_MAX {
+        true => format!(
+            "{names} were not searched, and may have further messages: if more than {QUERIED_LEAVES_MAX} leaves run \
+             a workload, none is queried, so run this command in each"
+        ),
+        false => format!("{names} did not respond, and may have further messages"),
+    }
 }
 
 /// A message that was set aside, with its body.

@@ -46,6 +46,10 @@ pub struct ZoneContent {
     pub instances: Vec<InstanceView>,
     /// The positions, orbits and passes of the zone's nodes.
     pub sky: Sky,
+    /// Whether the zone may have more replicas than the report has room for.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
 }
 
 impl ZoneContent {
@@ -57,7 +61,7 @@ impl ZoneContent {
         instances: Vec<InstanceView>,
         sky: Sky,
     ) -> Self {
-        Self { zone, at_ms, nodes, instances, sky }
+        Self { zone, at_ms, nodes, instances, sky, truncated: false }
     }
 }
 

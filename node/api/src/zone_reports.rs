@@ -42,6 +42,9 @@ pub struct ZoneReport {
     pub versions: BTreeMap<NodeId, String>,
     /// Its replicas.
     pub instances: Vec<InstanceView>,
+    /// Whether it may have further replicas, because a report has at most 2,000.
+    #[serde(default)]
+    pub truncated: bool,
     /// The workloads in its replicated status.
     pub workloads: Vec<ReportedWorkload>,
 }

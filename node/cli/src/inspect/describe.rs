@@ -123,6 +123,7 @@ pub async fn run(client: &Client, args: DescribeArgs) -> Result<(), Failure> {
     };
     let zone = if is_remote { fetch_named_site(client, &node.zone).await? } else { None };
     let report = zone.as_ref().map(Knowledge::from);
+    super::list::note_truncated_zones(zone.as_slice());
     let node = zone.iter().flat_map(|zone| &zone.nodes).find(|current| current.id == node.id).unwrap_or(node);
     let instances: Vec<InstanceView> = match &zone {
         Some(zone) => zone.instances.clone(),

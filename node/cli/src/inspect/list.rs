@@ -99,7 +99,13 @@ pub async fn list_replicas(client: &Client, args: PsArgs) -> Result<(), Failure>
     let is_unknown =
         |zone: &ZoneReport| !zone.detailed && (!zone.leaf || (args.site.is_some() && zone.in_reach));
     note_zones(&zones, is_unknown, "Replicas may be missing, because there is no response from {}");
+    note_truncated_zones(&zones);
     Ok(())
+}
+
+pub(super) fn note_truncated_zones(zones: &[ZoneReport]) {
+    let text = "The list is incomplete, because a zone reports at most 2,000 replicas: run the command on a node of {}";
+    note_zones(zones, |zone| zone.truncated, text);
 }
 
 /// Replaces the slots that are assigned to other zones by what those zones report.

@@ -36,11 +36,19 @@ pub struct Knowledge {
     /// Without it, capacities are zero, and addresses and replicas are missing.
     pub detailed: bool,
     pub as_of_ms: Option<u64>,
+    /// Whether the zone may have replicas that its report leaves out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
 }
 
 impl From<&ZoneReport> for Knowledge {
     fn from(zone: &ZoneReport) -> Self {
-        Self { in_reach: zone.in_reach, detailed: zone.detailed, as_of_ms: zone.as_of_ms }
+        Self {
+            in_reach: zone.in_reach,
+            detailed: zone.detailed,
+            as_of_ms: zone.as_of_ms,
+            truncated: zone.truncated,
+        }
     }
 }
 

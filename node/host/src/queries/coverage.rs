@@ -92,7 +92,7 @@ pub async fn current_zones(handle: &ZoneQueries, coverage: &Coverage) -> ZoneRep
 
 fn add_details(zone: &mut ZoneReport, content: ZoneContent) {
     (zone.detailed, zone.as_of_ms) = (true, Some(content.at_ms));
-    (zone.nodes, zone.instances) = (content.nodes, content.instances);
+    (zone.nodes, zone.instances, zone.truncated) = (content.nodes, content.instances, content.truncated);
 }
 
 fn leaves_of(coverage: &Coverage) -> Leaves {
@@ -115,6 +115,8 @@ pub struct LeafTargets {
     pub omitted: Vec<String>,
     /// The names of the leaves among those sites.
     pub omitted_zones: Vec<String>,
+    /// Whether further leaves may be unknown, because this node is in a leaf that reaches no hub.
+    pub is_partial: bool,
 }
 
 pub async fn leaf_targets(handle: &ZoneQueries, coverage: &Coverage) -> LeafTargets {
@@ -134,7 +136,7 @@ fn select_targets(
     ZoneReports { partial, zones }: ZoneReports,
     now_ms: u64,
 ) -> LeafTargets {
-    let mut found = LeafTargets::default();
+    let mut found = LeafTargets { is_partial: partial.is_some(), ..LeafTargets::default() };
     let (mut in_reach, absent): (Vec<_>, Vec<_>) = zones.into_iter().partition(|zone| zone.in_reach);
     let names =
         |zones: &[ZoneReport]| format_names(&zones.iter().map(|of| of.zone.clone()).collect::<Vec<_>>());

@@ -145,8 +145,21 @@ pub async fn build_local_zone_report(handle: &ZoneQueries) -> ZoneContent {
     let mut nodes = nodes.unwrap_or_default();
     nodes.truncate(REPORTED_NODES_MAX);
     instances.retain(|instance| instance.node.is_some());
-    instances.truncate(REPORTED_REPLICAS_MAX);
-    ZoneContent::new(handle.own_zone_name.clone(), wall_now().0, nodes, instances, sky)
+    let mut content = ZoneContent::new(handle.own_zone_name.clone(), wall_now().0, nodes, instances, sky);
+    limit_replicas(&mut content);
+    content
+}
+
+/// Cuts a report to its maximum size, and marks it. Each workload keeps a replica, so that its listing shows the mark.
+fn limit_replicas(content: &mut ZoneContent) {
+    // An earlier release cuts its report without a mark.
+    if content.instances.len() >= REPORTED_REPLICAS_MAX {
+        let mut listed = BTreeSet::new();
+        let (first, further): (Vec<_>, Vec<_>) =
+            content.instances.drain(..).partition(|instance| listed.insert(instance.workload.clone()));
+        content.instances = first.into_iter().chain(further).take(REPORTED_REPLICAS_MAX).collect();
+        content.truncated = true;
+    }
 }
 
 /// Returns this zone and the other zones that are no leaves.
@@ -233,6 +246,7 @@ async fn query_gateway(handle: &ZoneQueries, gateway: NodeId, others: bool) -> V
 /// that this node knows from its own records.
 pub fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>, now: u64) -> ZoneContent {
     content.at_ms = content.at_ms.min(now);
+    limit_replicas(&mut content);
     content.nodes.retain(|node| node.zone == content.zone && !local_nodes.contains(&node.id));
     content.nodes.truncate(REPORTED_NODES_MAX);
     for node in &mut content.nodes {
@@ -242,7 +256,6 @@ pub fn sanitize_report(mut content: ZoneContent, local_nodes: &BTreeSet<NodeId>,
     let theirs: BTreeSet<NodeId> = content.nodes.iter().map(|node| node.id).collect();
     let is_theirs = |node: &NodeId| theirs.contains(node);
     content.instances.retain(|instance: &InstanceView| instance.node.as_ref().is_some_and(is_theirs));
-    content.instances.truncate(REPORTED_REPLICAS_MAX);
     content.sky.sites.retain(|site| is_theirs(&site.node));
     content.sky.orbits.retain(|orbit| is_theirs(&orbit.node));
     content.sky.passes.retain(|pass| is_theirs(&pass.node));
@@ -288,5 +301,19 @@ mod tests {
         assert_eq!((content.nodes[0].this, content.nodes[0].rtt_us), (false, None));
         assert_eq!(content.instances.len(), 1);
         assert_eq!(content.at_ms, 50, "a report cannot be dated in the future");
+        assert!(!content.truncated);
+    }
+
+    #[test]
+    fn a_report_that_is_cut_has_a_mark_and_a_replica_of_each_workload() {
+        let last = InstanceView { workload: "z".parse().unwrap(), ..instance(1) };
+        for count in [REPORTED_REPLICAS_MAX - 1, REPORTED_REPLICAS_MAX + 5] {
+            let instances = [vec![instance(1); count], vec![last.clone()]].concat();
+            let content =
+                ZoneContent::new("south".to_owned(), 0, vec![node(1, "south")], instances, Sky::default());
+            let content = sanitize_report(content, &BTreeSet::new(), 0);
+            assert!(content.truncated && content.instances.contains(&last));
+            assert_eq!(content.instances.len(), REPORTED_REPLICAS_MAX);
+        }
     }
 }

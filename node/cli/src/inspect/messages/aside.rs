@@ -4,8 +4,9 @@ use crate::args::messages::{AsideArgs, SelectionArgs, ShowArgs};
 use crate::output::{self, Format, cell, format_table, sanitise_for_terminal};
 use orbweave_api::Client;
 use orbweave_api::finding::format_names;
-use orbweave_api::message::{AsideContent, AsideList, AsideMessage, AsideOutcome, AsideSelection};
-use orbweave_api::zone_reports::QUERIED_LEAVES_MAX;
+use orbweave_api::message::{
+    AsideContent, AsideList, AsideMessage, AsideOutcome, AsideSelection, describe_unsearched,
+};
 use orbweave_failure::Failure;
 
 const ID_CHARS_SHOWN: usize = 12;
@@ -59,11 +60,14 @@ pub async fn retry(client: &Client, args: SelectionArgs) -> Result<(), Failure> 
     let outcome = submit(client, &args, "retries", "Retrying").await?;
     if args.all && !outcome.missing.is_empty() {
         return Err(Failure::new(describe_missing(&outcome.missing))
-            .fix("see `orbweave nodes`, and run the command again"));
+            .fix("run the command there, or again when `orbweave nodes` shows that they are back"));
     }
     check_nothing_remains(
         &outcome,
-        format!("see `orbweave messages aside {}`, and run the command again", args.of.workload),
+        format!(
+            "see `orbweave messages aside {}`, and run the command again, or in those sites",
+            args.of.workload
+        ),
     )
 }
 
@@ -105,8 +109,5 @@ fn check_nothing_remains(outcome: &AsideOutcome, fix: String) -> Result<(), Fail
 }
 
 fn describe_missing(nodes: &[String]) -> String {
-    let names = orbweave_api::finding::format_names(nodes);
-    let leaves =
-        if nodes.len() > QUERIED_LEAVES_MAX { " (with many leaves, run this command in each)" } else { "" };
-    sanitise_for_terminal(&format!("{names} did not respond, and may have further messages{leaves}"))
+    sanitise_for_terminal(&describe_unsearched(nodes))
 }

@@ -15,12 +15,13 @@ use local::{COMMAND_TIMEOUT, LISTED_MAX, Report, SEARCH_TIME_MAX};
 use orbweave_api::ApiError;
 use orbweave_api::explanation::NodeRef;
 use orbweave_api::finding::format_names;
-use orbweave_api::message::{AsideContent, AsideList, AsideMessage, AsideOutcome};
+use orbweave_api::message::{AsideContent, AsideList, AsideMessage, AsideOutcome, describe_unsearched};
 use orbweave_api::zone_reports::Coverage;
+use orbweave_core::workload::WorkloadOptions;
 use orbweave_ingress::frame;
 use orbweave_model::{Hash, NodeId, WorkloadName, limit, wire};
 use orbweave_net::SendStream;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
@@ -78,8 +79,11 @@ pub async fn retry(
     prefix: Option<&str>,
 ) -> Result<AsideOutcome, ApiError> {
     let (message, found) = select(zones, workload, prefix).await?;
-    let request = Request { message, ..Request::new(RETRY_QUERY, workload.clone()) };
     let mut outcome = AsideOutcome { missing: found.list.missing, ..AsideOutcome::default() };
+    if message.is_some() {
+        outcome.remaining = unsearched_copies(zones, workload, &outcome.missing).await;
+    }
+    let request = Request { message, ..Request::new(RETRY_QUERY, workload.clone()) };
     let mut responses = query_all(zones, found.holders, &request);
     while let Some((holder, response)) = responses.next().await {
         match response {
@@ -88,6 +92,21 @@ pub async fn retry(
         }
     }
     Ok(outcome)
+}
+
+/// Returns the `missing` nodes and zones, with a reason, if each may have set aside its own copy of a message.
+async fn unsearched_copies(
+    zones: &ZoneQueries,
+    workload: &WorkloadName,
+    missing: &[String],
+) -> BTreeMap<String, String> {
+    let name = workload.clone();
+    let fans_out = zones.actor.query_node(move |node| {
+        let options = WorkloadOptions::decode_lenient(&node.spec_of(&name).unwrap_or_default());
+        options.topics.and_then(|topics| topics.delivery).is_some_and(|delivery| delivery.fans_out())
+    });
+    let missing = if fans_out.await == Some(false) { &[] } else { missing };
+    missing.iter().map(|name| (name.clone(), "not searched, and may have a copy".to_owned())).collect()
 }
 
 /// Deletes the message whose ID starts with `prefix`, or all messages, on this node only.
@@ -171,7 +190,7 @@ async fn find_one(
                 error += "; there are too many to search all";
             }
             if !found.list.missing.is_empty() {
-                error += &format!("; {} did not respond", format_names(&found.list.missing));
+                error += &format!("; {}", describe_unsearched(&found.list.missing));
             }
             Err(ApiError::not_found(error).fix(see_list))
         }
@@ -186,6 +205,7 @@ async fn search(zones: &ZoneQueries, workload: &WorkloadName, prefix: Option<Str
     let Found { mut list, mut holders } = Found::default();
     list.missing.extend(unknown.into_iter().map(|zone| zone.name));
     list.missing.extend(leaves.omitted_zones.into_iter().map(|zone| format!("zone {zone}")));
+    list.missing.extend(leaves.is_partial.then(|| "other sites".to_owned()));
     let mut responses = query_all(zones, targets, &request);
     while let Some((target, response)) = responses.next().await {
         let Ok(report) = response else {
