@@ -1,11 +1,12 @@
 //! Findings about rollouts across sites.
 
 use orbweave_api::finding::{Finding, format_names};
-use orbweave_api::fleet::{Fleet, FleetWorkload, SiteRevision, SiteStage};
+use orbweave_api::fleet::{Fleet, FleetWorkload, SiteHealth, SiteRevision, SiteStage};
 
-/// In a mesh of one zone, `get` and `describe` report a rollback.
+/// In a mesh of one zone, `get` and `describe` report a rollback, so only deviations are reported here.
 pub(crate) fn findings(fleet: &Fleet) -> Vec<Finding> {
-    fleet.workloads.iter().filter(|_| fleet.sites.len() > 1).flat_map(workload_findings).collect()
+    let all = fleet.workloads.iter().flat_map(workload_findings);
+    all.filter(|finding| fleet.sites.len() > 1 || finding.code == "site-deviating").collect()
 }
 
 fn workload_findings(workload: &FleetWorkload) -> Vec<Finding> {
@@ -32,20 +33,33 @@ fn workload_findings(workload: &FleetWorkload) -> Vec<Finding> {
             format!("see `orbweave events {name} --site {first}` and `orbweave rollout status {name}`"),
         )
     });
-    let is_stuck =
-        |site: &SiteRevision| site.stage == Some(SiteStage::Deviating) && site.pending_deviation().is_some();
-    let stuck = sites(&is_stuck);
+    let is_deviating =
+        |site: &SiteRevision| site.stage == Some(SiteStage::Deviating) && site.deviation.is_some();
+    let is_down = |site: &SiteRevision| is_deviating(site) && site.health == SiteHealth::Down;
+    let down = sites(&is_down);
+    let down = down.first().map(|first| {
+        Finding::error(
+            "site-deviating",
+            format!("{name} is down in {}: it deviates from the fleet, and the fix does not run", format_names(&down)),
+            format!(
+                "a deviation is not rolled back: return to the fleet's revision with `orbweave rollout rejoin {name} \
+                 --site {first}`, or deploy another fix; `orbweave events {name} --site {first}` shows the cause"
+            ),
+        )
+    });
+    let is_stuck = |site: &SiteRevision| is_deviating(site) && site.pending_deviation().is_some();
+    let stuck = sites(&|site| is_stuck(site) && !is_down(site));
     let stuck = stuck.first().map(|first| {
         Finding::warning(
             "site-deviating",
             format!("{name} deviates from the fleet in {}, but the fix does not run there", format_names(&stuck)),
             format!(
                 "see `orbweave events {name} --site {first}`; deploy another fix, or run `orbweave rollout rejoin \
-                 {name} --site {first}`"
+                 {name} --site {first}`, because the replicas that still run cannot be restarted"
             ),
         )
     });
-    let deviating = sites(&|site| site.deviation.is_some() && !is_stuck(site));
+    let deviating = sites(&|site| site.deviation.is_some() && !is_stuck(site) && !is_down(site));
     let deviating = deviating.first().map(|first| {
         Finding::warning(
             "site-deviating",
@@ -53,5 +67,5 @@ fn workload_findings(workload: &FleetWorkload) -> Vec<Finding> {
             format!("once the fleet's revision has the fix: `orbweave rollout rejoin {name} --site {first}`"),
         )
     });
-    [stopped, failed, stuck, deviating].into_iter().flatten().collect()
+    [stopped, failed, down, stuck, deviating].into_iter().flatten().collect()
 }

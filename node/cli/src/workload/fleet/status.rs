@@ -115,7 +115,9 @@ impl FleetRollout {
             (Some(SiteStage::Held), Some(reason)) => {
                 format!("held: {}", reason.chars().take(40).collect::<String>())
             }
-            (Some(SiteStage::Deviating), _) if of.pending_deviation().is_some() => {
+            (Some(SiteStage::Deviating), _)
+                if of.pending_deviation().is_some() || of.health == SiteHealth::Down =>
+            {
                 "deviating, but the fix does not run".to_owned()
             }
             (Some(stage), _) => stage.as_str().to_owned(),

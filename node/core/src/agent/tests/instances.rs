@@ -2,7 +2,9 @@
 
 use super::bench::{Bench, shop};
 use crate::agent::PendingClaim;
+use crate::catalogue::Pin;
 use crate::context::AfterCommitAction;
+use crate::fleet_records::Stage;
 use orbweave_model::InstanceId;
 use orbweave_scheduler::contract::{Contract, Replace};
 use orbweave_scheduler::rivals::Phase;
@@ -96,6 +98,30 @@ fn new_revision_ends_the_backoff_of_its_workload() {
     bench.deploy(|_| {});
     assert!(bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
     bench.deploy(|spec| spec.env.extend([("FIXED".to_owned(), "1".to_owned())]));
+    assert!(!bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
+}
+
+#[test]
+fn rejoining_the_fleet_ends_the_backoff_of_a_failed_deviation() {
+    let mut bench = Bench::new();
+    let desired = &bench.catalogue.workloads()[&shop()];
+    let mut revision = desired.spec.revision();
+    revision.env.extend([("BROKEN".to_owned(), "1".to_owned())]);
+    let pin = Pin {
+        stage: Stage::Deviating,
+        downloads_newest: false,
+        revision_hash: revision.run_key(),
+        revision,
+        release: desired.release.clone(),
+        config: Default::default(),
+    };
+    bench.catalogue.set_pin(&mut bench.ctx, &shop(), Some(pin.into()));
+    bench.starts_fail = true;
+    bench.hold(0);
+    bench.advance_secs(6);
+    assert!(bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
+    bench.catalogue.set_pin(&mut bench.ctx, &shop(), None);
+    bench.run_until_idle();
     assert!(!bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
 }
 
