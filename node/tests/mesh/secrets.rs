@@ -93,6 +93,44 @@ async fn a_secret_crosses_zones_rotates_and_reaches_later_nodes_without_its_orig
     .await;
 }
 
+/// Waits until all nodes report a lost change, or none does.
+async fn wait_for_conflict(fleet: &Fleet, is_reported: bool) {
+    for node in fleet.running() {
+        wait_for(&format!("secret-conflict on {} is {is_reported}", node.name), secs(60), async || {
+            let status: Value = node.get("/v1/status").await;
+            (status["findings"].to_string().contains("secret-conflict") == is_reported).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_another_overrides_is_reported_until_the_secret_is_set_again() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("a", &[]).await;
+    fleet.join("b", &[]).await;
+    fleet.wait_until_connected().await;
+    fleet["a"].set_secret("token", FIRST).await;
+    fleet.down("b").await;
+    fleet["a"].set_secret("token", SECOND).await;
+    fleet.down("a").await;
+    fleet["b"].up().await;
+    fleet["b"].run_line("secret rm token").await.ok();
+    fleet["a"].up().await;
+    wait_for_conflict(&fleet, true).await;
+    fleet.down("a").await;
+    fleet.down("b").await;
+    fleet["b"].up().await;
+    let listed = fleet["b"].run_line("secret ls -o json").await;
+    let text = format!("{listed:?}{:?}", fleet["b"].run_line("doctor").await);
+    assert_eq!(text.matches("is in effect, and not version 2 on a").count(), 2, "{text}");
+    assert!(!text.contains("battery"), "{text}");
+    assert_eq!(listed.json::<Value>()[0]["lostChanges"][0]["setOn"], "a");
+    fleet["a"].up().await;
+    fleet["b"].set_secret("token", FIRST).await;
+    wait_for_conflict(&fleet, false).await;
+}
+
 #[requires("redis-server")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_worker_receives_a_secret_without_storing_it_on_disk() {

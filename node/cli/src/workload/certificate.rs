@@ -1,6 +1,7 @@
 //! `cert`: manages the TLS certificates of the mesh. Each is a secret that no workload can read.
 
-use super::secret::{check_receiving_node, find_secret, next_version, wait_for_copies};
+use super::secret::changes::NextChange;
+use super::secret::{check_receiving_node, find_secret, wait_for_copies};
 use crate::args::certificate::{AddArgs, CertificateCommand, ChangeArgs, HolderArgs, OrderArgs, RenewArgs};
 use crate::client::get_json_if_supported;
 use crate::output::{self, Format, TextColour, cell, format_table};
@@ -41,6 +42,7 @@ struct Change<'a> {
     status: Status,
     /// The secret, even if it is deleted.
     secret: Option<SecretView>,
+    next: NextChange,
     existing: Option<Existing>,
 }
 
@@ -150,9 +152,9 @@ async fn renew(change: Change<'_>, args: RenewArgs) -> Result<(), Failure> {
 }
 
 async fn remove(change: Change<'_>) -> Result<(), Failure> {
-    let version = next_version(change.secret.as_ref());
+    let version = change.next.version;
     let deleted = Secret { version, hash: None, ..change.existing()?.secret.clone() };
-    change.client.post_bytes("/v1/records", change.sign(deleted.encode()).into()).await?;
+    change.client.post_bytes("/v1/records", change.sign(deleted.encode())?.into()).await?;
     output::print(&format!("Removed the certificate {}\n", change.name))
 }
 
@@ -174,6 +176,7 @@ impl<'a> Change<'a> {
             })
         };
         let secret = find_secret(client, &secret_name).await?;
+        let next = NextChange::fetch(client, &secret_name, secret.as_ref()).await?;
         let existing = find(client, &name).await?.and_then(decode);
         Ok(Self {
             client,
@@ -182,6 +185,7 @@ impl<'a> Change<'a> {
             operator,
             status: client.get("/v1/status").await?,
             secret,
+            next,
             existing,
         })
     }
@@ -212,7 +216,7 @@ impl<'a> Change<'a> {
         keys: Option<CertificateKeys>,
     ) -> Result<(), Failure> {
         settings.validate().map_err(Failure::new)?;
-        let version = next_version(self.secret.as_ref());
+        let version = self.next.version;
         let sign = |secret: Secret| {
             self.sign(settings.add_to(&Secret::restrict_holders(secret.encode(), requires.clone())))
         };
@@ -230,7 +234,7 @@ impl<'a> Change<'a> {
                 }
                 check_receiving_node(self.client, &requires).await?;
             }
-            let record = sign(Secret { version, ..secret.clone() });
+            let record = sign(Secret { version, ..secret.clone() })?;
             return Ok(self.client.post_bytes("/v1/records", record.into()).await.map(drop)?);
         };
         if value.len() > VALUE_BYTES_MAX {
@@ -240,7 +244,7 @@ impl<'a> Change<'a> {
         }
         check_receiving_node(self.client, &requires).await?;
         let salted = [&random_bytes::<SALT_BYTES>().map_err(Failure::new)?, value.as_bytes()].concat();
-        let record = sign(Secret { version, hash: Some(Hash::of(&salted)), origin: self.status.node, zone });
+        let record = sign(Secret { version, hash: Some(Hash::of(&salted)), origin: self.status.node, zone })?;
         self.client.post_bytes("/v1/secrets", wire::encode(&SetSecret { record, salted }).into()).await?;
         if let Some(copies) =
             wait_for_copies(self.client, &self.secret_name).await.filter(|of| of.copies < of.wanted)
@@ -253,11 +257,19 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    fn sign(&self, body: Vec<u8>) -> Vec<u8> {
+    fn sign(&self, body: Vec<u8>) -> Result<Vec<u8>, Failure> {
         // The timestamp must be later than that of the replaced record, even if the local clock is behind.
         let wall = Wall(output::now_ms().max(self.secret.as_ref().map_or(0, |secret| secret.changed_ms + 1)));
         let timestamp = Hlc { wall, count: 0 };
-        Record::sign(&self.operator, self.status.mesh, RecordKind::SECRET, &self.secret_name, timestamp, body)
+        let body = self.next.add_to(body)?;
+        Ok(Record::sign(
+            &self.operator,
+            self.status.mesh,
+            RecordKind::SECRET,
+            &self.secret_name,
+            timestamp,
+            body,
+        ))
     }
 
     /// Waits until the certificate is issued, and served if this node is meant to.

@@ -1,13 +1,17 @@
 //! `secret`: manages confidential values. A node receives a secret only if the node is eligible to run a
 //! workload whose manifest names that secret.
 
+pub(super) mod changes;
+
 use crate::args::{SecretCommand, SecretRemoveArgs, SecretSetArgs};
 use crate::client::{get_json_if_supported, isolated_namespace_of};
 use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
+use changes::{NextChange, fetch_changes};
 use http::StatusCode;
 use orbweave_api::certificate::CertificateView;
-use orbweave_api::secret::{SecretCopies, SecretView, SetSecret};
+use orbweave_api::finding::Finding;
+use orbweave_api::secret::{SecretChangeView, SecretCopies, SecretView, SetSecret};
 use orbweave_api::types::{NodeView, Status};
 use orbweave_api::{Client, ClientError};
 use orbweave_core::secrets::certificates::SECRET_SUFFIX;
@@ -46,6 +50,9 @@ struct SecretRow {
     revoked: Option<PublicKey>,
     #[serde(skip_serializing_if = "Selector::is_empty")]
     requires: Selector,
+    /// The concurrent changes that this version has overridden.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_changes: Vec<SecretChangeView>,
 }
 
 /// Runs a `secret` subcommand.
@@ -120,6 +127,7 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
     }
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let before = find_secret(client, name).await?;
+    let next = NextChange::fetch(client, name, before.as_ref()).await?;
     let requires = match (args.requires.clone(), &before) {
         (None, Some(_)) => fetch_secret_copy_counts(client)
             .await?
@@ -135,16 +143,21 @@ async fn set_secret(client: &Client, dir: &StateDir, args: SecretSetArgs) -> Res
         .map_err(|e| Failure::new(format!("cannot read {from}: {e}")))?;
     let salt: [u8; SALT_BYTES] = random_bytes().map_err(Failure::new)?;
     let salted = [&salt, decode_secret_value(&bytes)?.as_bytes()].concat();
-    let record =
-        sign_secret_record(client, &operator, name, before.as_ref(), Some((Hash::of(&salted), requires)))
-            .await?;
+    let record = sign_secret_record(
+        client,
+        &operator,
+        name,
+        (before.as_ref(), &next),
+        Some((Hash::of(&salted), requires)),
+    )
+    .await?;
     client.post_bytes(SECRETS_API_PATH, wire::encode(&SetSecret { record, salted }).into()).await?;
     let users = before.as_ref().map(format_dependent_workloads).filter(|users| !users.is_empty());
     let users = users.map(|users| format!("; it reaches {users} without a restart")).unwrap_or_default();
     let copies = wait_for_copies(client, name).await;
     let copies_text =
         copies.as_ref().map(|c| format!("; {} on {}", format_copy_count(c.copies), c.nodes.join(", ")));
-    let (version, copies_text) = (next_version(before.as_ref()), copies_text.unwrap_or_default());
+    let (version, copies_text) = (next.version, copies_text.unwrap_or_default());
     output::print(&format!("Set the secret {name}, version {version}{copies_text}{users}\n"))?;
     match copies {
         Some(copies) if copies.copies < copies.wanted => output::warn(&format!(
@@ -214,7 +227,9 @@ async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) 
     let name = &args.name;
     let operator = signing::load_operator_key(dir, args.operator_key.as_deref())?;
     let has_value = fetch_secret_copy_counts(client).await?.iter().any(|copies| copies.name == *name);
-    let Some(existing) = find_secret(client, name).await?.filter(|existing| !existing.deleted || has_value)
+    let existing = find_secret(client, name).await?;
+    let next = NextChange::fetch(client, name, existing.as_ref()).await?;
+    let Some(existing) = existing.filter(|existing| !existing.deleted || has_value || next.ends_conflict)
     else {
         return Err(Failure::new(format!("no secret is called {name}")).fix("see `orbweave secret ls`"));
     };
@@ -228,7 +243,7 @@ async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) 
              set`; or add --force",
         ));
     }
-    let record = sign_secret_record(client, &operator, name, Some(&existing), None).await?;
+    let record = sign_secret_record(client, &operator, name, (Some(&existing), &next), None).await?;
     client.post_bytes("/v1/records", record.into()).await?;
     output::print(&format!("Deleted the secret {name}\n"))
 }
@@ -236,10 +251,19 @@ async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) 
 async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
     let (existing, copies) =
         (client.get::<Vec<SecretView>>(SECRETS_API_PATH).await?, fetch_secret_copy_counts(client).await?);
-    let mut secrets = Vec::new();
+    let (mut secrets, changes) = (Vec::new(), fetch_changes(client).await?.unwrap_or_default());
     for secret in existing {
         let (name, copies) = (&secret.name, copies.iter().find(|copies| copies.name == secret.name));
         let revoked = copies.and_then(|copies| copies.revoked);
+        let lost_changes =
+            changes.iter().find(|of| of.name == *name).map(|of| of.lost.clone()).unwrap_or_default();
+        let is_deleted = secret.deleted && revoked.is_none();
+        if !lost_changes.is_empty() {
+            let (version, changed_ms, set_on) = (secret.version, secret.changed_ms, secret.set_on.clone());
+            let current = SecretChangeView { version, deleted: is_deleted, changed_ms, set_on };
+            let Finding { what, fix, .. } = current.conflict_finding(name, &lost_changes);
+            output::warn(&output::sanitise_for_terminal(&format!("{what}; {}", fix.unwrap_or_default())));
+        }
         if let Some(key) = revoked {
             output::warn(&format!(
                 "workloads do not get the secret {name} because the key {} was revoked: `orbweave secret set {name}` \
@@ -253,7 +277,9 @@ async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
                     format_dependent_workloads(&secret)
                 ));
             }
-            continue;
+            if lost_changes.is_empty() {
+                continue;
+            }
         }
         secrets.push(SecretRow {
             copies: copies.map(|copies| copies.copies),
@@ -261,7 +287,8 @@ async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
             nodes: copies.map(|copies| copies.nodes.clone()).unwrap_or_default(),
             revoked,
             requires: copies.map(|copies| copies.requires.clone()).unwrap_or_default(),
-            secret: SecretView { deleted: false, ..secret },
+            lost_changes,
+            secret: SecretView { deleted: is_deleted, ..secret },
         });
     }
     let row = |listed: &SecretRow| {
@@ -275,6 +302,7 @@ async fn list_secrets(client: &Client, format: Format) -> Result<(), Failure> {
         };
         let here = match (listed.revoked, secret.here) {
             (Some(_), _) => "withheld",
+            (None, _) if secret.deleted => "deleted",
             (None, true) => "yes",
             (None, false) => "no",
         };
@@ -309,21 +337,17 @@ async fn sign_secret_record(
     client: &Client,
     operator: &SecretKey,
     name: &str,
-    before: Option<&SecretView>,
+    (before, next): (Option<&SecretView>, &NextChange),
     value: Option<(Hash, Selector)>,
 ) -> Result<Vec<u8>, Failure> {
     let status: Status = client.get("/v1/status").await?;
     let zone = status.settings.map(|settings| settings.zone).unwrap_or_default();
     let (hash, requires) = value.unzip();
-    let body = Secret { version: next_version(before), hash, origin: status.node, zone }.encode();
-    let body = Secret::restrict_holders(body, requires.unwrap_or_default());
+    let body = Secret { version: next.version, hash, origin: status.node, zone }.encode();
+    let body = next.add_to(Secret::restrict_holders(body, requires.unwrap_or_default()))?;
     // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let wall = Wall(output::now_ms().max(before.map_or(0, |secret| secret.changed_ms + 1)));
     Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, Hlc { wall, count: 0 }, body))
-}
-
-pub(super) fn next_version(before: Option<&SecretView>) -> u64 {
-    before.map_or(0, |secret| secret.version).saturating_add(1)
 }
 
 fn format_dependent_workloads(secret: &SecretView) -> String {

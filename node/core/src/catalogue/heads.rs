@@ -23,11 +23,11 @@ pub(crate) struct Submitter {
     pub now: Wall,
 }
 
-fn displaced_record_key(record: &Record) -> Vec<u8> {
+pub(super) fn displaced_record_key(record: &Record) -> Vec<u8> {
     format!("displaced {}", record.digest()).into_bytes()
 }
 
-fn displaced_record_write(record: &Record) -> Write {
+pub(super) fn displaced_record_write(record: &Record) -> Write {
     Write::PutRecord { key: displaced_record_key(record), value: record.bytes().to_vec() }
 }
 
@@ -53,7 +53,7 @@ impl Catalogue {
 
     /// Returns the heads that reconciliation cannot spread, because the record store lacks them.
     pub fn displaced_records(&self) -> impl Iterator<Item = &Record> {
-        self.heads.values().flat_map(|heads| displaced(heads))
+        self.heads.values().flat_map(|heads| displaced(heads)).chain(self.displaced_secret_records())
     }
 
     pub fn rewrite_displaced_records(&self, ctx: &mut Context) {

@@ -11,6 +11,7 @@ mod pins;
 mod quotas;
 mod revoked;
 mod scaling;
+mod secrets;
 mod sites;
 mod topics;
 mod versions;
@@ -22,6 +23,7 @@ pub(crate) use heads::Submitter;
 pub(crate) use pins::Pin;
 pub(crate) use quotas::format_quota_shortfall;
 pub(crate) use scaling::ExtraReplicaLimit;
+pub(crate) use secrets::SecretHead;
 pub(crate) use sites::{requirements_in_zone, site_records, site_status, unsigned_record};
 pub(crate) use versions::SpecVersion;
 
@@ -45,6 +47,8 @@ pub(crate) struct Catalogue {
     desired_workloads: BTreeMap<WorkloadName, DesiredWorkload>,
     /// The versions of each workload from which no other descends, the one in effect first.
     heads: BTreeMap<WorkloadName, Vec<SpecVersion>>,
+    /// Likewise the changes to each secret, highest version first.
+    secret_heads: BTreeMap<String, Vec<SecretHead>>,
     /// Workloads whose release this node does not accept.
     workloads_with_refused_release: BTreeSet<WorkloadName>,
     /// Workloads with rules that restrict which replicas may be co-located.
@@ -122,6 +126,7 @@ impl Catalogue {
             rollback_guard: guard,
             desired_workloads: BTreeMap::new(),
             heads: BTreeMap::new(),
+            secret_heads: BTreeMap::new(),
             workloads_with_refused_release: BTreeSet::new(),
             workloads_with_colocation_rules: BTreeSet::new(),
             partition_contracts: BTreeMap::new(),

@@ -76,8 +76,10 @@ impl Node {
             self.check_roster_incarnation(&record);
         }
         if !self.records.is_newer_than_known(&self.ctx, &record) {
-            if kind == RecordKind::WORKLOAD {
-                self.on_older_workload_record(&record);
+            match kind {
+                RecordKind::WORKLOAD => self.on_older_workload_record(&record),
+                RecordKind::SECRET => self.on_older_secret_record(&record),
+                _ => {}
             }
             return;
         }
@@ -329,11 +331,17 @@ impl Node {
                 id.key.parse().into_iter().for_each(|name| self.update_pin_of_manifest(&name))
             }
             RecordKind::SITE_POLICY if id.key == self.zone() => self.update_all_pins(),
-            RecordKind::DEVIATION => self.resolve_deviation(&id.key),
-            // The driver rechecks which secrets workloads may use whenever routes change.
-            RecordKind::SECRET | crate::secrets::certificates::PROGRESS_KIND => {
+            RecordKind::DEVIATION => {
+                self.resolve_deviation(&id.key);
+                // Only then does the driver let the site fetch the component from this node.
                 self.ctx.emit(Output::RoutesChanged)
             }
+            // The driver rechecks which secrets workloads may use whenever routes change.
+            RecordKind::SECRET => {
+                self.update_secret_heads(&id.key, None);
+                self.ctx.emit(Output::RoutesChanged)
+            }
+            crate::secrets::certificates::PROGRESS_KIND => self.ctx.emit(Output::RoutesChanged),
             _ => {}
         }
     }

@@ -77,7 +77,10 @@ pub(crate) fn restore_records(
 ) -> Vec<Record> {
     let mut records: Vec<Record> =
         envelopes.iter().filter_map(|bytes| Record::open(bytes, mesh, check).ok()).collect();
-    records.sort_by_key(|r| processing_order(r.id().kind));
+    // A displaced change to a secret is loaded first, so that the later one displaces it again.
+    records.sort_by_key(|r| {
+        (processing_order(r.id().kind), (r.id().kind == RecordKind::SECRET).then(|| version_key(r)))
+    });
     for record in records.iter().filter(|r| r.id().kind == RecordKind::TRUST) {
         match Document::open(record.body(), mesh, check) {
             Some(document) => authority.apply_access(document),

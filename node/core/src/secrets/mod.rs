@@ -9,6 +9,8 @@
 #[doc(hidden)]
 pub mod certificates;
 #[doc(hidden)]
+pub mod changes;
+#[doc(hidden)]
 pub mod copies;
 mod route;
 #[cfg(test)]

@@ -1,4 +1,5 @@
 mod certificates;
+mod changes;
 
 use super::*;
 use crate::catalogue::{Catalogue, view::CatalogueView};

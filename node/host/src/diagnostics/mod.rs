@@ -170,7 +170,8 @@ impl HealthFacts {
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
             access_findings: access::findings(node, now),
-            integrity_findings: integrity::findings(node, now),
+            integrity_findings: [integrity::findings(node, now), trust::secret_conflict_findings(node)]
+                .concat(),
             copy_findings: copies::findings(node, now),
             zone_findings: [crate::doctor::zones::findings(node.absent_zones()), sites::findings(node, now)]
                 .concat(),

@@ -1,9 +1,11 @@
 //! Findings about credentials that expire soon, admission keys and secrets.
 
 use super::expiry::{ExpiringCredentials, ExpiringDelegation};
+use crate::secrets::change_view;
 use orbweave_api::finding::Finding;
 use orbweave_api::finding::format_names;
 use orbweave_api::secret::SecretCopies;
+use orbweave_core::Node;
 use orbweave_trust::Roles;
 
 /// Maximum number of expiring delegations that `doctor` lists. Those that expire first are listed.
@@ -55,6 +57,14 @@ fn delegation_finding(
         what,
         format!("on the node with root.key: orbweave grant {key} --role {flags}"),
     )
+}
+
+pub fn secret_conflict_findings(node: &Node) -> Vec<Finding> {
+    let findings = node.secrets().conflicts().map(|conflict| {
+        let lost: Vec<_> = conflict.lost.iter().map(|change| change_view(node, change)).collect();
+        change_view(node, &conflict.in_effect).conflict_finding(conflict.name, &lost)
+    });
+    findings.collect()
 }
 
 pub fn secret_findings(all: &[SecretCopies]) -> Vec<Finding> {

@@ -15,8 +15,9 @@ use crate::inbox::{ActorHandle, SubmitError};
 use futures::{StreamExt, stream};
 use keyring::{DesiredSecret, SecretValue};
 use orbweave_api::ApiError;
-use orbweave_api::secret::{SecretView, SetSecret};
+use orbweave_api::secret::{SecretChangeView, SecretChanges, SecretView, SetSecret};
 use orbweave_core::Node;
+use orbweave_core::secrets::changes::SecretChange;
 use orbweave_core::secrets::{Secret, StoredSecret};
 use orbweave_failure::Failure;
 use orbweave_model::uses::Uses;
@@ -234,6 +235,30 @@ pub async fn list_secrets(handle: &SecretsHandle) -> Vec<SecretView> {
         secrets.names().into_iter().filter_map(view).collect()
     };
     handle.actor.query_node(list).await.unwrap_or_default()
+}
+
+/// Returns the lost changes of each secret, and what its next change needs.
+pub fn list_secret_changes(node: &Node) -> Vec<SecretChanges> {
+    let mut lost: BTreeMap<_, _> = node.secrets().conflicts().map(|of| (of.name, of.lost)).collect();
+    let view = |name: &str| {
+        let (next_version, lineage) = node.next_secret_change(name);
+        SecretChanges {
+            name: name.to_owned(),
+            lost: lost.remove(name).iter().flatten().map(|change| change_view(node, change)).collect(),
+            next_version,
+            next_lineage: data_encoding::BASE64.encode(&lineage),
+        }
+    };
+    node.secrets().names().into_iter().map(view).collect()
+}
+
+pub fn change_view(node: &Node, change: &SecretChange) -> SecretChangeView {
+    SecretChangeView {
+        version: change.version,
+        deleted: change.is_deletion,
+        changed_ms: change.signed_at.0,
+        set_on: node.name(change.origin),
+    }
 }
 
 impl Keyring {

@@ -11,6 +11,7 @@ use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
 use orbweave_api::types::{RolloutState, Status};
+use orbweave_core::lineage::with_lineage;
 use orbweave_core::schedules::{Schedule, ScheduleChange};
 use orbweave_core::secrets::Secret;
 use orbweave_core::secrets::certificates::CertificateSettings;
@@ -225,6 +226,7 @@ impl<'a> RecordReplacer<'a> {
                 };
                 let body =
                     CertificateSettings::of(&dependent.body).map(|of| of.add_to(&body)).unwrap_or(body);
+                let body = with_lineage(&body, &dependent.body).unwrap_or(body);
                 (
                     RecordKind::SECRET,
                     Roles::OPERATE,

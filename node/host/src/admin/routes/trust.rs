@@ -1,4 +1,4 @@
-//! Admin routes that report the effects of revoking a key, and the copies of secrets.
+//! Admin routes that report the effects of revoking a key, and the copies and changes of secrets.
 
 use crate::clock::MeshClock;
 use crate::inbox::ActorHandle;
@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::routing::get;
 use axum::{Json, Router};
 use orbweave_api::error::ApiError;
-use orbweave_api::secret::SecretCopies;
+use orbweave_api::secret::{SecretChanges, SecretCopies};
 use orbweave_api::trust::{Dependent, DependentKind, KeyReport};
 use orbweave_core::Node;
 use orbweave_core::secrets::Secret;
@@ -20,12 +20,18 @@ use orbweave_trust::{Authority, Release, Roles, Strict};
 
 pub fn read_routes(actor: ActorHandle, clock: MeshClock, secrets: SecretsHandle) -> Router {
     Router::new()
+        .route("/v1/secrets/changes", get(list_secret_changes).with_state(actor.clone()))
         .route("/v1/keys/{key}", get(get_key_report).with_state((actor, clock)))
         .route("/v1/secrets/copies", get(list_secret_copies).with_state(secrets))
 }
 
 async fn list_secret_copies(State(handle): State<SecretsHandle>) -> Json<Vec<SecretCopies>> {
     Json(secrets::recount_secret_copies(&handle).await)
+}
+
+async fn list_secret_changes(State(actor): State<ActorHandle>) -> Result<Json<Vec<SecretChanges>>, ApiError> {
+    let changes = actor.query_node(secrets::list_secret_changes).await;
+    changes.map(Json).ok_or_else(|| ApiError::unavailable("the node is stopping"))
 }
 
 async fn get_key_report(

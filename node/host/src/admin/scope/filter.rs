@@ -11,8 +11,8 @@ use orbweave_model::isolation::DEFAULT;
 use orbweave_trust::access::Role;
 use serde_json::Value;
 
-/// The findings that are about one workload or certificate, and start with its name.
-const WORKLOAD_FINDING_CODES: [&str; 12] = [
+/// The findings that are about one workload, secret or certificate, and start with its name.
+const WORKLOAD_FINDING_CODES: [&str; 13] = [
     "tls-order",
     "tls-expiry",
     "tls-unserved",
@@ -20,6 +20,7 @@ const WORKLOAD_FINDING_CODES: [&str; 12] = [
     "site-failed",
     "site-deviating",
     "workload-conflict",
+    "secret-conflict",
     "data-set-aside",
     "workload-degraded",
     "permission-missing",

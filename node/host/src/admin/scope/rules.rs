@@ -42,7 +42,8 @@ pub fn find(method: &Method, path: &str) -> Option<(Role, Target, Filter)> {
 
         (
             "GET",
-            ["workloads" | "secrets" | "certificates" | "jobs" | "schedules"] | ["secrets", "copies"],
+            ["workloads" | "secrets" | "certificates" | "jobs" | "schedules"]
+            | ["secrets", "copies" | "changes"],
         ) => listing(Items("name")),
         ("GET", ["instances" | "messages" | "rollouts" | "stores" | "site-workloads" | "mirrors"]) => {
             listing(Items("workload"))

@@ -373,6 +373,8 @@ fn secrets() -> Vec<Operation> {
             .plain_413()
             .status(201),
         get("/v1/secrets/copies", Read, "Count the copies of each secret").json::<Vec<SecretCopies>>(),
+        get("/v1/secrets/changes", Read, "List the lost changes of each secret")
+            .json::<Vec<orbweave_api::secret::SecretChanges>>(),
         get("/v1/certificates", Read, "List the TLS certificates, without their keys")
             .json::<Vec<orbweave_api::certificate::CertificateView>>(),
         get("/v1/keys/{key}", Read, "Get the effects of revoking a key")

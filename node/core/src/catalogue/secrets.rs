@@ -1,0 +1,48 @@
+//! Keeps the heads of each secret. As with [workloads](super::heads), those that are displaced from the record store
+//! are persisted and spread separately.
+
+use super::Catalogue;
+use super::heads::{displaced_record_key, displaced_record_write};
+use crate::context::Context;
+use crate::io::Write;
+use orbweave_state::record::Record;
+use std::collections::BTreeMap;
+
+/// A change to a secret from which no other descends.
+#[derive(Debug, Clone)]
+pub(crate) struct SecretHead {
+    pub record: Record,
+    /// Whether the record store lacks this change, because it has a later record by the same author.
+    pub is_displaced: bool,
+}
+
+fn displaced(heads: &[SecretHead]) -> impl Iterator<Item = &Record> {
+    heads.iter().filter(|head| head.is_displaced).map(|head| &head.record)
+}
+
+impl Catalogue {
+    pub fn secret_heads(&self) -> &BTreeMap<String, Vec<SecretHead>> {
+        &self.secret_heads
+    }
+
+    pub fn set_secret_heads(&mut self, ctx: &mut Context, name: &str, heads: Vec<SecretHead>) {
+        let before = self.secret_heads.remove(name).unwrap_or_default();
+        let has = |heads: &[SecretHead], record: &Record| {
+            displaced(heads).any(|kept| kept.digest() == record.digest())
+        };
+        for record in displaced(&before).filter(|record| !has(&heads, record)) {
+            ctx.queue_write(Write::DropRecord { key: displaced_record_key(record) });
+        }
+        for record in displaced(&heads).filter(|record| !has(&before, record)) {
+            ctx.queue_write(displaced_record_write(record));
+            self.changes.has_new_displaced_record = true;
+        }
+        if !heads.is_empty() {
+            self.secret_heads.insert(name.to_owned(), heads);
+        }
+    }
+
+    pub(super) fn displaced_secret_records(&self) -> impl Iterator<Item = &Record> {
+        self.secret_heads.values().flat_map(|heads| displaced(heads))
+    }
+}
