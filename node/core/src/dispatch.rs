@@ -37,6 +37,10 @@ impl Node {
             PeerMessage::SlotStore(message, _) => {
                 self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message));
             }
+            PeerMessage::SlotRepair(message) => {
+                self.on_slot_repair_message(from, message);
+                return false;
+            }
             PeerMessage::Custody(message, _) => {
                 return self.change_messages(|messages, ctx, view| {
                     messages.handle_custody_message(ctx, view, from, message)

@@ -467,7 +467,7 @@ impl Node {
         self.trim_value_cache();
         self.tick_displaced_versions();
         self.tick_exclusive_admission();
-        self.with_leases(Leases::request_lost_slots);
+        self.tick_slot_replicas();
         let load = self.current_load();
         self.membership.set_load(wire::encode(&load));
     }

@@ -122,7 +122,23 @@ async fn deployments_on_both_sides_lose_no_data_and_wait_for_a_decision() {
         service.assert_has(node, &[2]).await;
     }
     node.run(&["rollout", "resolve", "till"]).await.ok();
-    node.run(&["store", "discard", &till]).await.ok();
+
+    // Only the small side has the second data of till.
+    let group: Value = node.get("/v1/stores/till").await;
+    let holders: Vec<String> = serde_json::from_value(group["setAside"][0]["holders"].clone()).unwrap();
+    let drain = fleet["a"].run(&["drain", &holders[0], "--wait"]).await;
+    assert!(drain.failed().contains("of data that was set aside"));
+    for (lost, holder) in (1..).zip(&holders) {
+        fleet[holder.as_str()].kill();
+        fleet["a"].run(&["revoke", holder]).await.ok();
+        let loss = if lost < holders.len() { "it has lost 1 of its" } else { "all its copies are lost" };
+        wait_for(loss, CHANGE_TIMEOUT, async || {
+            let status: Status = fleet["a"].get("/v1/status").await;
+            status.findings.iter().any(|finding| finding.what.contains(loss)).then_some(())
+        })
+        .await;
+    }
+    fleet["a"].run(&["store", "discard", &till]).await.ok();
     wait_for_findings(&fleet, "workload-conflict", 0).await;
     wait_for_findings(&fleet, "data-set-aside", 0).await;
 }

@@ -106,6 +106,13 @@ async fn a_ship_without_keys_and_with_expired_certificates_applies_only_an_intac
     deploy(cloud, ("office", "trap-on-call", "1.0.0"), "placement: { requires: [tier=nowhere] }\n", "").await;
     wait_until_reported(cloud, &["till current", "web current"]).await;
     wait_for_text(&fleet["bridge"], "till.mesh", "/token", "first").await;
+    // The nodes can find each other without the cloud only if they have met.
+    for name in ["bridge", "engine"] {
+        wait_for("both nodes run web", CHANGE_TIMEOUT, async || {
+            (fleet[name].holders("web").await.len() == 2).then_some(())
+        })
+        .await;
+    }
     fleet["bridge"].kill();
     fleet["engine"].kill();
 
@@ -277,6 +284,13 @@ async fn the_node_checks_the_mesh_the_zone_the_signer_and_each_component() {
     assert_eq!(report["isRevoked"], false, "a refused file has changed the node");
     import(ship, "granted").await.ok();
     assert_refused(ship, "before-revocation", "it was revoked").await;
+
+    // A node without any records has nothing but the file.
+    fleet["ship"].kill();
+    fleet["ship"].spawn(&["up", "--fresh-store"]);
+    fleet["ship"].wait_until_ready().await;
+    import(&fleet["ship"], "granted").await.ok();
+    fleet["ship"].wait_for_response("web.mesh", CHANGE_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -110,7 +110,7 @@ impl Cluster {
                 | PeerMessage::Registers(..),
             ) => true,
             // Several counters on a few hosts exceed the limit for a node's own traffic.
-            Ok(PeerMessage::SlotStore(_, _)) => self.storage_clients.is_some(),
+            Ok(PeerMessage::SlotStore(..) | PeerMessage::SlotRepair(_)) => self.storage_clients.is_some(),
             _ => false,
         };
         self.send_and_record_traffic(

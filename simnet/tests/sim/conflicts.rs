@@ -1,13 +1,15 @@
 //! Tests of changes that are made on both sides of a partition.
 
 use crate::secs;
+use orbweave_core::cordon::{Cordon, Service};
 use orbweave_core::exclusive::Exclusive;
+use orbweave_core::interface::Input;
 use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_simnet::check::members_agree;
-use orbweave_simnet::{Cluster, Faults, HostOptions};
+use orbweave_simnet::{Cluster, Disk, Faults, HostOptions};
 use orbweave_state::membership::MemberState;
 
 type Version = (WorkloadSpec, WorkloadOptions);
@@ -174,4 +176,45 @@ fn a_node_refuses_to_delete_exclusive_work_that_it_does_not_know() {
     let deletion = WorkloadSpec { exclusive: Some(sole_voter(&cluster, 0)), ..WorkloadSpec::deletion(1) };
     let refusal = submit(&mut cluster, 1, (deletion, WorkloadOptions::default())).unwrap_err();
     assert!(refusal.contains("does not know shop"), "{refusal}");
+}
+
+#[test]
+fn each_copy_of_data_that_was_set_aside_blocks_a_drain_and_its_loss_is_reported() {
+    // Both sides run the work, which the checkers would report.
+    let mut cluster = mesh(&["a"; 7], 1).with_checkers(Vec::new());
+    cluster.partition(&[4, 5, 6]);
+    cluster.run(secs(60));
+    for side in [[0, 1, 2], [4, 5, 6]] {
+        let voters =
+            Exclusive { voters: side.map(|i| cluster.hosts[i].id).to_vec(), lease_ms: 2_000, next: None };
+        let spec = WorkloadSpec { exclusive: Some(voters), ..cluster.spec("shop", 1) };
+        let intent = ChangeIntent { skips_quorum_check: true, ..ChangeIntent::default() };
+        let command = cluster.submit_change(side[0], &name(), (&spec, &WorkloadOptions::default()), intent);
+        reply(&mut cluster, side[0], command).unwrap();
+        cluster.run(secs(20));
+    }
+    cluster.heal();
+    let expect_copies = |cluster: &mut Cluster, held_unreachable_and_lost| {
+        cluster.expect(secs(120), |cluster| {
+            let all = cluster.hosts[0].up().unwrap().kept_and_lost_set_aside_data(None);
+            let counts =
+                all.first().map(|of| (of.holders.len(), of.unreachable_holders.len(), of.lost_copy_count));
+            (counts == Some(held_unreachable_and_lost)).then_some(()).ok_or(format!("{all:?}"))
+        });
+        cluster.run(secs(5));
+    };
+    expect_copies(&mut cluster, (3, 0, 0));
+    let cordon = Cordon { generation: 1, service: Service::Drained };
+    let bytes = cluster.world.cordon(cluster.hosts[4].id, &cordon, cluster.wall());
+    cluster.send_input(0, Input::Gossip { bytes });
+    cluster.run(secs(30));
+    let blockers = cluster.assess_drain(0, 4).unwrap().blockers;
+    assert!(blockers.iter().any(|of| of.text.contains("set aside") && of.fix.is_some()), "{blockers:?}");
+    for (lost, host) in (1..).zip([5, 6, 4]) {
+        cluster.kill(host);
+        expect_copies(&mut cluster, (4 - lost, 1, lost - 1));
+        cluster.hosts[host].disk = Disk::default();
+        cluster.boot(host);
+        expect_copies(&mut cluster, (3 - lost, 0, lost));
+    }
 }

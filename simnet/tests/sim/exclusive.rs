@@ -2,9 +2,11 @@
 
 use crate::cost::{Cost, CostObserver};
 use crate::{assert_no_violations, secs};
+use orbweave_core::entry::DatabaseEntry;
 use orbweave_core::exclusive::Exclusive;
+use orbweave_core::vault::VaultEntry;
 use orbweave_core::{Node, WorkloadSpec};
-use orbweave_model::NodeId;
+use orbweave_model::{NodeId, wire};
 use orbweave_simnet::{Cluster, Faults, Host, HostOptions, check};
 use std::rc::Rc;
 use std::time::Duration;
@@ -82,6 +84,35 @@ fn exclusive_cluster(seed: u64) -> (Cluster, WorkloadSpec, Exclusive) {
     cluster.submit(5, "till", &spec);
     cluster.expect(secs(60), |c| check::placed(c, "till", 1));
     (cluster, spec, voters)
+}
+
+#[test]
+fn a_voter_gets_missed_writes_although_the_work_was_deleted_before_it_returned() {
+    let version = |host: &Host| {
+        host.disk.restored().entries.iter().find_map(|bytes| {
+            match wire::decode_open("an entry", bytes, usize::MAX).ok()? {
+                DatabaseEntry::SlotStore(VaultEntry::Head(_, 0, version)) => Some(version),
+                _ => None,
+            }
+        })
+    };
+    for seed in 0..3 {
+        let (mut cluster, spec, _) = exclusive_cluster(seed);
+        cluster.kill(0);
+        cluster.run(secs(30));
+        let deletion =
+            WorkloadSpec { exclusive: spec.exclusive, ..WorkloadSpec::deletion(spec.generation + 1) };
+        cluster.submit(5, "till", &deletion);
+        cluster.run(secs(30));
+        let newest = version(&cluster.hosts[1]).max(version(&cluster.hosts[2]));
+        assert!(version(&cluster.hosts[0]) < newest);
+        cluster.start(0);
+        cluster.expect(secs(30), |c| match [0, 1, 2].map(|i| version(&c.hosts[i])) {
+            versions if versions == [newest; 3] => Ok(()),
+            versions => Err(format!("the voters have {versions:?}")),
+        });
+        assert_no_violations(&cluster);
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::client::workloads::{Change, fetch_conflicts, fetch_spec, fetch_worklo
 use crate::{output, signing};
 use orbweave_api::Client;
 use orbweave_api::types::Status;
+use orbweave_api::voters::GroupView;
 use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::StateDir;
@@ -24,8 +25,11 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: DiscardArgs) -> R
         ))
         .fix(format!("write {shown}@ID, as `orbweave store ls` shows it")));
     };
-    // This fails unless the data exists.
-    args.name.resolve(client).await?;
+    let set_aside = GroupView::fetch(client, name).await?.map(|group| group.set_aside).unwrap_or_default();
+    if !set_aside.iter().any(|data| data.id == id && data.holders.is_empty()) {
+        // This fails unless the data exists. Data that has lost all copies is discarded to end the report of that.
+        args.name.resolve(client).await?;
+    }
     if !fetch_conflicts(client, name).await?.is_empty() {
         return Err(Failure::new(format!("{shown} has concurrent changes, so nothing was deleted"))
             .fix(format!("choose one first: orbweave rollout resolve {shown}")));

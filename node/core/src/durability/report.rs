@@ -86,6 +86,10 @@ pub struct SetAsideReport {
     pub created_at: Wall,
     /// The nodes that hold it, with their names.
     pub holders: BTreeMap<NodeId, String>,
+    /// The names of those that this node cannot reach.
+    pub unreachable_holders: Vec<String>,
+    /// The number of nodes that held it, and have since been wiped or revoked.
+    pub lost_copy_count: usize,
     /// Its stores and containers.
     pub stores: Vec<StoreUsage>,
 }
@@ -220,6 +224,13 @@ pub struct NodeStopRisk {
     /// The obstacle that prevents the mesh from removing the risk automatically. `None` if the mesh is
     /// already removing the risk, so that waiting helps.
     pub obstacle: Option<VoterChangeObstacle>,
+}
+
+impl NodeStopRisk {
+    /// Returns whether the risk is to data that was set aside, rather than to the data in use.
+    pub fn is_of_set_aside_data(&self) -> bool {
+        self.obstacle == Some(VoterChangeObstacle::DataSetAside)
+    }
 }
 
 /// The consequence of stopping a node.

@@ -17,6 +17,8 @@ pub(crate) const OLD_VOTER_CHANGES_KEPT_MAX: usize = 8;
 pub(crate) const STORE_USAGE_ENTRIES_MAX: usize = 4 * STORES_MAX;
 /// Maximum number of set-aside stores that a roster reports. Exclusive work has one for each replica.
 pub(crate) const SET_ASIDE_ENTRIES_MAX: usize = EXCLUSIVE_REPLICAS_MAX as usize + STORE_USAGE_ENTRIES_MAX;
+/// Maximum number of sets of data whose copies a roster counts.
+pub(crate) const SET_ASIDE_COUNTS_MAX: usize = 16;
 
 /// One node's state as a voter of one workload: the body of a `ROSTER` record, whose key is the workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -75,6 +77,9 @@ pub(crate) struct Roster {
     /// Set while the author may lack writes that it acknowledged.
     #[n(17)]
     pub has_lost_state: Option<bool>,
+    /// The ID of each set of data that was set aside, with the highest number of copies that it is known to have had.
+    #[n(18)]
+    pub set_aside_copy_counts: Option<Vec<(Wall, u8)>>,
 }
 
 /// A Paxos ballot: a counter, and the position of its proposer among the voters.
@@ -167,6 +172,7 @@ impl Roster {
             && roster.addresses.len() <= limit::ADDRESSES_MAX
             && roster.store_usage.len() <= STORE_USAGE_ENTRIES_MAX
             && roster.set_aside_stores.as_ref().map_or(0, Vec::len) <= SET_ASIDE_ENTRIES_MAX
+            && roster.set_aside_copy_counts.as_ref().map_or(0, Vec::len) <= SET_ASIDE_COUNTS_MAX
             && roster.unreachable_voters.len() <= VOTERS_MAX;
         if !is_bounded {
             return Err(WireError::Malformed { what: "a roster", why: "it exceeds a limit".to_owned() });
@@ -262,6 +268,11 @@ mod tests {
         let extended =
             Roster { data_id: Some(Wall(7)), set_aside_stores, has_lost_state: Some(true), ..roster.clone() };
         assert_eq!(Roster::decode(&pinned!("roster-with-data-id", &wire::encode(&extended))), Ok(extended));
+        let counting = Roster { set_aside_copy_counts: Some(vec![(Wall(7), 3)]), ..Roster::default() };
+        assert_eq!(
+            Roster::decode(&pinned!("roster-with-copy-counts", &wire::encode(&counting))),
+            Ok(counting)
+        );
         assert_eq!(Roster::decode(&pinned!("roster", &wire::encode(&roster))).as_ref(), Ok(&roster));
         assert_eq!(VoterChangeRequest::decode(&pinned!("voter-order", &order.encode())), Ok(order));
         let twice = VoterChangeRequest { replaced_voter_set: after, voters: vec![NodeId([1; 32]); 2] };

@@ -11,9 +11,10 @@
 //! only under that ballot, so a write from a holder that was paused and lost the slot has no effect. A new
 //! holder first reads the data from a majority and writes it back under its own ballot. Writes are
 //! sequential, and each includes all changes requested since the previous one. The holder also brings a voter that
-//! missed writes up to date.
+//! missed writes up to date. While a slot has no holder, the voters [repair](repair) each other.
 
 mod holder;
+mod repair;
 mod replica;
 mod restoring;
 mod state_loss;
@@ -88,6 +89,7 @@ pub(crate) struct Leases {
     slot_store_session_count: u64,
     /// The slot store replicas that this node keeps as a voter.
     slot_store_replicas: BTreeMap<SlotKey, replica::Replica>,
+    repairs: repair::Repairs,
 }
 
 impl Leases {
@@ -109,6 +111,7 @@ impl Leases {
             slot_stores: BTreeMap::new(),
             slot_store_session_count: 0,
             slot_store_replicas: BTreeMap::new(),
+            repairs: repair::Repairs::default(),
         }
     }
 

@@ -189,6 +189,7 @@ impl Leases {
     /// Removes and returns the data of all of a workload's slots. Their holders can write no more.
     pub fn take_slot_data(&mut self, ctx: &mut Context, name: &WorkloadName) -> Vec<(u32, Copy)> {
         self.granted_leases.retain(|(workload, _), _| workload != name);
+        self.repairs.cancel(name);
         let mut slots = Vec::new();
         for (key, replica) in
             self.slot_store_replicas.extract_if((name.clone(), 0)..=(name.clone(), u32::MAX), |_, _| true)

@@ -124,8 +124,15 @@ impl Leases {
     /// Makes this node refuse the ballots up to `granted` and that of its data, because it may have forgotten those
     /// grants. If it has granted such a ballot since the loss, two holders could write under the same version.
     fn refuse_forgotten_ballots(&mut self, ctx: &mut Context, key: &SlotKey, granted: u64) {
-        let (ballot, grant) = (self.replica_version(key).0.max(granted), self.granted_leases.get(key));
-        if ballot > 0 && grant.map_or(0, |grant| grant.vote.ballot) <= ballot && self.has_lost_slot(key) {
+        if self.has_lost_slot(key) {
+            self.refuse_ballots_up_to(ctx, key, self.replica_version(key).0.max(granted));
+        }
+    }
+
+    /// Makes this node grant a slot only under ballots above `ballot`, and only once its own grants have expired.
+    pub(super) fn refuse_ballots_up_to(&mut self, ctx: &mut Context, key: &SlotKey, ballot: u64) {
+        let grant = self.granted_leases.get(key);
+        if ballot > 0 && grant.map_or(0, |grant| grant.vote.ballot) <= ballot {
             let expires_at = grant.map_or(Mono(0), |grant| grant.expires_at);
             let lease = self.exclusive_voters(&key.0).map(|voters| voter_lease_duration(voters.lease()));
             let expires_at =

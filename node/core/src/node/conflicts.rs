@@ -3,7 +3,7 @@
 
 use super::Node;
 use crate::catalogue::Submitter;
-use crate::durability::roster::Roster;
+use crate::durability::roster::{Roster, SET_ASIDE_COUNTS_MAX};
 use crate::durability::{ConcurrentVersion, SetAsideReport, StoreUsage};
 use crate::peer_message::PeerMessage;
 use crate::protocol::body::WorkloadRecordBody;
@@ -73,6 +73,19 @@ impl Node {
                 self.ctx.send_unreliably(peer, message);
             }
         }
+    }
+
+    /// Returns the number of copies that each set of data has had since it was set aside. Rosters keep these numbers,
+    /// because a node that is wiped or revoked leaves no trace of its copy.
+    pub(super) fn set_aside_copy_counts(&self, name: &WorkloadName) -> Vec<(Wall, u8)> {
+        let count = |data: SetAsideReport| {
+            (data.created_at, u8::try_from(data.holders.len() + data.lost_copy_count).unwrap_or(u8::MAX))
+        };
+        self.kept_and_lost_set_aside_data(Some(name))
+            .into_iter()
+            .map(count)
+            .take(SET_ASIDE_COUNTS_MAX)
+            .collect()
     }
 
     /// Aligns this node's copy of a workload's data with the specification in effect. Other data is deleted if an
@@ -157,17 +170,42 @@ impl Node {
 
     /// Returns the data that nodes have set aside, because other data of the same workload is in use.
     pub fn set_aside_data(&self) -> Vec<SetAsideReport> {
-        self.set_aside_data_in(self.records.store().of_kind(RecordKind::ROSTER))
+        self.kept_and_lost_set_aside_data(None).into_iter().filter(|data| !data.holders.is_empty()).collect()
     }
 
     pub fn set_aside_data_of(&self, name: &WorkloadName) -> Vec<SetAsideReport> {
-        self.set_aside_data_in(self.records.store().rivals(RecordKind::ROSTER, name.as_str()))
+        let all = self.kept_and_lost_set_aside_data(Some(name));
+        all.into_iter().filter(|data| !data.holders.is_empty()).collect()
+    }
+
+    /// Returns the data that was set aside, of one workload or of all, including data of which no copy is left.
+    pub fn kept_and_lost_set_aside_data(&self, name: Option<&WorkloadName>) -> Vec<SetAsideReport> {
+        match name {
+            Some(name) => {
+                self.set_aside_data_in(self.records.store().rivals(RecordKind::ROSTER, name.as_str()))
+            }
+            None => self.set_aside_data_in(self.records.store().of_kind(RecordKind::ROSTER)),
+        }
     }
 
     fn set_aside_data_in<'a>(&self, rosters: impl Iterator<Item = &'a Record>) -> Vec<SetAsideReport> {
         let mut reports = BTreeMap::<(WorkloadName, Wall), SetAsideReport>::new();
+        let mut copy_counts = BTreeMap::<(WorkloadName, Wall), u8>::new();
+        let empty = |(workload, created_at): &(WorkloadName, Wall)| SetAsideReport {
+            workload: workload.clone(),
+            created_at: *created_at,
+            holders: BTreeMap::new(),
+            unreachable_holders: Vec::new(),
+            lost_copy_count: 0,
+            stores: Vec::new(),
+        };
         for record in rosters {
             let Ok(roster) = record.read(Roster::decode) else { continue };
+            for (created_at, count) in roster.set_aside_copy_counts.iter().flatten() {
+                let Ok(workload) = record.id().key.parse() else { continue };
+                let highest = copy_counts.entry((workload, *created_at)).or_default();
+                *highest = (*count).max(*highest);
+            }
             for usage in roster.set_aside_stores.iter().flatten() {
                 let Some(((store, created_at), workload)) =
                     registers::split_store_id(&usage.store).zip(record.id().key.parse::<WorkloadName>().ok())
@@ -177,13 +215,7 @@ impl Node {
                 if store == migration::LEDGERS || self.catalogue.is_data_deleted(&workload, created_at) {
                     continue;
                 }
-                let empty = SetAsideReport {
-                    workload: workload.clone(),
-                    created_at,
-                    holders: BTreeMap::new(),
-                    stores: Vec::new(),
-                };
-                let report = reports.entry((workload, created_at)).or_insert(empty);
+                let report = reports.entry((workload, created_at)).or_insert_with_key(empty);
                 let holder = NodeId::from(record.id().author);
                 report.holders.entry(holder).or_insert_with(|| self.voter_name(&report.workload, holder));
                 let container = object::container_of(store);
@@ -203,6 +235,18 @@ impl Node {
                     None => report.stores.push(found),
                 }
             }
+        }
+        for ((workload, id), count) in copy_counts {
+            let is_unused =
+                self.catalogue.workloads().get(&workload).is_some_and(|of| of.data_id != Some(id));
+            if is_unused && !self.catalogue.is_data_deleted(&workload, id) {
+                let report = reports.entry((workload, id)).or_insert_with_key(empty);
+                report.lost_copy_count = usize::from(count).saturating_sub(report.holders.len());
+            }
+        }
+        for SetAsideReport { workload, holders, unreachable_holders, .. } in reports.values_mut() {
+            let unreachable = holders.iter().filter(|(node, _)| !self.can_serve_reads(workload, **node));
+            unreachable_holders.extend(unreachable.map(|(_, name)| name.clone()));
         }
         reports.into_values().collect()
     }

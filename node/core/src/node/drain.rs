@@ -170,7 +170,9 @@ impl Node {
             (*drained, self.risks_of_stopping(*drained), self.voter_group_reports());
         voter_groups.retain(|group| {
             group.voters.iter().any(|voter| voter.node == id)
-                || stop_risks.iter().any(|risk| risk.workload == group.workload)
+                || stop_risks
+                    .iter()
+                    .any(|risk| risk.workload == group.workload && !risk.is_of_set_aside_data())
         });
         let known = nodes.iter().find(|node| node.id == id);
         let in_service =
@@ -217,8 +219,12 @@ impl Node {
         let (me, damage) = (self.ctx.me, self.value_damage());
         let has_just_started = self.ctx.now.mono < self.ctx.started_at + FIRST_COMPARISON_WAIT;
         let is_unchecked = |name: &&WorkloadName| {
-            self.store_voters(name)
-                .is_some_and(|of| node != me && [me, node].iter().all(|n| of.lenders().contains(n)))
+            let is_shared =
+                |of: &Exclusive| node != me && [me, node].iter().all(|n| of.lenders().contains(n));
+            if let Some(voters) = self.exclusive(name) {
+                return is_shared(voters) && self.leases.has_missed_writes(name);
+            }
+            self.store_voters(name).is_some_and(is_shared)
                 && self.catalogue.workloads().get(*name).is_some_and(|desired| desired.has_data())
                 && ((has_just_started && !self.voter_manager.has_compared_copies(name))
                     || damage.iter().any(|of| of.workload == **name && !of.disputed_keys.is_empty()))

@@ -4,7 +4,7 @@ use super::Node;
 use super::records::RecordSource;
 use crate::context::AfterCommitAction;
 use crate::io::CommandId;
-use orbweave_state::record::Record;
+use orbweave_state::record::{Record, RecordKind};
 
 impl Node {
     /// Replies with an error if any record is refused. The others take effect nonetheless.
@@ -35,6 +35,10 @@ impl Node {
                 first.id().key
             );
             return self.ctx.reply(id, Err(text));
+        }
+        // The file's signature comes after all its other records.
+        if records.iter().any(|record| record.id().kind == RecordKind::SITE_IMPORT) {
+            self.on_site_file_applied();
         }
         self.record_sync.reconcile_no_later_than(self.ctx.now.mono);
         self.publish_node_record_then(vec![AfterCommitAction::ReplyToCommand(id)]);

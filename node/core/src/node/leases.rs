@@ -9,6 +9,7 @@ use crate::leases::{Leases, REASON_NO_LEASE, REASON_VOTERS_UNREACHABLE, VoterCha
 use crate::node::Node;
 use crate::node::voters::voter_records;
 use crate::node_info::NodeInfo;
+use crate::protocol::slot_repair::SlotRepairMessage;
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{InstanceId, Mono, NodeId, WorkloadName};
@@ -69,6 +70,22 @@ impl Node {
             } else if is_due {
                 self.with_leases(|leases, ctx, view| leases.request_lease(ctx, view, &key));
             }
+        }
+    }
+
+    /// Restores the slot data that this node has lost as a voter, and repairs that of which it missed writes.
+    pub(super) fn tick_slot_replicas(&mut self) {
+        self.with_leases(Leases::request_lost_slots);
+        if self.supports_rosters() {
+            self.with_leases(Leases::advance_repairs);
+        }
+    }
+
+    pub(crate) fn on_slot_repair_message(&mut self, from: NodeId, message: SlotRepairMessage) {
+        // The sender may not know yet that the data was deleted.
+        let desired = self.catalogue.workloads().get(&message.workload);
+        if self.supports_rosters() && desired.is_some_and(|desired| !desired.is_exclusive_name_free()) {
+            self.leases.handle_repair_message(&mut self.ctx, from, message);
         }
     }
 

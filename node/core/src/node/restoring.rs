@@ -117,6 +117,21 @@ impl Node {
         }
     }
 
+    /// Marks this node as caught up after it has applied a site file, which has all records that concern its site.
+    pub(super) fn on_site_file_applied(&mut self) {
+        if self.catalogue.initial_sync() == InitialSync::Pending {
+            self.catalogue.set_initial_sync(InitialSync::Done);
+            self.ctx.emit(Output::RoutesChanged);
+        }
+    }
+
+    /// Returns whether this node has caught up, or has waited long enough for a peer. A node that starts without
+    /// peers and workloads on its disk never catches up by waiting.
+    #[doc(hidden)]
+    pub fn has_awaited_peers(&self) -> bool {
+        self.has_caught_up() || self.ctx.now.mono >= self.ctx.started_at + STARTUP_SYNC_TIMEOUT
+    }
+
     /// Returns whether this node has received the mesh's workloads since it started. Until it has, a route
     /// that it cannot find may still exist in the mesh.
     #[doc(hidden)]

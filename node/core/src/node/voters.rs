@@ -68,6 +68,7 @@ impl Node {
             self.registers.copier().set_copy_plan(&self.ctx, name, None);
             return self.voter_manager.clear_group(name);
         };
+        let set_aside_copy_counts = self.set_aside_copy_counts(name);
         let local = |registers: &crate::registers::Registers| LocalVoterState {
             own_node_info: &self.own_node_info,
             incarnation: self.identity_tracker.own_incarnation,
@@ -79,6 +80,7 @@ impl Node {
             lost_object_count: registers.lost_object_count(name),
             data_id: self.catalogue.workloads().get(name).and_then(|desired| desired.data_id),
             set_aside_stores: registers.set_aside_usage(name),
+            set_aside_copy_counts,
         };
         let was_replaced = self.voter_manager.is_replaced_as_voter(name);
         // A new plan resets the progress, so it comes first. The review may make this node a learner.

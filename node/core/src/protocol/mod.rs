@@ -24,6 +24,7 @@ pub mod register;
 pub(crate) mod reports;
 mod schedule_cordon;
 pub(crate) mod site;
+pub(crate) mod slot_repair;
 pub(crate) mod spares;
 pub(crate) mod store_copy;
 pub(crate) mod stored_value;

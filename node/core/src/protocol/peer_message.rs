@@ -86,6 +86,9 @@ pub enum PeerMessage {
     /// A message between a leaf and the gateway that carries it.
     #[n(29)]
     Uplink(#[n(0)] super::uplink::UplinkMessage),
+    /// A message between the voters of exclusive work, about slots that have no holder.
+    #[n(31)]
+    SlotRepair(#[n(0)] super::slot_repair::SlotRepairMessage),
     /// From a leader to the ground nodes of its zone: new or changed assignments.
     #[n(32)]
     BatchesAssigned(#[n(0)] Vec<Assignment>),

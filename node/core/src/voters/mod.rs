@@ -293,6 +293,7 @@ impl VoterManager {
         roster.data_id = local.data_id.or(roster.data_id).or(Some(Wall(0)));
         let set_aside = local.set_aside_stores.into_iter().take(SET_ASIDE_ENTRIES_MAX);
         roster.set_aside_stores = Some(set_aside.collect::<Vec<_>>()).filter(|stores| !stores.is_empty());
+        roster.set_aside_copy_counts = Some(local.set_aside_copy_counts).filter(|counts| !counts.is_empty());
         roster.has_lost_state = (is_involved && group.own_status.has_lost_state).then_some(true);
         if is_published {
             roster.incarnation = local.incarnation.map(|life| (life, local.own_node_info.generation));

@@ -53,6 +53,7 @@ pub(crate) struct LocalVoterState<'a> {
     /// The creation time of the data in use, if the specification states it.
     pub data_id: Option<Wall>,
     pub set_aside_stores: Vec<RosterStoreUsage>,
+    pub set_aside_copy_counts: Vec<(Wall, u8)>,
 }
 
 pub(crate) trait VoterNodeLookup {

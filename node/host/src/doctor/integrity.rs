@@ -12,11 +12,12 @@ use std::time::Duration;
 
 /// Time for which a repaired value is reported.
 const REPAIR_REPORT_TIME: Duration = Duration::from_secs(24 * 3_600);
+const SET_ASIDE_CODE: &str = "data-set-aside";
 const DISK_ADVICE: &str = "check the disk (`dmesg | tail`, `smartctl -a`)";
 
 pub fn findings(node: &Node, now: Wall) -> Vec<Finding> {
     let conflicts = node.conflicts().into_iter().map(|(name, versions)| conflict_finding(&name, &versions));
-    let set_aside = node.set_aside_data().into_iter().map(set_aside_finding);
+    let set_aside = node.kept_and_lost_set_aside_data(None).into_iter().map(set_aside_finding);
     let damage = node.value_damage().into_iter().filter_map(|damage| value_damage_finding(damage, now));
     conflicts.chain(set_aside).chain(damage).collect()
 }
@@ -41,18 +42,33 @@ fn conflict_finding(name: &WorkloadName, versions: &[ConcurrentVersion]) -> Find
     )
 }
 
-fn set_aside_finding(SetAsideReport { workload, created_at, holders, stores }: SetAsideReport) -> Finding {
-    let name = SharedStoreName::format_workload_or_store_name(&workload);
-    let (keys, id) = (stores.iter().map(|store| store.key_count).sum::<u64>(), created_at.0);
-    let holders = format_names(&holders.into_values().collect::<Vec<_>>());
-    Finding::warning(
-        "data-set-aside",
-        format!("{name} has a second set of data, which is not in use: {keys} key(s), kept on {holders}"),
-        format!(
-            "save it with `orbweave store export {name}@{id} FILE`, resolve any concurrent changes, then: \
-             orbweave store discard {name}@{id}"
-        ),
-    )
+fn set_aside_finding(data: SetAsideReport) -> Finding {
+    let SetAsideReport { workload, created_at, holders, unreachable_holders, lost_copy_count, stores } = data;
+    let (name, id) = (SharedStoreName::format_workload_or_store_name(&workload), created_at.0);
+    let discard = format!("resolve any concurrent changes, then: orbweave store discard {name}@{id}");
+    if holders.is_empty() {
+        return Finding::error(
+            SET_ASIDE_CODE,
+            format!("{name} had a second set of data, which was not in use, and all its copies are lost"),
+            format!("to end this report, {discard}"),
+        );
+    }
+    let keys = stores.iter().fold(0_u64, |sum, store| sum.saturating_add(store.key_count));
+    let (copy_count, holders) = (holders.len() + lost_copy_count, holders.into_values().collect::<Vec<_>>());
+    let mut text = format!(
+        "{name} has a second set of data, which is not in use: {keys} key(s), kept on {}",
+        format_names(&holders)
+    );
+    if !unreachable_holders.is_empty() {
+        text.push_str(&format!("; unreachable: {}", format_names(&unreachable_holders)));
+    }
+    if lost_copy_count > 0 {
+        text.push_str(&format!(
+            "; it has lost {lost_copy_count} of its {copy_count} copies, and may lack writes"
+        ));
+    }
+    let fix = format!("save it with `orbweave store export {name}@{id} FILE`, {discard}");
+    Finding::warning(SET_ASIDE_CODE, text, fix)
 }
 
 fn value_damage_finding(damage: ValueDamageReport, now: Wall) -> Option<Finding> {

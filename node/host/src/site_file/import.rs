@@ -54,8 +54,10 @@ struct Verified {
 }
 
 pub async fn run(spares: SpareTransfers, file: File) -> Result<SiteImport, ApiError> {
-    // A node that was off may not know the last file yet.
-    wait_until_caught_up(&spares).await?;
+    // A node that was off may not know the last file yet. But if no peer responds, it may need this one to catch up.
+    while !query(&spares, Node::has_awaited_peers).await? {
+        sleep(POLL_INTERVAL).await;
+    }
     let now = spares.gate.corrected_wall_time();
     let known = query(&spares, move |node| Known {
         zone: node.zone().to_owned(),

@@ -23,7 +23,7 @@ pub fn all_voter_groups(node: &Node) -> Vec<GroupView> {
 pub fn workload_voter_group(node: &Node, name: &WorkloadName) -> Option<GroupView> {
     let mut group = GroupView::from(node.voter_group_report(name)?);
     add_workloads_using_shared_stores(node, std::slice::from_mut(&mut group));
-    group.set_aside = node.set_aside_data_of(name).into_iter().map(Into::into).collect();
+    group.set_aside = node.kept_and_lost_set_aside_data(Some(name)).into_iter().map(Into::into).collect();
     Some(group)
 }
 

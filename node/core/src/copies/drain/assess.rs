@@ -10,6 +10,7 @@ use orbweave_model::{Hash, NodeId, WorkloadName};
 
 /// Maximum number of names that a message lists. Further names are only counted.
 const LISTED_NAMES_MAX: usize = 5;
+const SET_ASIDE_FIX: &str = "export that data and discard it, as `orbweave doctor` describes";
 
 /// The inputs for deciding whether a drained node can be stopped.
 #[derive(Debug)]
@@ -65,6 +66,7 @@ impl DrainFacts {
             return view;
         }
         self.assess_voter_groups(&mut view);
+        self.assess_set_aside_data(&mut view);
         self.assess_secrets(&mut view);
         self.assess_drained_node_reply(&mut view);
         if !self.is_drained_with_keep_data && !self.lone_keys.is_empty() {
@@ -114,7 +116,8 @@ impl DrainFacts {
         // The groups whose copy stays on the node, by the copies that remain elsewhere and the reason.
         let mut staying: Vec<((usize, VoterChangeObstacle), Vec<String>)> = Vec::new();
         for group in &self.voter_groups {
-            let risk = self.stop_risks.iter().find(|risk| risk.workload == group.workload);
+            let mut risks = self.stop_risks.iter().filter(|risk| !risk.is_of_set_aside_data());
+            let risk = risks.find(|risk| risk.workload == group.workload);
             let maintenance =
                 self.is_drained_with_keep_data.then_some(VoterChangeObstacle::VoterInMaintenance);
             let (kind, obstacle) = match risk {
@@ -285,14 +288,28 @@ impl DrainFacts {
             VoterChangeObstacle::NoQuorum => {
                 format!("{restart}; if those voters are lost for good: orbweave store recover {workload}")
             }
-            VoterChangeObstacle::DataSetAside => {
-                "that data was set aside: export it and discard it, as `orbweave doctor` describes".to_owned()
-            }
+            VoterChangeObstacle::DataSetAside => SET_ASIDE_FIX.to_owned(),
             VoterChangeObstacle::VoterHistoryFull => {
                 format!("deploy {workload} again, which resets its history of voters")
             }
         });
         Blocker { text, fix }
+    }
+
+    fn assess_set_aside_data(&self, view: &mut Verdict) {
+        let name = &self.drained_node_name;
+        for risk in self.stop_risks.iter().filter(|risk| risk.is_of_set_aside_data()) {
+            let workload = SharedStoreName::format_workload_or_store_name(&risk.workload);
+            let copy = if risk.kind == NodeStopRiskKind::OnlyCopy { "the only copy" } else { "a copy" };
+            let fix = match self.drained_node_reply {
+                Reply::NotRunning => {
+                    format!("{SET_ASIDE_FIX}; if {name} is lost for good: orbweave revoke {name}")
+                }
+                _ => SET_ASIDE_FIX.to_owned(),
+            };
+            let text = format!("{workload}: {name} has {copy} of data that was set aside, and does not move");
+            view.blockers.push(Blocker { text, fix: Some(fix) });
+        }
     }
 
     fn assess_secrets(&self, view: &mut Verdict) {

@@ -1,6 +1,7 @@
 use super::*;
 use crate::durability::{
-    VoterChangeObstacle, VoterGroupHealth, VoterGroupKind, VoterGroupReport, VoterReport, VoterState,
+    NodeStopRisk, NodeStopRiskKind, VoterChangeObstacle, VoterGroupHealth, VoterGroupKind, VoterGroupReport,
+    VoterReport, VoterState,
 };
 
 fn facts(own: DrainReport) -> DrainFacts {
@@ -212,4 +213,13 @@ fn a_stopped_node_keeps_its_disk_and_blocks_while_a_schedule_needs_it() {
     assert!(blockers(&facts).is_empty() && facts.assess_drain().needs_disk);
     facts.stopped_schedules.push("report".parse().unwrap());
     assert_eq!(blockers(&facts), ["schedule report: the coordinators have no quorum without a"]);
+}
+
+#[test]
+fn data_that_was_set_aside_blocks_a_drain_until_the_operator_acts() {
+    let mut facts = DrainFacts { drained_node_reply: Reply::NotRunning, ..facts(DrainReport::default()) };
+    let (kind, obstacle) = (NodeStopRiskKind::QuorumLost, Some(VoterChangeObstacle::DataSetAside));
+    facts.stop_risks.push(NodeStopRisk { workload: "shop".parse().unwrap(), kind, obstacle });
+    assert_eq!(blockers(&facts), ["shop: a has a copy of data that was set aside, and does not move"]);
+    assert!(facts.assess_drain().blockers[0].fix.as_ref().unwrap().ends_with("orbweave revoke a"));
 }

@@ -192,6 +192,7 @@ impl Bench {
             self.with_node(i, |leases, ctx, view| leases.request_lease(ctx, view, &slot));
         }
         self.with_node(i, Leases::advance_slot_stores);
+        self.with_node(i, Leases::advance_repairs);
         self.with_node(i, Leases::advance_voter_handovers);
     }
 
@@ -265,7 +266,15 @@ impl Bench {
             }
             return self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, from, message));
         }
+        if let Ok(PeerMessage::SlotRepair(message)) = PeerMessage::decode(bytes) {
+            self.store_message_count += 1;
+            if self.zone.stalled.contains(&self.id(i)) {
+                return;
+            }
+            return self.with_node(i, |leases, ctx, _| leases.handle_repair_message(ctx, from, message));
+        }
         match Datagram::decode(bytes) {
+            Ok(Datagram::PeerMessage(payload)) => self.deliver(from, i, payload),
             Ok(Datagram::LeaseRequest(request)) => {
                 self.with_node(i, |leases, ctx, view| leases.on_lease_request(ctx, view, from, request));
             }

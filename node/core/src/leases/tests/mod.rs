@@ -5,6 +5,7 @@ mod bench;
 use crate::exclusive::Exclusive;
 use crate::vault::{Operation, Outcome};
 use bench::Bench;
+use orbweave_model::Wall;
 
 fn set(value: &str) -> Operation {
     Operation::Set(vec![("key".to_owned(), Some(value.as_bytes().to_vec()))])
@@ -254,4 +255,57 @@ fn a_voter_gets_a_missed_write_from_a_later_holder_that_does_not_use_the_store()
     bench.zone.stalled.clear();
     bench.run_for_ms(2_000);
     assert_eq!(stored_values(&bench), ["new"; 3]);
+}
+
+/// Returns a bench whose slot has had no holder for a while. Voter 0 has missed the last write, and is offline.
+fn bench_without_holder() -> Bench {
+    let mut bench = bench_with_missed_write();
+    bench.zone.offline.insert(bench.id(0));
+    bench.zone.stalled.clear();
+    bench.members[3].wants_lease = false;
+    bench.run_for_ms(5_000);
+    bench
+}
+
+#[test]
+fn a_voter_gets_a_missed_write_from_one_other_voter_while_the_slot_has_no_holder() {
+    for is_silent in [false, true] {
+        let mut bench = bench_without_holder();
+        bench.zone.offline.clear();
+        // A voter that is alive and silent is like one of an earlier release.
+        let id = bench.id(1);
+        if is_silent { &mut bench.zone.stalled } else { &mut bench.zone.offline }.insert(id);
+        bench.run_for_ms(3_000);
+        assert_eq!(stored_values(&bench), ["new"; 3]);
+        assert!(!bench.members[0].leases.has_missed_writes(&bench.slot.0));
+        bench.zone.offline = [bench.id(1)].into();
+        bench.members[4].wants_lease = true;
+        bench.run_for_ms(3_000);
+        bench.submit(4, get());
+        assert_eq!(bench.members[4].results, [value("new")]);
+    }
+}
+
+#[test]
+fn a_repaired_voter_grants_only_ballots_above_that_of_its_data() {
+    let mut bench = bench_without_holder();
+    bench.members[4].wants_lease = true;
+    bench.run_for_ms(3_000);
+    bench.submit(4, set("newest"));
+    bench.members[4].wants_lease = false;
+    bench.zone.offline.clear();
+    bench.run_for_ms(5_000);
+    assert_eq!(stored_values(&bench), ["newest"; 3]);
+    let leases = &bench.members[0].leases;
+    assert_eq!(leases.latest_grant(&bench.slot).unwrap().1, leases.replica_version(&bench.slot).0);
+}
+
+#[test]
+fn a_voter_takes_no_writes_to_other_data_of_the_same_workload() {
+    let mut bench = bench_without_holder();
+    let name = bench.slot.0.clone();
+    bench.with_node(0, |leases, ctx, _| leases.set_data_id(ctx, &name, Wall(7), false));
+    bench.zone.offline.clear();
+    bench.run_for_ms(20_000);
+    assert_eq!(stored_values(&bench), ["old", "new", "new"]);
 }

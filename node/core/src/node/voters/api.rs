@@ -116,10 +116,18 @@ impl Node {
                 .risk_of_stopping(self.ctx.now.mono, group, node)
                 .filter(|_| !group.is_data_deleted)
         };
-        let is_sole_holder = |data: &SetAsideReport| data.holders.keys().eq([&node]);
-        let set_aside = self.set_aside_data().into_iter().filter(is_sole_holder).map(|data| NodeStopRisk {
+        // Such data is never copied again, and each holder may lack writes, so every copy matters.
+        let is_needed = |data: &SetAsideReport| {
+            data.holders.contains_key(&node)
+                && (data.holders.len() == 1 || !self.is_drained_keeping_data(node))
+        };
+        let set_aside = self.set_aside_data().into_iter().filter(is_needed).map(|data| NodeStopRisk {
             workload: data.workload,
-            kind: NodeStopRiskKind::OnlyCopy,
+            kind: if data.holders.len() == 1 {
+                NodeStopRiskKind::OnlyCopy
+            } else {
+                NodeStopRiskKind::QuorumLost
+            },
             obstacle: Some(VoterChangeObstacle::DataSetAside),
         });
         self.leases
@@ -158,6 +166,10 @@ impl Node {
 
     pub(in crate::node) fn voter_name(&self, workload: &WorkloadName, node: NodeId) -> String {
         WorkloadVoterView::new(sources!(self), workload).node_name(node)
+    }
+
+    pub(in crate::node) fn can_serve_reads(&self, workload: &WorkloadName, node: NodeId) -> bool {
+        WorkloadVoterView::new(sources!(self), workload).node_status(node).can_serve_reads()
     }
 
     /// Returns the key and byte counts of a workload's stores and containers: those that its manifest names,

@@ -3,8 +3,10 @@
 use super::*;
 use crate::entry::{DatabaseEntry, Entry};
 use crate::letter::Letter;
+use crate::protocol::slot_repair::{SlotRepairBody, SlotRepairMessage};
 use crate::protocol::store_copy::{CopySourceVoterState, KeyListingPage};
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry};
+use crate::vault::message::Copy;
 use orbweave_golden::pinned;
 use orbweave_model::Wall;
 
@@ -30,6 +32,11 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
     let mark = ProgressMark { run: 1, batch_count: 2, tag: 3 };
     let checked_page = KeyListingPage { checksums: Some(vec![8]), ..page.clone() };
     let copy = |message| PeerMessage::Copy(workload.clone(), 9, message);
+    let repair = |body| {
+        let (workload, data_id, voter_set) = (workload.clone(), Some(Wall(5)), Change::default());
+        PeerMessage::SlotRepair(SlotRepairMessage { workload, data_id, voter_set, body })
+    };
+    let slot_data = Copy { version: (4, 1, 9), entries: vec![("a".to_owned(), vec![7].into())] };
     for (name, message) in [
         (
             "copy-scan",
@@ -54,6 +61,9 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("seen-progress", PeerMessage::SeenProgress(vec![mark])),
         ("disk-status", PeerMessage::DiskStatus(false)),
         ("record", PeerMessage::SignedRecord(vec![1, 2].into())),
+        ("slot-versions", repair(SlotRepairBody::Versions(vec![(2, slot_data.version)]))),
+        ("slot-fetch", repair(SlotRepairBody::Fetch(2))),
+        ("slot-data", repair(SlotRepairBody::Data(2, slot_data))),
         ("ping", PeerMessage::Ping),
         ("pong", PeerMessage::Pong),
     ] {

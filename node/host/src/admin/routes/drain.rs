@@ -141,8 +141,11 @@ async fn list_workloads_needing_node(
     Path(id): Path<String>,
 ) -> Result<Json<Vec<WorkloadName>>, ApiError> {
     let id = parse_node_id(&id)?;
-    let workloads =
-        move |node: &Node| node.risks_of_stopping(id).into_iter().map(|risk| risk.workload).collect();
+    let workloads = move |node: &Node| {
+        // `store recover` would take a holder of other data for a source.
+        let risks = node.risks_of_stopping(id).into_iter().filter(|risk| !risk.is_of_set_aside_data());
+        risks.map(|risk| risk.workload).collect()
+    };
     handle.actor.query_node(workloads).await.map(Json).ok_or_else(node_stopping_error)
 }
 
