@@ -163,8 +163,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Returns this node's measurements of SQLite databases.
     #[doc(hidden)]
-    fn database_metrics(&self) -> Vec<crate::databases::DatabaseMetrics> {
-        Vec::new()
+    fn database_metrics(&self) -> impl Future<Output = Vec<crate::databases::DatabaseMetrics>> + Send {
+        async { Vec::new() }
     }
     /// Returns the use of this node's storage for messages.
     #[doc(hidden)]

@@ -7,6 +7,8 @@ use orbweave_model::WorkloadName;
 pub struct DatabaseMetrics {
     /// The workload that owns the database.
     pub workload: WorkloadName,
+    /// The namespace of that workload.
+    pub namespace: String,
     /// Its name in the manifest.
     pub name: String,
     /// The size of its pages in use.

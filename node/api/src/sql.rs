@@ -3,14 +3,15 @@
 //!
 //! | route | query | body |
 //! |---|---|---|
-//! | `GET` | `verify` | responds with a [`DatabaseInfo`] |
-//! | `GET /file` | | responds with one version, as an SQLite file |
+//! | `GET` | `verify`, `applied`, `newest`, `copyOf` | responds with a [`DatabaseInfo`] |
+//! | `GET /file` | `copyOf` | responds with one version, as an SQLite file |
 //! | `POST /file` | `replace`, `migrations`, `restore` | an SQLite file that replaces the database; responds with an [`ImportResult`], and after a 504 may have been applied |
 //! | `POST /statements` | `readOnly` | a [`SqlBatch`] per line; responds with a [`SqlReply`] per line |
 //!
 //! One request for `/statements` is one connection to the database. It lasts until either body ends, which rolls
 //! back an open transaction.
 
+use orbweave_model::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub const FILE_EXCESS_BYTES_MAX: u64 = 64 << 10;
 
 /// The state of a database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DatabaseInfo {
     /// The size of its SQLite file, including free pages.
@@ -33,6 +34,33 @@ pub struct DatabaseInfo {
     /// With `verify`, a key of the database that its store has lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_key: Option<String>,
+    /// With `applied`, the migrations that have run, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub migrations: Vec<AppliedMigration>,
+    /// With `newest` or `copyOf`, the node whose whole copy this describes, unless it is this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<CopyHolder>,
+    /// With `newest`, the names of the nodes with a mirror that did not respond.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreached_nodes: Vec<String>,
+}
+
+/// A migration that has run.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AppliedMigration {
+    /// The name of its file.
+    pub name: String,
+    /// The checksum of its statements.
+    pub checksum: String,
+}
+
+/// A node that has a whole copy of a mirrored database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CopyHolder {
+    /// The node's ID.
+    pub id: NodeId,
+    /// The node's name.
+    pub name: String,
 }
 
 /// What an import does about migrations that its file does not list. By default, it refuses the file.

@@ -41,7 +41,7 @@ pub use database::{Database, Options, Usage};
 pub use engine::{counts_changes, split_statements};
 pub use files::FileError;
 pub use follower::{FollowError, Follower, Progress};
-pub use migrations::{Migration, MigrationRecord};
+pub use migrations::{Migration, MigrationRecord, find_changed_migration};
 pub use orbweave_pages as protocol;
 pub use protocol::{Limits, STORE_BYTES_MAX, STORE_BYTES_MIN, StoreError};
 pub use session::Session;

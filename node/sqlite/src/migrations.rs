@@ -2,7 +2,7 @@
 
 use crate::database::Database;
 use crate::driver::blocking;
-use crate::engine::{Counters, Fault, Statement, Worker, statements, with_untrusted_file};
+use crate::engine::{Counters, Fault, Statement, Worker, line_of, statements, with_untrusted_file};
 use crate::files::FileError;
 use crate::transaction::{Mode, Transaction, deadline_after, repeat};
 use orbweave_sql::sqlite::{Error, Value};
@@ -37,7 +37,8 @@ pub struct Migration {
 pub struct MigrationRecord {
     /// The name of the migration.
     pub name: String,
-    checksum: String,
+    /// The checksum of its statements.
+    pub checksum: String,
 }
 
 impl Migration {
@@ -48,6 +49,17 @@ impl Migration {
     }
 }
 
+/// Describes the first migration that differs from the one that has run in its place, and what to do.
+pub fn find_changed_migration(migrations: &[Migration], applied: &[MigrationRecord]) -> Option<String> {
+    let (migration, ran) =
+        migrations.iter().zip(applied).find(|(migration, ran)| migration.record() != **ran)?;
+    let problem = match ran.name == migration.name {
+        true => "has changed since it ran".to_owned(),
+        false => format!("is in the place of {}, which has run", ran.name),
+    };
+    Some(format!("migration {} {problem}; undo that, and add a migration at the end", migration.name))
+}
+
 impl Database {
     /// Returns the migrations that have run, in order.
     pub async fn applied_migrations(&self, timeout: Duration) -> Result<Vec<MigrationRecord>, Error> {
@@ -56,11 +68,7 @@ impl Database {
             return Ok(Vec::new());
         }
         let rows = connection.execute(SELECT_ROWS.to_owned(), Vec::new(), timeout).await?.rows;
-        let parse = |row: Vec<Value>| match <[Value; 2]>::try_from(row) {
-            Ok([Value::Text(name), Value::Text(checksum)]) => Some(MigrationRecord { name, checksum }),
-            _ => None,
-        };
-        Ok(rows.into_iter().map_while(parse).collect())
+        Ok(rows.into_iter().map(parse_row).collect())
     }
 
     /// Returns the first `count` migrations that a temporary file lists.
@@ -156,33 +164,38 @@ fn apply(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fault> {
     query(worker, "BEGIN", Vec::new())?;
     query(worker, CREATE_TABLE, Vec::new())?;
     for (position, migration) in (1..).zip(migrations).skip(applied) {
-        run_script(worker, &migration.sql).map_err(|fault| match fault {
-            Fault::Refused(Error::Statement(code, message)) => {
-                refusal(code, migration, &format!("failed: {message}"))
-            }
-            other => other,
-        })?;
-        let row = [vec![Value::Integer(position)], record(migration)].concat();
+        run_script(worker, migration)?;
+        let MigrationRecord { name, checksum } = migration.record();
+        let row = vec![Value::Integer(position), Value::Text(name), Value::Text(checksum)];
         query(worker, INSERT_ROW, row)?;
     }
     query(worker, "COMMIT", Vec::new())?;
     Ok(migrations.len() - applied)
 }
 
-fn run_script(worker: &Worker, script: &str) -> Result<(), Fault> {
+fn run_script(worker: &Worker, Migration { name, sql: script }: &Migration) -> Result<(), Fault> {
+    let failed = |fault, statement: Option<&str>| match fault {
+        Fault::Refused(Error::Statement(code, message)) => {
+            let place = statement.map(|sql| format!(" at line {}", line_of(script, sql))).unwrap_or_default();
+            Fault::Refused(Error::Statement(code, format!("migration {name} failed{place}: {message}")))
+        }
+        other => other,
+    };
     let (mut counters, mut needs_check) = (Counters::default(), false);
     for sql in statements(script) {
-        needs_check |= worker.execute_migration(sql, &mut counters)?;
+        needs_check |=
+            worker.execute_migration(sql, &mut counters).map_err(|fault| failed(fault, Some(sql)))?;
     }
     worker.enforce_foreign_keys(true)?;
     if needs_check
         && let Some(Value::Text(table)) =
-            query(worker, "SELECT \"table\" FROM pragma_foreign_key_check LIMIT 1", Vec::new())?
+            query(worker, "SELECT \"table\" FROM pragma_foreign_key_check LIMIT 1", Vec::new())
+                .map_err(|fault| failed(fault, None))?
                 .concat()
                 .pop()
     {
         let message = format!("a row of {table} violates a foreign key");
-        return Err(Fault::Refused(Error::Statement(SQLITE_CONSTRAINT_FOREIGNKEY, message)));
+        return Err(failed(Fault::Refused(Error::Statement(SQLITE_CONSTRAINT_FOREIGNKEY, message)), None));
     }
     Ok(())
 }
@@ -192,35 +205,20 @@ fn applied_count(worker: &Worker, migrations: &[Migration]) -> Result<usize, Fau
     if query(worker, FIND_TABLE, Vec::new())?.is_empty() {
         return Ok(0);
     }
-    let applied = query(worker, SELECT_ROWS, Vec::new())?;
-    match migrations.iter().zip(&applied).find(|(migration, row)| record(migration) != **row) {
+    let applied: Vec<_> = query(worker, SELECT_ROWS, Vec::new())?.into_iter().map(parse_row).collect();
+    match find_changed_migration(migrations, &applied) {
         None => Ok(applied.len().min(migrations.len())),
-        Some((migration, row)) => {
-            let problem = match row.first() {
-                Some(Value::Text(name)) if *name != migration.name => {
-                    format!("is in the place of {name}, which has run")
-                }
-                _ => "has changed since it ran".to_owned(),
-            };
-            Err(refusal(
-                SQLITE_ERROR,
-                migration,
-                &format!("{problem}; undo that, and add a migration at the end"),
-            ))
-        }
+        Some(problem) => Err(Fault::Refused(Error::Statement(SQLITE_ERROR, problem))),
     }
 }
 
-/// Returns the name and checksum, as a row has them.
-fn record(migration: &Migration) -> Vec<Value> {
-    let MigrationRecord { name, checksum } = migration.record();
-    vec![Value::Text(name), Value::Text(checksum)]
+/// A value that is not text becomes empty, and so matches no migration.
+fn parse_row(row: Vec<Value>) -> MigrationRecord {
+    let mut texts =
+        row.into_iter().map(|value| if let Value::Text(text) = value { text } else { String::new() });
+    MigrationRecord { name: texts.next().unwrap_or_default(), checksum: texts.next().unwrap_or_default() }
 }
 
 fn query(worker: &Worker, sql: &str, parameters: Vec<Value>) -> Result<Vec<Vec<Value>>, Fault> {
     Ok(worker.execute(&Statement::new(sql, parameters), &mut Counters::default())?.rows)
-}
-
-fn refusal(code: i32, migration: &Migration, problem: &str) -> Fault {
-    Fault::Refused(Error::Statement(code, format!("migration {} {problem}", migration.name)))
 }

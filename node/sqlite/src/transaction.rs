@@ -172,9 +172,16 @@ impl Transaction {
 
     fn fits(&self, commit: &Commit) -> bool {
         let Commit::Pages { page_count, .. } = commit else { return true };
-        let bytes_max =
-            self.shared.limits.database_bytes + if self.only_deletes { DELETION_GROWTH_BYTES } else { 0 };
-        *page_count <= self.version.page_count || u64::from(*page_count) * PAGE_BYTES as u64 <= bytes_max
+        let [old, new] =
+            [self.version.page_count, *page_count].map(|pages| u64::from(pages) * PAGE_BYTES as u64);
+        let limit = self.shared.limits.database_bytes;
+        let bytes_max = match limit + DELETION_GROWTH_BYTES {
+            _ if !self.only_deletes => limit,
+            // The limit was lowered. Unlike a margin, rounding does not let repeated deletions grow the file.
+            with_growth if old > with_growth => old.next_multiple_of(16 * DELETION_GROWTH_BYTES),
+            with_growth => with_growth,
+        };
+        new <= old.max(bytes_max)
     }
 
     fn release_worker(&mut self) {

@@ -96,7 +96,7 @@ impl Deployment {
             let rules = RouteRule::of_workload(spec, &prepared.desired_options);
             routes.extend(rules.into_iter().filter(|rule| !rule.is_internal));
         };
-        deploy::run_adjusted(&self.client, &self.dir, args, fit_to_one_node).await?;
+        deploy::run_adjusted(&self.client, &self.dir, args, fit_to_one_node).await.map_err(advise_reset)?;
         Ok(routes)
     }
 
@@ -108,9 +108,7 @@ impl Deployment {
                 let failures = fetch_failure_events(&self.client, name).await?;
                 if let Some(event) = failures.iter().find(|event| event.at_ms >= since_ms) {
                     let cause = format_runtime_log_message(event.cause.as_ref().unwrap_or(&event.text));
-                    let failure = Failure::new(format!("{name} does not start: {cause}"));
-                    let is_history_changed = cause.contains("undo that, and add a migration");
-                    return Err(if is_history_changed { failure.fix(RESET_ADVICE) } else { failure });
+                    return Err(advise_reset(Failure::new(format!("{name} does not start: {cause}"))));
                 }
                 tokio::time::sleep((since.elapsed() / 16).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
             }
@@ -203,4 +201,9 @@ impl Deployment {
         command.env("ORBWEAVE_DIR", self.dir.path()).arg("job").stdin(Stdio::null());
         command
     }
+}
+
+fn advise_reset(failure: Failure) -> Failure {
+    let is_history_changed = failure.message().contains("undo that, and add a migration");
+    if is_history_changed { failure.fix(RESET_ADVICE) } else { failure }
 }

@@ -127,6 +127,7 @@ pub async fn run(client: &Client, dir: &StateDir, args: JobRunArgs) -> Result<()
     for (name, job) in &jobs {
         let program = submitter.load_job_component(job, programs.get(&job.component)).await?;
         crate::workload::secret::check(client, name, &job.uses).await?;
+        crate::workload::deploy::references::warn_of_missing_logins(client, name, &job.uses).await?;
         packed.push(program.clone().with_files(&job.uses.files, &base_dir)?);
         programs.insert(job.component.clone(), program);
     }

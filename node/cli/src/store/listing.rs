@@ -120,7 +120,11 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
         let file = store.database.as_ref()?;
         Some(UsageView { bytes: file.file_bytes, bytes_max: Some(file.file_bytes_max), ..store.clone() })
     });
+    // Without the file's size, only that of its store is known, which is compressed and has another limit.
+    let is_stored_size = kind == "sqlite" && of_file.is_none();
+    let size = |store: &UsageView| output::bytes(store.bytes) + if is_stored_size { " stored" } else { "" };
     let store = of_file.as_ref().or(store);
+    let limited = store.filter(|_| !is_stored_size);
     let or_dash =
         |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned());
     let fill = |store: &UsageView| {
@@ -130,10 +134,10 @@ fn usage_cells(group: &GroupView, store: Option<&UsageView>) -> [Cell; 5] {
         cell(or_dash(store.map(|store| sanitise_for_terminal(&store.name))), None),
         cell(kind, None),
         cell(or_dash(store.filter(|_| kind != "sqlite").map(|store| store.keys.to_string())), None),
-        cell(or_dash(store.map(|store| output::bytes(store.bytes))), None),
+        cell(or_dash(store.map(size)), None),
         cell(
-            or_dash(store.and_then(fill)),
-            store.filter(|store| store.is_nearly_full()).map(|_| TextColour::Yellow),
+            or_dash(limited.and_then(fill)),
+            limited.filter(|store| store.is_nearly_full()).map(|_| TextColour::Yellow),
         ),
     ]
 }

@@ -26,6 +26,7 @@ use orbweave_model::uses::SharedStoreName;
 use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_platform::{SignalKind, signal};
 use orbweave_trust::SecretKey;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Exit code after SIGTERM, following the shell convention.
@@ -42,8 +43,9 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
         access: Some(access),
         store: None,
     };
-    let stores = store(StoreAccess::Mirror).resolve(client).await?;
-    let mirror = select_mirror(client, name, &shown).await?;
+    let mut stores = store(StoreAccess::Mirror).resolve(client).await?;
+    let has_only_databases = stores.iter().all(StoreClient::is_database);
+    let (mirror, mut unreached) = select_mirror(client, name, &shown, has_only_databases).await?;
     let is_lost =
         GroupView::fetch(client, name).await?.is_none_or(|group| group.health == Health::Unavailable);
     if !is_lost && !mirror.restoring {
@@ -52,19 +54,24 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     }
     let voters = if is_lost { Some(choose_voters(client, name, &shown).await?) } else { None };
     let mirror_ms = mirror.as_of_ms.unwrap_or_default();
-    let versions = fetch_database_versions(&stores).await?;
+    let copies = select_copies(&mut stores, &mut unreached).await?;
+    for node in unreached {
+        output::warn(&format!(
+            "the mirror on {} is out of reach, and may have later writes: a restore replaces it when it returns",
+            output::sanitise_for_terminal(&node)
+        ));
+    }
     if is_lost {
+        let times = copies.iter().map(|copy| copy.as_of_ms).chain((!has_only_databases).then_some(mirror_ms));
         output::warn(&format!(
             "{shown} continues from its mirror on {}, which has the writes up to {} UTC.\n  Later writes are missing. \
              If the old nodes return, their data is set aside.\n  If one of their copies survives, `orbweave store \
              recover` may lose less.",
             mirror.node_name,
-            output::moment(versions.iter().map(|(_, as_of_ms)| *as_of_ms).fold(mirror_ms, u64::min))
+            output::moment(times.min().unwrap_or(mirror_ms))
         ));
     }
-    for (store, as_of_ms) in versions {
-        output::warn(&describe_version(&store.to_string(), as_of_ms, mirror_ms));
-    }
+    copies.iter().for_each(|copy| output::warn(&copy.describe(mirror_ms)));
     if is_lost && !args.yes {
         prompt_for_confirmation(&shown)?;
     }
@@ -82,7 +89,14 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     };
     // The export replaces the default handler of this signal.
     let mut terminate = signal(SignalKind::terminate()).map_err(Failure::new)?;
-    export::run(client, reading).await?;
+    export::export_stores(&stores, &reading).await.map_err(|failure| {
+        match copies.iter().find_map(|copy| copy.holder.as_ref()) {
+            Some(node) => failure.fix(format!(
+                "run the command again; if the copy on {node} stays unreadable, stop that node to use an older one"
+            )),
+            None => failure,
+        }
+    })?;
     if tokio::time::timeout(Duration::from_millis(10), terminate.recv()).await.is_ok() {
         return Err(Failure::new("terminated: nothing was changed").code(EXIT_TERMINATED));
     }
@@ -115,28 +129,48 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     output::print(&format!("Restored {shown} from its mirror\n"))
 }
 
-/// Returns each database with the time of this node's last whole version of it.
-async fn fetch_database_versions<'a>(
-    stores: &'a [StoreClient<'a>],
-) -> Result<Vec<(&'a StoreClient<'a>, u64)>, Failure> {
-    let mut versions = Vec::new();
-    for store in stores.iter().filter(|store| store.is_database()) {
-        let age_ms = database::fetch_info(store).await?.mirror_age_ms.unwrap_or_default();
-        versions.push((store, output::now_ms().saturating_sub(age_ms)));
-    }
-    Ok(versions)
+/// The whole copy from which a database is restored.
+struct DatabaseCopy {
+    database: String,
+    /// The name of its node, unless that is this one.
+    holder: Option<String>,
+    as_of_ms: u64,
 }
 
-fn describe_version(store: &str, as_of_ms: u64, mirror_ms: u64) -> String {
-    let as_of = output::moment(as_of_ms);
-    let text = format!("{store} has its last whole version, with the transactions up to {as_of} UTC");
-    match mirror_ms.saturating_sub(as_of_ms) {
-        ..=COPY_LAG_MS_MAX => text,
-        lag_ms => format!(
-            "{text}.\n  That is {} older than the mirror, and another node with a mirror may have a later one. To use \
-             that,\n  run `orbweave store export {store} FILE` there before the restore, and import the file after it.",
-            output::age(lag_ms)
-        ),
+/// Makes each database read its newest whole copy, and adds the nodes that did not respond to `unreached`.
+async fn select_copies(
+    stores: &mut [StoreClient<'_>],
+    unreached: &mut BTreeSet<String>,
+) -> Result<Vec<DatabaseCopy>, Failure> {
+    let mut copies = Vec::new();
+    for store in stores.iter_mut().filter(|store| store.is_database()) {
+        let info = database::fetch_newest_copy(store).await?;
+        store.copy_of = info.copy_of.as_ref().map(|node| node.id);
+        unreached.extend(info.unreached_nodes);
+        copies.push(DatabaseCopy {
+            database: store.to_string(),
+            holder: info.copy_of.map(|node| output::sanitise_for_terminal(&node.name)),
+            as_of_ms: output::now_ms().saturating_sub(info.mirror_age_ms.unwrap_or_default()),
+        });
+    }
+    Ok(copies)
+}
+
+impl DatabaseCopy {
+    fn describe(&self, mirror_ms: u64) -> String {
+        let text = format!(
+            "{} has its last whole version on {}, with the transactions up to {} UTC",
+            self.database,
+            self.holder.as_deref().unwrap_or("this node"),
+            output::moment(self.as_of_ms)
+        );
+        match mirror_ms.saturating_sub(self.as_of_ms) {
+            ..=COPY_LAG_MS_MAX => text,
+            lag_ms => format!(
+                "{text}.\n  That is {} older than the mirror, but no node in reach has a later one.",
+                output::age(lag_ms)
+            ),
+        }
     }
 }
 
@@ -147,8 +181,14 @@ pub(crate) async fn fetch_mirrors(client: &Client, name: &WorkloadName) -> Resul
     Ok(all)
 }
 
-/// Returns this node's mirror. Fails if another one has newer data.
-async fn select_mirror(client: &Client, name: &WorkloadName, shown: &str) -> Result<MirrorView, Failure> {
+/// Returns this node's mirror, and the nodes whose mirrors are out of reach. Fails if another mirror has newer data,
+/// except for databases, which are read from any node.
+async fn select_mirror(
+    client: &Client,
+    name: &WorkloadName,
+    shown: &str,
+    has_only_databases: bool,
+) -> Result<(MirrorView, BTreeSet<String>), Failure> {
     let (all, status) = (fetch_mirrors(client, name).await?, client.get::<Status>("/v1/status").await?);
     let sites: Vec<SiteView> = client.get("/v1/sites").await?;
     let site = |mirror: &MirrorView| sites.iter().find(|site| site.name == mirror.site);
@@ -163,14 +203,13 @@ async fn select_mirror(client: &Client, name: &WorkloadName, shown: &str) -> Res
             "see `orbweave sites`; if a voter survives, use `orbweave store recover {shown}`"
         )));
     };
-    for absent in all.iter().filter(|mirror| mirror.current && !is_in_reach(mirror)) {
-        output::warn(&format!(
-            "the mirror on {} is out of reach, and may have later writes: a restore replaces it when it returns",
-            absent.node_name
-        ));
-    }
+    let absent = all.iter().filter(|mirror| mirror.current && !is_in_reach(mirror));
+    let absent = absent.map(|mirror| mirror.node_name.clone()).collect();
     let own = all.iter().filter(|mirror| mirror.node == status.node).max_by_key(|mirror| rank(mirror));
-    own.filter(|own| rank(own) >= rank(newest)).cloned().ok_or_else(|| {
+    let is_usable = |own: &&MirrorView| {
+        rank(own) >= rank(newest) || (has_only_databases && own.data_id == newest.data_id)
+    };
+    own.filter(is_usable).map(|own| (own.clone(), absent)).ok_or_else(|| {
         Failure::new(format!("the newest mirror of {shown} is on another node, in the zone {}", newest.site))
             .fix(format!("run this command on {}", newest.node_name))
     })
@@ -239,11 +278,12 @@ mod tests {
 
     #[test]
     fn a_version_that_trails_its_mirror_is_shown_with_its_own_time() {
-        let text = describe_version("till@mirror", 1_000_000, 4_600_000);
+        let copy = DatabaseCopy { database: "till@mirror".to_owned(), holder: None, as_of_ms: 1_000_000 };
+        let text = copy.describe(4_600_000);
         assert!(
             text.contains(&output::moment(1_000_000)) && text.contains("older than the mirror"),
             "{text}"
         );
-        assert!(!describe_version("till@mirror", 1_000_000, 1_001_000).contains("older"));
+        assert!(!copy.describe(1_001_000).contains("older"));
     }
 }

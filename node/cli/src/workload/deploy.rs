@@ -2,6 +2,7 @@
 
 mod delete;
 pub(crate) mod deviation;
+mod migrations;
 pub(crate) mod parts;
 pub(crate) mod references;
 mod releases;
@@ -324,10 +325,12 @@ async fn prepare_workload(
     fleet::check_support(client, name, &mut options).await?;
     sites::check_change(client, name, (current.as_ref(), &current_options), &options).await?;
     sizes::check_databases(client, name, &current_options, &options).await?;
+    migrations::check_applied(client, name, &options, &bytes).await?;
     sites::warn_of_unmatched(client, name, Some(&spec.requires), &options).await?;
     shared::warn_of_uncopied_private_data(name, &current_options, &options);
     let wanted = &file.manifest.spec;
     secret::check(client, name, &wanted.uses).await?;
+    references::warn_of_missing_logins(client, name, &wanted.uses).await?;
     let login = wanted.mqtt.as_ref().and_then(|mqtt| mqtt.secret.as_ref());
     if let Some(login) = login.filter(|login| !wanted.uses.secrets.contains_key(*login)) {
         secret::check_field(client, name, "mqtt.secret", login).await?;

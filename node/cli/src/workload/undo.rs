@@ -10,10 +10,11 @@ use crate::output::{self, sanitise_for_terminal};
 use crate::signing;
 use orbweave_api::Client;
 use orbweave_api::types::Status;
+use orbweave_core::register::STORE_BYTES;
 use orbweave_core::workload::{Revision, Rollout, WorkloadSpec};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_model::uses::Uses;
+use orbweave_model::uses::{DatabaseKind, Uses};
 use orbweave_model::{Wall, WorkloadName};
 use orbweave_trust::{Release, ReleaseStatement, Strict};
 use std::collections::BTreeMap;
@@ -109,8 +110,21 @@ async fn earlier_version(
         return Ok(Err("a change of provider is in progress"));
     }
     keep_moved_data(&mut then, &now);
+    keep_raised_database_sizes(&mut then, &now);
     options.uses = Some(then).filter(|uses| options.uses.is_some() || *uses != Uses::default());
     conflicts::with_data_of(client, name, (spec, options), current).await.map(Ok)
+}
+
+/// A database may have outgrown its earlier size, and could then not grow.
+fn keep_raised_database_sizes(then: &mut Uses, now: &Uses) {
+    for (name, current) in now.databases(DatabaseKind::Sqlite).filter(|(_, used)| used.is_of_mesh()) {
+        let restored = then.stores.get_mut(&DatabaseKind::Sqlite.store_key(name));
+        if let Some(restored) = restored.filter(|used| used.is_of_mesh())
+            && restored.bytes_max.unwrap_or(STORE_BYTES) < current.bytes_max.unwrap_or(STORE_BYTES)
+        {
+            restored.bytes_max = current.bytes_max;
+        }
+    }
 }
 
 /// Keeps the current provider, and its login, of each store and container that `provider set` has ever moved.
@@ -161,6 +175,24 @@ mod tests {
         uses.stores.insert("carts".to_owned(), store(urls[0]));
         urls[1..].iter().for_each(|url| uses.swap_store("carts", store(url)));
         uses
+    }
+
+    #[test]
+    fn the_size_of_a_database_is_never_lowered() {
+        let sized = |mib: Option<u64>| {
+            let mut uses = moved(&[orbweave_model::uses::MESH]);
+            let mut database = uses.stores.remove("carts").unwrap();
+            database.bytes_max = mib.map(|mib| mib << 20);
+            uses.stores.insert("sqlite:default".to_owned(), database);
+            uses
+        };
+        for (then, now, expected) in
+            [(None, Some(100), Some(100)), (Some(8), None, None), (None, Some(8), None)]
+        {
+            let mut restored = sized(then);
+            keep_raised_database_sizes(&mut restored, &sized(now));
+            assert_eq!(restored, sized(expected), "{then:?}, {now:?}");
+        }
     }
 
     #[test]

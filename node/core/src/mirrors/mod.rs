@@ -193,6 +193,11 @@ impl Mirrors {
             .any(|(_, mirror)| mirror.follower.as_ref().is_some_and(Follower::needs_home))
     }
 
+    /// Returns the number of recoveries of its home that a mirror has followed.
+    pub fn recovery_count(&self, id: &DataId) -> u64 {
+        self.copies.get(id).and_then(|mirror| mirror.state.newest).map_or(0, |stamp| stamp.epoch)
+    }
+
     pub fn has_copy(&self, id: &DataId) -> bool {
         self.copies.contains_key(id)
     }

@@ -27,6 +27,8 @@ pub struct OwnMirror {
     pub as_of: Wall,
     /// The number of its keys, and their size in bytes.
     pub size: (u64, u64),
+    /// The number of recoveries of its home that it has followed.
+    pub recovery_count: u64,
 }
 
 #[doc(hidden)]
@@ -53,7 +55,8 @@ impl Node {
         let own = self.mirrors.statuses(self.ctx.wall_time()).filter(|(name, of)| serves(name, of.data_id));
         own.filter_map(|(name, of)| {
             let (data_id, size) = (of.data_id, (of.key_count, of.size_bytes));
-            Some(OwnMirror { workload: name.clone(), data_id, as_of: of.as_of?, size })
+            let recovery_count = self.mirrors.recovery_count(&(name.clone(), data_id));
+            Some(OwnMirror { workload: name.clone(), data_id, as_of: of.as_of?, size, recovery_count })
         })
         .collect()
     }

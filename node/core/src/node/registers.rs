@@ -9,14 +9,18 @@ use crate::node::Node;
 use crate::node::voters::{VoterSelectionInputs, WorkloadVoterView, sources};
 use crate::peer_message::PeerMessage;
 use crate::protocol::store_copy::CopySourceVoterState;
-use crate::register::{STORE_BYTES, StoreRequest};
+use crate::register::{STORE_BYTES, STORE_BYTES_MAX, StoreRequest};
 use crate::registers::Registers;
 use crate::registers::view::{RegistersView, StoreCreation, StoreLimits, StoreLookup, VoterSet};
 use crate::replica::plan::StoreCopyOutcome;
 use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
+use orbweave_model::uses::DatabaseKind;
 use orbweave_model::{NodeId, Resources, Selector, Wall, WorkloadName};
 use std::time::Duration;
+
+/// The limit of a database's store: the largest database, and an import that replaces it.
+const DATABASE_STORE_BYTES_MAX: u64 = 2 * STORE_BYTES_MAX;
 
 impl Node {
     /// Calls `act` on the shared stores, with a view of the rest of the node, then propagates the results.
@@ -178,6 +182,11 @@ impl StoreLookup for NodeStateForSharedStores<'_> {
         }
         // Requests that started before a provider swap still use the store that they opened.
         let store = uses.mesh_store(name).or(uses.replaced.stores.get(name)).or(uses.stores.get(name))?;
+        // A database limits its file, its log and its garbage itself. Even a deletion adds keys first, so a limit
+        // here would stop all writes once the manifest's size is below the data.
+        if matches!(DatabaseKind::of_store_key(name), Some((DatabaseKind::Sqlite, _))) {
+            return Some(StoreLimits { total_bytes_max: DATABASE_STORE_BYTES_MAX, value_ttl: None });
+        }
         let lifetime = store.lifetime_ms.map(Duration::from_millis);
         Some(StoreLimits { total_bytes_max: store.bytes_max.unwrap_or(STORE_BYTES), value_ttl: lifetime })
     }

@@ -78,8 +78,18 @@ impl Registers {
         let is_index = object::container_of(&key.0).is_some();
         let overshoot = if is_index { CONTAINER_OVERSHOOT_BYTES_MAX } else { STORE_OVERSHOOT_BYTES_MAX };
         let bytes_max = terms.map_or(0, |terms| terms.total_bytes_max).saturating_add(overshoot);
+        // A store whose limit was lowered must still be able to shrink.
+        let adds_no_bytes = || {
+            replica.get_register_if_written(&key).is_some_and(|held| match &body {
+                RegisterBody::Accept(_, _, content, _) => content
+                    .value
+                    .as_ref()
+                    .is_none_or(|value| held.has_value() && value.len() <= held.value_bytes()),
+                _ => true,
+            })
+        };
         let is_within_limits = key.1.len() <= KEY_BYTES_MAX
-            && replica.store_size_bytes(&key.0) <= bytes_max
+            && (replica.store_size_bytes(&key.0) <= bytes_max || adds_no_bytes())
             && (ctx.value_reads.key_memory_percent < KEY_MEMORY_OVERSHOOT_PERCENT
                 || replica.get_register_if_written(&key).is_some())
             && (terms.is_some() || replica.accepts_undeclared_store(&key.0));

@@ -19,6 +19,8 @@ use tokio::task::spawn_blocking;
 
 /// The file in a copy's directory that holds its [`MirrorCopy::as_of`], in decimal milliseconds.
 const AS_OF_FILE: &str = "as-of";
+/// The file that holds its [`MirrorCopy::recovery_count`], unless that is 0.
+const RECOVERIES_FILE: &str = "recoveries";
 /// Interval at which a copy is checked although its mirror seems unchanged. This replaces damaged files.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum delay between two attempts on a copy, as a multiple of the first one's duration.
@@ -37,6 +39,8 @@ pub struct MirrorCopy {
     pub name: String,
     /// The time up to which the copy has all transactions. `None` until it has a whole version.
     pub as_of: Option<Wall>,
+    /// The number of recoveries of the home before its version. Revisions can be compared only if this is equal.
+    pub recovery_count: u64,
     /// The time since which it has not had the mirror's version.
     pub behind_since: Option<Instant>,
     /// The reason why the last attempt failed, unless the mirror merely lacked keys.
@@ -99,13 +103,14 @@ impl Entry {
             |error: &_| tracing::warn!("cannot keep a copy of a database in {}: {error}", path.display());
         let follower = Follower::open(path).inspect_err(warn).ok()?;
         let has_version = follower.revision().is_some();
-        let as_of = fs::read_to_string(path.join(AS_OF_FILE)).ok().and_then(|text| text.parse().ok());
+        let read = |name| fs::read_to_string(path.join(name)).ok().and_then(|text| text.parse().ok());
         let copy = MirrorCopy {
             workload: workload.clone(),
             data_id: *data_id,
             name: name.clone(),
             // No version is older than its store.
-            as_of: has_version.then(|| as_of.map_or(*data_id, Wall)),
+            as_of: has_version.then(|| read(AS_OF_FILE).map_or(*data_id, Wall)),
+            recovery_count: read(RECOVERIES_FILE).unwrap_or(0),
             behind_since: None,
             failure: None,
             has_mirror: true,
@@ -162,6 +167,11 @@ impl Databases {
         lock(&self.mirrors.entries).values().map(|entry| entry.copy.clone()).collect()
     }
 
+    /// Returns this node's copy of one database.
+    pub fn mirror_copy(&self, workload: WorkloadName, name: String, data_id: Wall) -> Option<MirrorCopy> {
+        lock(&self.mirrors.entries).get(&(workload, name, data_id)).map(|entry| entry.copy.clone())
+    }
+
     /// Starts the work that is due. Returns `None` if the node is stopping.
     pub(super) async fn follow_mirrors(&self) -> Option<()> {
         let copies = &self.mirrors;
@@ -205,12 +215,14 @@ impl Databases {
         let copies = &self.mirrors;
         let (_permit, started) = (copies.permits.acquire().await, Instant::now());
         let result = self.copy_version(&copy, &mirror, head).await;
-        let (as_of_file, follower) = (copies.path(&key).join(AS_OF_FILE), copy.follower);
-        let as_of =
-            matches!(result, Ok(Some(_))).then_some(mirror.as_of).filter(|new| Some(*new) != copy.as_of);
+        let (path, follower) = (copies.path(&key), copy.follower);
+        let reached = matches!(result, Ok(Some(_))).then_some(&mirror);
+        let as_of = reached.map(|of| of.as_of).filter(|new| Some(*new) != copy.as_of);
+        let recovery_count = reached.map(|of| of.recovery_count).filter(|new| *new != copy.recovery_count);
         let finish = move || {
-            // If this is lost, the copy only seems older than it is.
-            drop(as_of.map(|as_of| fs::write(as_of_file, as_of.0.to_string())));
+            // If these are lost, the copy only seems older than it is.
+            drop(as_of.map(|as_of| fs::write(path.join(AS_OF_FILE), as_of.0.to_string())));
+            drop(recovery_count.map(|count| fs::write(path.join(RECOVERIES_FILE), count.to_string())));
             follower.revision().is_some()
         };
         let has_version = spawn_blocking(finish).await.unwrap_or(false);
@@ -218,6 +230,7 @@ impl Databases {
         let Some(entry) = all.get_mut(&key) else { return };
         (entry.is_syncing, entry.has_version) = (false, has_version);
         entry.copy.as_of = as_of.or(entry.copy.as_of);
+        entry.copy.recovery_count = recovery_count.unwrap_or(entry.copy.recovery_count);
         entry.head = result.as_ref().ok().copied().flatten();
         entry.copy.behind_since = entry.head.is_none().then(|| entry.copy.behind_since.unwrap_or(started));
         entry.copy.failure = result.err();

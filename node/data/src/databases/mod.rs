@@ -167,26 +167,47 @@ impl Databases {
             Some(outdated) => self.retire(id, &outdated),
             None => {}
         }
-        let (databases, opened) = (self.clone(), id.clone());
-        // A blocking thread that a guest's thread started would inherit its low priority.
-        let create =
-            async move { spawn_blocking(move || databases.create_database(&opened, settings)).await };
-        let open = self.runtime.spawn(create).await.flatten();
-        let open = open.map_err(|_| stopping_error())?.map_err(|error| {
-            let root = self.root.display();
-            Error::NotApplied(format!("cannot create the database's cache in {root}: {error}"))
-        })?;
+        let open = self.create_in_background(id, settings, None).await?;
         // Of concurrent calls, the first wins.
         Ok(Arc::clone(lock(&self.open).entry(id.clone()).or_insert_with(|| Arc::new(open))))
     }
 
-    fn create_database(&self, id: &DatabaseId, settings: Settings) -> std::io::Result<OpenDatabase> {
+    /// Opens another node's copy of a database for reading. It is closed when it is dropped.
+    pub async fn open_copy(&self, id: &DatabaseId, copy: Arc<dyn Store>) -> Result<Arc<OpenDatabase>, Error> {
+        let settings = Settings { history: None, data_id: None, store_bytes: STORE_BYTES };
+        self.create_in_background(id, settings, Some(copy)).await.map(Arc::new)
+    }
+
+    async fn create_in_background(
+        &self,
+        id: &DatabaseId,
+        settings: Settings,
+        copy: Option<Arc<dyn Store>>,
+    ) -> Result<OpenDatabase, Error> {
+        let (databases, opened) = (self.clone(), id.clone());
+        // A blocking thread that a guest's thread started would inherit its low priority.
+        let create =
+            async move { spawn_blocking(move || databases.create_database(&opened, settings, copy)).await };
+        let open = self.runtime.spawn(create).await.flatten();
+        open.map_err(|_| stopping_error())?.map_err(|error| {
+            let root = self.root.display();
+            Error::NotApplied(format!("cannot create the database's cache in {root}: {error}"))
+        })
+    }
+
+    fn create_database(
+        &self,
+        id: &DatabaseId,
+        settings: Settings,
+        copy: Option<Arc<dyn Store>>,
+    ) -> std::io::Result<OpenDatabase> {
         let (caches, health) = (self.root.join("cache"), Arc::new(Health::default()));
         fs::create_dir_all(&caches)?;
         let cache = TempDir::with_prefix_in(format!("{}.", id.workload), caches)?;
         let home = HomeStore::new(&self.stores, id, settings.history, Arc::clone(&health));
-        let store: Arc<dyn Store> = match id.name_and_suffix() {
-            Some((name, MIRROR_SUFFIX)) => {
+        let store: Arc<dyn Store> = match (copy, id.name_and_suffix()) {
+            (Some(copy), _) => copy,
+            (None, Some((name, MIRROR_SUFFIX))) => {
                 let copies = Arc::clone(&self.mirrors);
                 Arc::new(MirrorStore {
                     copies,

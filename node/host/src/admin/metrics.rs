@@ -166,7 +166,7 @@ pub async fn collect<B: Backend>(backend: &B) -> Metrics {
     snapshot.write_contact_metrics(&mut out);
     snapshot.write_counters(&mut out);
     stores::write_store_metrics(&groups, &mut out);
-    databases::write_database_metrics(&backend.database_metrics(), &mut out);
+    databases::write_database_metrics(&backend.database_metrics().await, &mut out);
     sites::write_site_metrics(&backend.sites().await, &mut out);
     uplink::write_uplink_metrics(&backend.uplink().await, &mut out);
     certificates::write_certificate_metrics(&backend.certificates().await, &mut out);

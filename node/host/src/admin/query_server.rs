@@ -12,6 +12,7 @@ use crate::peers::tickets::{JOIN_QUERY, OFFER_QUERY, TicketService};
 use crate::peers::uplink;
 use crate::queries::activity::{self, ACTIVITY_QUERY, ActivityQueries, HISTORY_QUERY};
 use crate::queries::aside;
+use crate::queries::database_copies::{self, COPY_QUERY};
 use crate::queries::forward::{self, FORWARD_QUERY};
 use crate::queries::jobs::{self, JobQueries};
 use crate::queries::logs::stream_entries;
@@ -76,7 +77,7 @@ async fn handle_request(
     recv: &mut RecvStream,
 ) -> io::Result<()> {
     let request = frame::read_head("a query", recv, REQUEST_BYTES_MAX);
-    let Request { kind: what, workload, follow, node, since_ms, message } =
+    let Request { kind: what, workload, follow, node, since_ms, message, copy_read } =
         timeout(QUERY_STEP_TIMEOUT, request).await??;
     if matches!(what, OFFER_QUERY | JOIN_QUERY) {
         return tickets.serve_query(peer, what, send, recv).await;
@@ -96,6 +97,9 @@ async fn handle_request(
     }
     if what == QUEUES_QUERY {
         return zone_query::serve_queues(&handle.zones, send).await;
+    }
+    if let (COPY_QUERY, Some(read)) = (what, copy_read) {
+        return database_copies::serve(&handle.drain_queries.databases, workload, read, send).await;
     }
     // Wait for a permit instead of refusing, because the requester interprets a refusal as an older version.
     if what == 10 {

@@ -176,8 +176,9 @@ impl Backend for NodeHandle {
         self.ask(queues::queue_details).await.unwrap_or_default()
     }
 
-    fn database_metrics(&self) -> Vec<orbweave_api::databases::DatabaseMetrics> {
-        crate::diagnostics::databases::metrics(&self.0.diagnostics.databases)
+    async fn database_metrics(&self) -> Vec<orbweave_api::databases::DatabaseMetrics> {
+        let databases = self.0.diagnostics.databases.clone();
+        self.ask(move |node| diagnostics::databases::metrics(&databases, node)).await.unwrap_or_default()
     }
 
     async fn message_storage(&self) -> MessageStorageView {

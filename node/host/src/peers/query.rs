@@ -3,7 +3,7 @@
 
 use minicbor::{Decode, Encode};
 use orbweave_ingress::frame;
-use orbweave_model::{NodeId, WorkloadName};
+use orbweave_model::{NodeId, Wall, WorkloadName};
 use orbweave_net::{Net, RecvStream, StreamKind};
 use orbweave_trust::ledger::LEDGER_BYTES_MAX;
 use std::io;
@@ -50,6 +50,7 @@ pub struct Request {
     /// - 27, 28, 29: list, read and retry this workload's [messages that were set aside](crate::queries::aside)
     /// - 30: a [query for a zone or for any hub](crate::queries::zone_query), in a second frame
     /// - 31: the node's message queues
+    /// - 32: keys of the node's [whole copy](crate::queries::database_copies) of a database of this workload
     /// - 40: the traffic of a leaf's node to other zones, in a second frame
     #[n(0)]
     pub kind: u8,
@@ -65,11 +66,26 @@ pub struct Request {
     /// A prefix of the IDs of the messages to select.
     #[n(5)]
     pub message: Option<String>,
+    #[n(6)]
+    pub copy_read: Option<CopyRead>,
+}
+
+/// A read of a whole copy of a mirrored database.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[cbor(map)]
+pub struct CopyRead {
+    /// The database's name in the manifest.
+    #[n(0)]
+    pub name: String,
+    #[n(1)]
+    pub data_id: Wall,
+    #[n(2)]
+    pub keys: Vec<String>,
 }
 
 impl Request {
     pub fn new(kind: u8, workload: WorkloadName) -> Self {
-        Self { kind, workload, follow: false, node: None, since_ms: None, message: None }
+        Self { kind, workload, follow: false, node: None, since_ms: None, message: None, copy_read: None }
     }
 }
 

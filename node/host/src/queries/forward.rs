@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 pub const FORWARD_QUERY: u8 = 23;
 /// The kinds of query that are passed on. None of them depends on the identity of the requester.
-const FORWARDED_KINDS: [u8; 9] = [1, 2, 11, 21, 22, 27, 28, 29, 31];
+const FORWARDED_KINDS: [u8; 10] = [1, 2, 11, 21, 22, 27, 28, 29, 31, 32];
 /// Between two leaves: the gateway of each, and the two gateways that carry them.
 pub const GATEWAYS_MAX: u8 = 4;
 /// Half of the streams of a link, so that the other half stays free for requests between zones.

@@ -4,6 +4,7 @@
 pub mod activity;
 pub mod aside;
 pub mod coverage;
+pub mod database_copies;
 pub mod fleet;
 pub mod forward;
 pub mod hub;

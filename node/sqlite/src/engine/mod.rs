@@ -14,7 +14,7 @@ mod worker;
 
 pub(crate) use file::without_counters;
 pub use script::split_statements;
-pub(crate) use script::statements;
+pub(crate) use script::{line_of, statements};
 pub(crate) use text::Kind;
 pub use text::counts_changes;
 pub(crate) use untrusted::with_untrusted_file;

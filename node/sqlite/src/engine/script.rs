@@ -33,6 +33,12 @@ pub(crate) fn statements(mut script: &str) -> impl Iterator<Item = &str> {
     pieces.filter(|piece| !skip_blank(piece).is_empty())
 }
 
+/// Returns the line on which one of a script's [`statements`] starts, after its comments.
+pub(crate) fn line_of(script: &str, statement: &str) -> usize {
+    let offset = skip_blank(statement).as_ptr().addr().saturating_sub(script.as_ptr().addr());
+    1 + script.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
 /// Returns the length of the first statement with its semicolon, if it is complete.
 fn statement_length(text: &[u8]) -> Option<usize> {
     let (mut position, mut length) = (Position::Start, 0);

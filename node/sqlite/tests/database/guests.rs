@@ -146,6 +146,9 @@ async fn migrations_run_once_in_order_and_all_or_nothing() {
         assert!(error.contains("migration 4.sql failed"), "{error}");
         assert!(nodes[0].sql().run("SELECT * FROM x").await.is_err());
     }
+    let error =
+        migrate(&nodes[0], &[first, second, "SELECT 1; -- é\n\n/* a\n*/ SELECT\nx;"]).await.unwrap_err();
+    assert!(error.contains("migration 3.sql failed at line 4: no such column"), "{error}");
     assert!(migrate(&nodes[0], &[first, "SELECT 1"]).await.unwrap_err().contains("2.sql has changed"));
     assert_eq!(migrate(&nodes[0], &[first]).await, Ok(0));
     let rebuild = "PRAGMA foreign_keys=OFF; CREATE TABLE q (id INTEGER PRIMARY KEY, x);

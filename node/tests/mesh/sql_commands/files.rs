@@ -52,7 +52,11 @@ async fn plain_sqlite_opens_an_export_and_makes_files_to_import() {
     assert_contains(&run("store import shop %own.db").await.failed(), &["not empty", "--replace"]);
 
     let exported = std::fs::read(format!("{root}/shop.db")).unwrap();
-    for (bytes, refusal) in [(&exported[..100_000], "not an intact SQLite database"), (&[], "truncated")] {
+    for (bytes, refusal) in [
+        (&exported[..100_000], "not an intact SQLite database"),
+        (&[], "truncated"),
+        (b"CREATE TABLE u (a);\n", "orbweave sql shop -f"),
+    ] {
         std::fs::write(format!("{root}/cut.db"), bytes).unwrap();
         assert_contains(&run("store import shop %cut.db --replace").await.failed(), &[refusal]);
     }
@@ -108,6 +112,19 @@ async fn plain_sqlite_opens_an_export_and_makes_files_to_import() {
         }
     }
     resize("deploy", "shop", "mesh: 7Mi").await.ok();
+
+    let uses = "postgres: { default: { url: 'postgres://127.0.0.1:9/shop', secret: login } }";
+    let component = r#"(component (import "fermyon:spin/postgres@2.0.0" (instance))
+        (core module $m (func (export "f"))) (core instance $i (instantiate $m))
+        (func (export "f") (canon lift (core func $i "f"))))"#;
+    std::fs::write(format!("{root}/pg.wasm"), wat::parse_str(component).unwrap()).unwrap();
+    let head = "apiVersion: orbweave.dev/v1alpha1\nkind: Service\nmetadata: { name: pg }";
+    let spec = format!("{head}\nspec: {{ component: pg.wasm, version: '1', uses: {{ {uses} }} }}");
+    std::fs::write(format!("{root}/pg.yaml"), spec).unwrap();
+    let deployed = run("deploy -f %pg.yaml").await;
+    assert_contains(&deployed.stderr, &["`uses.postgres.default` cannot log in", "secret set login"]);
+    deployed.ok();
+    assert_contains(&node.run(&["sql", "pg", "SELECT 1"]).await.failed(), &["PostgreSQL server", "psql"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,7 +161,7 @@ async fn an_import_runs_or_records_the_migrations_that_its_file_lacks() {
     imported.ok();
     assert_eq!(rows(node, "shared:orders", "SELECT * FROM t").await, json!([["old", 2]]));
 
-    // A resumed restore replaces contents beside which the file might not fit, and migrates it for running replicas.
+    // A resumed restore replaces the contents, and migrates them for running replicas.
     node.run(&["sql", "shared:orders", "UPDATE t SET a = 'partial'"]).await.ok();
     let groups: Value = run("store ls -o json").await.json();
     let owner = groups[0]["workload"].as_str().unwrap();

@@ -27,19 +27,38 @@ async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
     const SHIP: &[&str] = &["--zone=ship", "--label=tier=site"];
     let _permit = acquire_permit().await;
     let mut fleet = Fleet::create("cloud", &["--zone=cloud", "--label=tier=cloud"]).await;
+    fleet.join("spare", &["--zone=spare", "--label=tier=cloud"]).await;
     fleet.join("old", SHIP).await;
     let spec = "perSite: true\nplacement: { requires: [tier=site] }\n\
                 uses: { sqlite: { default: { mirrorTo: [tier=cloud] } } }\n";
     fleet["cloud"].deploy(&manifest("till", "run-sql", spec)).await;
     assert_contains(&fleet["cloud"].run(&["sql", "till", "SELECT 1"]).await.failed(), &["till-at-ship"]);
     fleet["cloud"].run(&["sql", "till-at-ship", &fill("sales", 700)]).await.ok();
-    wait_for("the mirror has the sales", CHANGE_TIMEOUT, async || {
-        let copy = fleet["cloud"].dir.path().join("databases/mirrors/till-at-ship");
-        let has_copy = |id: std::fs::DirEntry| id.path().join("default/head").exists();
-        std::fs::read_dir(copy).ok()?.flatten().any(has_copy).then_some(())?;
-        fleet["cloud"].run(&["sql", "till-at-ship@mirror", COUNT]).await.stdout.contains("700").then_some(())
+    let wait_for_copy = async |name: &str, sales: &str| {
+        wait_for("the mirror has the sales", CHANGE_TIMEOUT, async || {
+            let copies = fleet[name].dir.path().join("databases/mirrors/till-at-ship");
+            let copy = std::fs::read_dir(copies).ok()?.flatten().next()?.path().join("default");
+            copy.join("head").exists().then_some(())?;
+            fleet[name]
+                .run(&["sql", "till-at-ship@mirror", COUNT])
+                .await
+                .stdout
+                .contains(sales)
+                .then_some(copy)
+        })
+        .await
+    };
+    // The cloud can no longer write its whole copy, which falls behind its mirror and the spare's copy.
+    let copy = wait_for_copy("cloud", "700").await;
+    wait_for("a pause in the copy's writes", CHANGE_TIMEOUT, async || {
+        std::fs::create_dir(copy.join("incomplete")).ok()
     })
     .await;
+    fleet["cloud"]
+        .run(&["sql", "till-at-ship", "INSERT INTO sales SELECT * FROM sales LIMIT 345"])
+        .await
+        .ok();
+    wait_for_copy("spare", "1045").await;
 
     fleet.destroy("old");
     let cloud = &fleet["cloud"];
@@ -54,8 +73,7 @@ async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
 
     fleet.join("new", SHIP).await;
     let cloud = &fleet["cloud"];
-    let copies = std::fs::read_dir(cloud.dir.path().join("databases/mirrors/till-at-ship")).unwrap();
-    let files = std::fs::read_dir(copies.flatten().next().unwrap().path().join("default")).unwrap().flatten();
+    let files = std::fs::read_dir(copy).unwrap().flatten().filter(|file| file.path().is_file());
     let mut keys: BTreeMap<_, _> = files
         .map(|file| (file.file_name().into_string().unwrap(), std::fs::read(file.path()).unwrap()))
         .collect();
@@ -66,10 +84,10 @@ async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
         (!is_early).then_some(output)
     })
     .await;
-    assert_contains(&restored.stderr, &["has its last whole version"]);
+    assert_contains(&restored.stderr, &["has its last whole version on spare"]);
     restored.ok();
-    assert_eq!(rows(cloud, "till-at-ship", COUNT).await, json!([[700, "ok"]]));
-    cloud.run(&["sql", "till-at-ship", "DELETE FROM sales WHERE i > 5"]).await.ok();
+    assert_eq!(rows(cloud, "till-at-ship", COUNT).await, json!([[1_045, "ok"]]));
+    cloud.run(&["sql", "till-at-ship", "DELETE FROM sales WHERE rowid > 5"]).await.ok();
     wait_for("the mirror follows the restored database", CHANGE_TIMEOUT, async || {
         let count = cloud.run(&["sql", "till-at-ship@mirror", COUNT, "-o", "json"]).await.stdout;
         count.contains("[[5,").then_some(())

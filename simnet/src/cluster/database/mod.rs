@@ -20,7 +20,8 @@ use orbweave_pages::{Limits, STORE_BYTES_MIN, Ticket};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const STORE_NAME: &str = "sqlite:default";
+/// An ordinary store, because its limit lets the protocol meet a full store, as with a voter that lacks memory.
+const STORE_NAME: &str = "sqlite-default";
 const RNG_STREAM: u64 = 6;
 /// The space for the largest database, its head and one transaction.
 const DATABASE_BYTES_MAX: u64 = 160 << 10;

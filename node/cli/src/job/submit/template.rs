@@ -45,6 +45,8 @@ pub(crate) async fn prepare(
     let mut program = submitter.load_job_component(&job, None).await?;
     if args.file.is_some() {
         crate::workload::secret::check(client, &args.change.name, &job.uses).await?;
+        crate::workload::deploy::references::warn_of_missing_logins(client, &args.change.name, &job.uses)
+            .await?;
         program = program.with_files(&job.uses.files, &base_dir)?;
     }
     let (mut spec, options) = submitter.describe(&args.change.name, false, &job, &program).await?;

@@ -56,6 +56,15 @@ pub fn is_sqlite_file(file: &File) -> bool {
     file.read_at(&mut start, 0).is_ok() && start == *SQLITE_MAGIC
 }
 
+/// Returns whether a file starts like a script.
+pub fn is_text_file(file: &File) -> bool {
+    let mut start = [0; 512];
+    let is_text = |byte: &u8| !byte.is_ascii_control() || byte.is_ascii_whitespace();
+    file.read_at(&mut start, 0).is_ok_and(|count| {
+        start[..count].iter().all(is_text) && start[..count].iter().any(|byte| b" \n".contains(byte))
+    })
+}
+
 /// Returns whether replacing an SQLite file loses nothing but an earlier export.
 fn is_unchanged_export(file: &File) -> bool {
     let mut header = [0; 28];
@@ -77,8 +86,9 @@ pub fn select_database<'a>(
             .fix(format!("name one of them: {}", format_store_names(&stores))));
     }
     stores.pop().ok_or_else(|| {
-        Failure::new(format!("{name} has no SQLite database of its own"))
-            .fix("see `orbweave store ls`: a shared database is called shared:NAME")
+        Failure::new(format!("{name} has no SQLite database of its own")).fix(
+            "see `orbweave store ls`: a shared database is called shared:NAME, and PostgreSQL needs `psql`",
+        )
     })
 }
 
@@ -94,7 +104,16 @@ pub async fn fetch_lost_key(
 }
 
 pub async fn fetch_info(store: &StoreClient<'_>) -> Result<DatabaseInfo, Failure> {
-    let path = store.build_request_path("database", "", None);
+    fetch_info_with(store, None).await
+}
+
+/// Describes the newest whole copy of a mirrored database on any node in reach.
+pub async fn fetch_newest_copy(store: &StoreClient<'_>) -> Result<DatabaseInfo, Failure> {
+    fetch_info_with(store, Some("true")).await
+}
+
+async fn fetch_info_with(store: &StoreClient<'_>, newest: Option<&str>) -> Result<DatabaseInfo, Failure> {
+    let path = store.build_request_path("database", "newest", newest);
     let info =
         retry_while_unavailable(UNAVAILABLE_STORE_RETRY_TIMEOUT, async || store.client.get(&path).await);
     info.await.map_err(|error| store.to_failure(error))

@@ -41,10 +41,15 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
             output::warn(&format!("{} also uses {shared}, which must be exported separately", args.name));
         }
     }
-    if let [store] = &stores[..]
+    export_stores(&stores, &args).await
+}
+
+/// Exports the stores that `args.name` has selected.
+pub async fn export_stores(stores: &[StoreClient<'_>], args: &ExportArgs) -> Result<(), Failure> {
+    if let [store] = stores
         && store.is_database()
     {
-        return database::export_file(store, &args).await;
+        return database::export_file(store, args).await;
     }
     let is_backup = |existing| !matches!(Reader::open(existing), Err(ArchiveError::NotABackup));
     let exported = write_backup_file(&args.file, is_backup, async |out| {
@@ -52,7 +57,7 @@ pub async fn run(client: &Client, args: ExportArgs) -> Result<(), Failure> {
         let bytes = stores.iter().map(|store| store.info.bytes).sum();
         let mut export = Exporter::start(out, &args.file, (source, bytes), args.skip_unreadable)?;
         let mut exported = Vec::new();
-        for store in &stores {
+        for store in stores {
             exported.push(export.export(store, store.info.name.clone()).await?);
         }
         export.write_record(&Record::End).map(|()| exported)

@@ -39,7 +39,18 @@ pub async fn run(client: &Client, args: ImportArgs) -> Result<(), Failure> {
         let store = select_database(args.name.resolve_databases(client).await?, &args.name)?;
         return database::import_file(&store, file, &args).await;
     }
-    let backup = verify_backup(file, &args.file)?;
+    let is_script = stores.iter().any(StoreClient::is_database) && database::is_text_file(&file);
+    let backup = verify_backup(file, &args.file).map_err(|failure| match is_script {
+        true => {
+            Failure::new("the file is text, and neither an SQLite database nor a backup. Nothing was changed")
+                .fix(format!(
+                    "to run an SQL script, use `orbweave sql {} -f {}`",
+                    args.name,
+                    args.file.display()
+                ))
+        }
+        false => failure,
+    })?;
     let mut pairs = match_sections_to_stores(&backup.sections, &stores, &args.name)?;
     // The node can still refuse a database, and the other stores should then be unchanged.
     pairs.sort_by_key(|(_, store)| !store.is_database());

@@ -13,8 +13,8 @@ use orbweave_api::store_data::{KeyPage, StoreAccess, StoreInfo};
 use orbweave_api::{Client, ClientError};
 use orbweave_data::Page;
 use orbweave_failure::Failure;
-use orbweave_model::WorkloadName;
 use orbweave_model::uses::DatabaseKind;
+use orbweave_model::{NodeId, WorkloadName};
 use serde::de::IgnoredAny;
 use std::fmt;
 use std::sync::Once;
@@ -30,8 +30,14 @@ pub async fn list_stores<'a>(
     owner: &WorkloadName,
 ) -> Result<Vec<StoreClient<'a>>, Failure> {
     let stores: Vec<StoreInfo> = client.get(&format!("/v1/store-data/{owner}")).await?;
-    let open =
-        |info| StoreClient { client, owner_workload: owner.clone(), set_aside_id: None, access: None, info };
+    let open = |info| StoreClient {
+        client,
+        owner_workload: owner.clone(),
+        set_aside_id: None,
+        access: None,
+        copy_of: None,
+        info,
+    };
     Ok(stores.into_iter().map(open).collect())
 }
 
@@ -75,6 +81,7 @@ impl StoreName {
             owner_workload: self.owner_workload.clone(),
             set_aside_id: self.set_aside_id,
             access: self.access,
+            copy_of: None,
             info,
         });
         let is_named = |store: &StoreClient| wanted.as_ref().is_none_or(|name| *name == store.info.name);
@@ -105,6 +112,8 @@ pub struct StoreClient<'a> {
     pub owner_workload: WorkloadName,
     set_aside_id: Option<u64>,
     access: Option<StoreAccess>,
+    /// For the mirror of a database, the other node whose whole copy is read.
+    pub copy_of: Option<NodeId>,
     pub info: StoreInfo,
 }
 
@@ -186,8 +195,9 @@ impl StoreClient<'_> {
             StoreAccess::Mirror => "&access=mirror",
             StoreAccess::Restore => "&access=restore",
         });
+        let copy = self.copy_of.map(|node| format!("&copyOf={node}")).unwrap_or_default();
         format!(
-            "/v1/store-data/{owner}/{route}?store={store}&container={}{set_aside}{access}{parameter}",
+            "/v1/store-data/{owner}/{route}?store={store}&container={}{set_aside}{access}{copy}{parameter}",
             info.container
         )
     }

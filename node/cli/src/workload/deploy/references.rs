@@ -1,13 +1,17 @@
-//! Warns about a manifest's references to workloads that do not exist. This is not an error, because they may
+//! Warns about a manifest's references to workloads and logins that do not exist. This is not an error, because they may
 //! be deployed later, but it may be a typo.
 
 use super::PreparedWorkload;
-use crate::client::naming;
+use crate::client::{isolated_namespace_of, naming};
 use crate::output;
+use crate::workload::secret::is_secret_set;
 use orbweave_api::Client;
 use orbweave_core::workload::WorkloadSpec;
+use orbweave_failure::Failure;
+use orbweave_input::manifest::model::Uses;
 use orbweave_model::WorkloadName;
-use orbweave_model::isolation::{SEPARATOR, full_name};
+use orbweave_model::isolation::{DEFAULT, SEPARATOR, full_name};
+use orbweave_model::uses::store_field_and_name;
 use orbweave_scheduler::policy::Target;
 use std::collections::BTreeSet;
 
@@ -26,6 +30,34 @@ pub async fn warn_of_missing_workloads(client: &Client, workloads: &[PreparedWor
     for (missing, effect) in naming::describe_missing_workloads(client, others.collect()).await {
         output::note(&format!("{missing}; until then, {effect}"));
     }
+}
+
+/// Warns about each provider whose login is not set. Its nodes may have the login in a file instead.
+pub async fn warn_of_missing_logins(
+    client: &Client,
+    user: &WorkloadName,
+    uses: &Uses,
+) -> Result<(), Failure> {
+    let uses = uses.as_agreed().unwrap_or_default();
+    let stores = uses.stores.iter().map(|(key, used)| (store_field_and_name(key), &used.secret));
+    let containers = uses.containers.iter().map(|(name, used)| (("blobstore", name.as_str()), &used.secret));
+    let logins: Vec<_> = stores.chain(containers).collect();
+    for ((field, name), secret) in logins {
+        // Those in `uses.secrets` have their own check.
+        let Some(secret) = secret.as_ref().filter(|secret| !uses.secrets.contains_key(*secret)) else {
+            continue;
+        };
+        let own = isolated_namespace_of(client, user.as_str()).await?;
+        let secret = full_name(own.unwrap_or(DEFAULT), secret);
+        // The secrets of other namespaces are not listed.
+        if isolated_namespace_of(client, &secret).await? == own && !is_secret_set(client, &secret).await? {
+            output::warn(&format!(
+                "the secret {secret} is not set, so `uses.{field}.{name}` cannot log in, except on nodes with a login \
+                 file: run `orbweave secret set {secret}`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the workloads that a specification refers to, each with the effect of its absence.

@@ -1,4 +1,4 @@
-//! Refuses a size that is too small for a database's file, because its store would then refuse every write.
+//! Refuses a size that is too small for a database's file, because the database could then not grow.
 
 use crate::client::percent_encode;
 use crate::output;
@@ -58,7 +58,7 @@ pub async fn check_databases(
                 Some(bytes) if bytes > size(used) => return Err(too_small_error(&shown, bytes, limit)),
                 None if before.is_none() => {}
                 _ => output::warn(&format!(
-                    "cannot read the size of {shown}. If its file exceeds the new limit of {}, its writes may fail \
+                    "cannot read the size of {shown}. If its file exceeds the new limit of {}, it cannot grow \
                      until you raise the size again",
                     output::bytes(limit)
                 )),

@@ -152,6 +152,22 @@ fn a_refused_swap_does_not_keep_an_outdated_store_size() {
 }
 
 #[test]
+fn keys_can_be_deleted_from_a_store_far_above_its_lowered_limit() {
+    let mut cluster = TestCluster::new(1, 1, 6);
+    let set = |cluster: &mut TestCluster, key: u32, bytes: Option<usize>| {
+        let operation = StoreOperation::Set(vec![(key.to_string(), bytes.map(|bytes| vec![1; bytes]))]);
+        let id = cluster.request(0, cluster::STORE, operation);
+        cluster.advance_ms(100);
+        cluster.responses[&id] == Some(Ok(StoreOutcome::Done))
+    };
+    cluster.limits.total_bytes_max = 100 << 20;
+    assert!((0..140).all(|key| set(&mut cluster, key, Some(500_000))));
+    cluster.limits.total_bytes_max = 1_000;
+    assert!(set(&mut cluster, 0, None) && set(&mut cluster, 1, Some(10)));
+    assert!(!set(&mut cluster, 0, Some(1)) && !set(&mut cluster, 1, Some(11)));
+}
+
+#[test]
 fn undeclared_stores_are_limited_in_number_and_expire() {
     let (mut replica, wall) = (Replica::new(Wall(0)), Wall(60_000));
     let try_create = |replica: &mut Replica, store: String| {

@@ -8,7 +8,11 @@ pub fn write_database_metrics(databases: &[DatabaseMetrics], out: &mut Metrics) 
     let mut gauge = |name, help, value: fn(&DatabaseMetrics) -> Option<u64>| {
         let sample = |of: &DatabaseMetrics| {
             Some((
-                vec![("workload", of.workload.to_string()), ("database", of.name.clone())],
+                vec![
+                    ("namespace", of.namespace.clone()),
+                    ("workload", of.workload.to_string()),
+                    ("database", of.name.clone()),
+                ],
                 value(of)? as f64,
             ))
         };

@@ -72,6 +72,7 @@ pub fn of(
         store_driver: stores.clone(),
         databases: drain.databases.clone(),
         net: drain.net.clone(),
+        zones: drain.zones.clone(),
     };
     let mut writing = store_data::write_routes().with_state(access);
     writing = writing.merge(conflicts::write_routes().with_state(actor.clone()));

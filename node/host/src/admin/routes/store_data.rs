@@ -6,6 +6,7 @@ mod migrations;
 mod statements;
 
 use crate::inbox::ActorHandle;
+use crate::queries::zones::ZoneQueries;
 use axum::body::Body;
 use axum::extract::rejection::{BytesRejection, JsonRejection};
 use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query};
@@ -23,7 +24,7 @@ use orbweave_core::register::{KEY_BYTES_MAX, STORE_BYTES};
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
 use orbweave_data::{MeshContainer, Page, SharedStore, StoreDriver};
 use orbweave_model::WorkloadName;
-use orbweave_model::uses::{MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName, workload_at_site};
+use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName, workload_at_site};
 use orbweave_net::Net;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -46,6 +47,7 @@ pub struct StoreRoutesState {
     pub databases: orbweave_data::Databases,
     /// Has the components, with the migrations of their databases.
     pub net: Net,
+    pub zones: ZoneQueries,
 }
 
 pub fn write_routes() -> Router<StoreRoutesState> {
@@ -136,6 +138,10 @@ fn workload_stores(node: &Node, workload: &WorkloadName) -> Result<Vec<StoreInfo
         }
     }
     if stores.is_empty() {
+        if uses.shared_store_names().is_empty() && uses.has_database(DatabaseKind::Postgres) {
+            return Err(refused("keeps its data on a PostgreSQL server, which this command does not reach")
+                .fix("use the server's own tools, such as `psql` and `pg_dump`"));
+        }
         let fix = match uses.shared_store_names().first() {
             Some(shared) => format!("name the shared store that the workload uses: {shared}"),
             None => "see `orbweave store ls`".to_owned(),

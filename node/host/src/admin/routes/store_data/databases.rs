@@ -4,6 +4,7 @@ use super::migrations::{DeployedMigrations, ImportPlan};
 use super::{StoreRoutesState, WorkloadWithStores};
 use crate::admin::scope::Rights;
 use crate::disk::check_free_space_for_upload;
+use crate::queries::database_copies::{self, Search};
 use axum::Json;
 use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequestParts, Query};
@@ -14,17 +15,20 @@ use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
 use orbweave_api::ApiError;
-use orbweave_api::sql::{DatabaseInfo, FILE_EXCESS_BYTES_MAX, ImportResult, MissingMigrations};
+use orbweave_api::sql::{
+    AppliedMigration, CopyHolder, DatabaseInfo, FILE_EXCESS_BYTES_MAX, ImportResult, MissingMigrations,
+};
 use orbweave_data::DatabaseId;
+use orbweave_model::NodeId;
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName};
 use orbweave_sql::sqlite::Error;
 use orbweave_sqlite::protocol::PAGE_BYTES;
-use orbweave_sqlite::{Database, FileError, Limits};
+use orbweave_sqlite::{FileError, Limits, MigrationRecord};
 use orbweave_trust::access::Role;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::ReaderStream;
@@ -34,9 +38,7 @@ const REQUESTS_PER_NAMESPACE_MAX: usize = 8;
 /// The time limit of an export, an import or a check is this, and the time for its bytes at the minimum rate.
 const TRANSFER_TIME_BASE: Duration = Duration::from_secs(600);
 const TRANSFER_BYTES_PER_SECOND_MIN: u64 = 100_000;
-/// A restore repeats an import this often while the store deletes the previous contents.
-const RESTORE_ATTEMPTS_MAX: u32 = 5;
-const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(3);
+const MIGRATIONS_READ_TIMEOUT: Duration = Duration::from_secs(5);
 const DOWNLOAD_CHUNK_BYTES: usize = 256 << 10;
 
 static REQUESTS_BY_NAMESPACE: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
@@ -52,6 +54,9 @@ pub(super) struct TargetDatabase {
     replace: bool,
     migrations: Option<MissingMigrations>,
     restore: bool,
+    applied: bool,
+    newest: bool,
+    copy_of: Option<NodeId>,
 }
 
 #[derive(Deserialize)]
@@ -67,6 +72,11 @@ struct DatabaseQuery {
     migrations: Option<MissingMigrations>,
     #[serde(default)]
     restore: bool,
+    #[serde(default)]
+    applied: bool,
+    #[serde(default)]
+    newest: bool,
+    copy_of: Option<NodeId>,
 }
 
 impl FromRequestParts<StoreRoutesState> for TargetDatabase {
@@ -74,7 +84,17 @@ impl FromRequestParts<StoreRoutesState> for TargetDatabase {
 
     async fn from_request_parts(parts: &mut Parts, state: &StoreRoutesState) -> Result<Self, ApiError> {
         let query = Query::try_from_uri(&parts.uri).map_err(|e| ApiError::bad_request(e.body_text()))?;
-        let Query(DatabaseQuery { store, read_only, verify, replace, migrations, restore }) = query;
+        let Query(DatabaseQuery {
+            store,
+            read_only,
+            verify,
+            replace,
+            migrations,
+            restore,
+            applied,
+            newest,
+            copy_of,
+        }) = query;
         let WorkloadWithStores(workload, stores, suffix) =
             WorkloadWithStores::from_request_parts(parts, state).await?;
         let Some(info) = stores.iter().find(|info| info.name == store && is_database(&store)) else {
@@ -99,6 +119,9 @@ impl FromRequestParts<StoreRoutesState> for TargetDatabase {
             replace,
             migrations,
             restore,
+            applied,
+            newest,
+            copy_of,
         })
     }
 }
@@ -106,6 +129,28 @@ impl FromRequestParts<StoreRoutesState> for TargetDatabase {
 impl TargetDatabase {
     pub fn is_mirror(&self) -> bool {
         self.id.store.ends_with(MIRROR_SUFFIX)
+    }
+
+    /// Finds the whole copy on another node that the request selects, if any.
+    async fn find_copy(&self, state: &StoreRoutesState) -> Result<Search, ApiError> {
+        if !self.newest && self.copy_of.is_none() {
+            return Ok(Search::default());
+        }
+        let Some((_, name)) =
+            DatabaseKind::of_store_key(&self.store).filter(|_| self.is_mirror() && !self.verify)
+        else {
+            return Err(ApiError::bad_request(
+                "`newest` and `copyOf` need `access=mirror`, and exclude `verify`",
+            ));
+        };
+        let (_permit, handles) = (self.take_permit()?, (&state.zones, &state.databases));
+        let search = database_copies::find_newest(handles, (&self.id.workload, name), self.copy_of).await;
+        match self.copy_of.filter(|node| search.newest.is_none() && *node != state.actor.id()) {
+            Some(node) => {
+                Err(ApiError::unavailable(format!("the node {} offers no whole copy", node.short())))
+            }
+            None => Ok(search),
+        }
     }
 
     pub fn take_permit(&self) -> Result<Permit, ApiError> {
@@ -139,30 +184,55 @@ pub(super) fn is_database(store: &str) -> bool {
 }
 
 pub(super) async fn get_info(
-    State(StoreRoutesState { databases, .. }): State<StoreRoutesState>,
+    State(state): State<StoreRoutesState>,
     Extension(rights): Extension<Rights>,
     target: TargetDatabase,
 ) -> Result<Json<DatabaseInfo>, ApiError> {
-    let mirror_age_ms = databases.mirror_age_ms(&target.id).await.map_err(to_api_error)?;
-    let file_bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
-    let mut lost_key = None;
-    if target.verify {
+    if target.verify || target.newest || target.copy_of.is_some() {
         rights.require(Role::Deployer, Some(&target.namespace))?;
+    }
+    let (databases, search) = (&state.databases, target.find_copy(&state).await?);
+    let (file_bytes_max, unreached_nodes) = (target.file_bytes_max, search.unreached);
+    let mut info = DatabaseInfo { file_bytes_max, unreached_nodes, ..DatabaseInfo::default() };
+    if let Some((copy, version)) = search.newest {
+        info.mirror_age_ms = Some(crate::clock::wall_now().0.saturating_sub(version.as_of.0));
+        info.copy_of = Some(CopyHolder { id: copy.holder.node, name: copy.holder.name });
+        (info.file_bytes, info.empty) = (version.file_bytes, is_empty(version.file_bytes));
+        return Ok(Json(info));
+    }
+    info.mirror_age_ms = databases.mirror_age_ms(&target.id).await.map_err(to_api_error)?;
+    info.file_bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+    info.empty = is_empty(info.file_bytes);
+    if target.verify || (target.applied && !info.empty) {
         let (_permit, open) =
             (target.take_permit()?, databases.open_database(&target.id).await.map_err(to_api_error)?);
-        lost_key = open.database.find_lost_key(transfer_timeout(file_bytes)).await.map_err(to_api_error)?;
+        if target.verify {
+            let timeout = transfer_timeout(info.file_bytes);
+            info.lost_key = open.database.find_lost_key(timeout).await.map_err(to_api_error)?;
+        }
+        if target.applied {
+            let applied =
+                open.database.applied_migrations(MIGRATIONS_READ_TIMEOUT).await.map_err(to_api_error)?;
+            let view = |MigrationRecord { name, checksum }| AppliedMigration { name, checksum };
+            info.migrations = applied.into_iter().map(view).collect();
+        }
     }
-    let (file_bytes_max, empty) = (target.file_bytes_max, is_empty(file_bytes));
-    Ok(Json(DatabaseInfo { file_bytes, file_bytes_max, empty, mirror_age_ms, lost_key }))
+    Ok(Json(info))
 }
 
 pub(super) async fn export_file(
-    State(StoreRoutesState { databases, .. }): State<StoreRoutesState>,
+    State(state): State<StoreRoutesState>,
     target: TargetDatabase,
 ) -> Result<Response, ApiError> {
-    let (permit, open) =
-        (target.take_permit()?, databases.open_database(&target.id).await.map_err(to_api_error)?);
-    let bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
+    let (databases, copy) = (&state.databases, target.find_copy(&state).await?.newest);
+    let permit = target.take_permit()?;
+    let (open, bytes) = match copy {
+        Some((copy, version)) => {
+            (databases.open_copy(&target.id, Arc::new(copy)).await, Ok(version.file_bytes))
+        }
+        None => (databases.open_database(&target.id).await, databases.database_file_bytes(&target.id).await),
+    };
+    let (open, bytes) = (open.map_err(to_api_error)?, bytes.map_err(to_api_error)?);
     let (file, permit) = run_to_end(async move {
         check_free_space_for_upload(&open.database.temporary_file().map_err(disk_error)?, bytes)?;
         let path = open.database.snapshot(transfer_timeout(bytes)).await.map_err(file_error)?;
@@ -218,38 +288,10 @@ async fn import(
                 .await
                 .map_err(file_error)??,
         };
-        let replaced =
-            match target.restore && !is_empty(old_bytes) && old_bytes + bytes > target.file_bytes_max {
-                true => replace_in_two_steps(database, &path, timeout).await,
-                false => database.replace(&path, timeout).await,
-            };
-        replaced.map_err(|error| match error {
-            FileError::Database(Error::Full(reason)) => ApiError::refused(reason).fix(
-                "raise the database's size in the manifest: its store must hold the old and the new contents",
-            ),
-            other => file_error(other),
-        })?;
+        database.replace(&path, timeout).await.map_err(file_error)?;
         Ok(plan.finish(database).await)
     })
     .await
-}
-
-/// Empties the database first, for a store that may be unable to hold both contents.
-async fn replace_in_two_steps(database: &Database, file: &Path, timeout: Duration) -> Result<(), FileError> {
-    for file in [&database.temporary_file()?, file] {
-        for attempt in 1.. {
-            match database.replace(file, timeout).await {
-                Err(FileError::Database(Error::Full(_))) if attempt < RESTORE_ATTEMPTS_MAX => {
-                    tokio::time::sleep(RESTORE_RETRY_DELAY).await;
-                }
-                result => {
-                    result?;
-                    break;
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 async fn receive_file(chunks: &mut BodyDataStream, path: &Path, bytes_max: u64) -> Result<u64, ApiError> {
