@@ -1,6 +1,6 @@
 //! Tests what operators see of messages: those that were set aside, and full queues.
 
-use crate::support::{Mesh, Node, User, acquire_permit, http_request, manifest, secs, wait_for};
+use crate::support::{Fleet, Mesh, Node, User, acquire_permit, http_request, manifest, secs, wait_for};
 use orbweave_node::api::finding::Finding;
 use orbweave_node::api::message::{AsideList, AsideOutcome, QueueDetails};
 use std::time::Duration;
@@ -109,6 +109,28 @@ async fn a_message_that_keeps_failing_is_set_aside_and_retried_from_another_node
     assert_eq!(wait_for_printed(second, "kitchen", 4).await[3..], ["2 snails"]);
     wait_for_aside(first, 0).await;
     assert_eq!(finding(second, "messages-set-aside").await, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_fails_if_a_leaf_that_was_not_searched_may_have_a_copy() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("cloud", &["--zone=cloud", "--label=site=here"]).await;
+    crate::leaves::join(&mut fleet, "ship", "ship", &["--leaf"]).await;
+    let spec = "replicas: each-node\nenv: { REFUSES: snails }\n\
+                messages: { subscribe: [orders.new], ordered: true, attempts: 1, deliverTo: each-site }\n";
+    fleet["cloud"].deploy(&desk_manifest("[orders.new]")).await;
+    fleet["cloud"].deploy(&manifest("kitchen", "print-sequence", spec)).await;
+    wait_for("the ship has reported its replica", TIMEOUT, async || {
+        fleet["cloud"].run_line("ps").await.stdout.contains("1 of 1 running").then_some(())
+    })
+    .await;
+    publish(&fleet["cloud"], "orders.new", "snails").await.unwrap();
+    let id = wait_for_aside(&fleet["cloud"], 2).await.messages[0].id;
+    fleet.down("ship").await;
+    let retry = fleet["cloud"].run_line(&format!("messages retry kitchen {id} -o json")).await;
+    let outcome: AsideOutcome = serde_json::from_str(&retry.stdout).unwrap();
+    assert_eq!((outcome.messages, outcome.missing.len(), outcome.remaining.len()), (1, 1, 1));
+    assert!(retry.failed().contains("ship (not searched, and may have a copy)"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
