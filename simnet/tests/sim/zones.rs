@@ -133,6 +133,16 @@ fn the_last_nodes_of_a_zone_hand_their_replica_to_another_zone_before_they_leave
 }
 
 #[test]
+fn a_replica_stays_in_the_zone_of_a_stopping_node_while_another_one_serves() {
+    let mut cluster = zoned_cluster_with_app(3, 1, 2, 0, Faults::default());
+    let (zone, _) = replicas_by_zone(&cluster).into_iter().find(|(_, count)| *count == 1).unwrap();
+    let holder = hosts_in_zone(&cluster, &zone)[0];
+    cluster.send_input(holder, Input::Stop);
+    let reasons: Vec<_> = cluster.hosts[holder].up().unwrap().not_handed_over().map(|(_, why)| why).collect();
+    assert_eq!(reasons, ["no other node of this zone can run it, and other replicas keep serving"]);
+}
+
+#[test]
 fn a_stopping_node_reports_at_once_that_no_other_zone_is_in_reach() {
     let mut cluster = zoned_cluster_with_app(2, 1, 1, 0, Faults::default());
     let holder = usize::from(cluster.hosts[0].instances.is_empty());

@@ -64,7 +64,7 @@ impl Agent {
         let is_moving = |(name, slot): (&WorkloadName, u32)| {
             self.has_replacement(view, name, slot)
                 || (waited < HANDOVER_CLAIM_TIMEOUT && view.placement.has_other_candidate(name, slot))
-                || (waited < HANDOVER_ZONE_TIMEOUT && view.zones.can_move_to_other_zone(name, slot))
+                || (waited < HANDOVER_ZONE_TIMEOUT && may_leave_zone(view, name, slot))
         };
         waited >= HANDOVER_TIMEOUT || !self.slots_to_hand_over(view).any(is_moving)
     }
@@ -89,10 +89,10 @@ impl Agent {
         let explain = |(name, slot): (&WorkloadName, u32)| {
             let why = if self.has_replacement(view, name, slot) {
                 "the replacement did not start in time"
-            } else if view.placement.has_other_candidate(name, slot)
-                || view.zones.can_move_to_other_zone(name, slot)
-            {
+            } else if view.placement.has_other_candidate(name, slot) || may_leave_zone(view, name, slot) {
                 "no other node took it in time"
+            } else if view.zones.has_other_replica(name) {
+                "no other node of this zone can run it, and other replicas keep serving"
             } else {
                 "no other node of this zone or of a hub in reach can run it"
             };
@@ -140,7 +140,7 @@ impl Agent {
             if let Some(since) = self.moves.stopping_since.filter(|_| view.is_handed_over_at_stop(name)) {
                 // The nodes of this zone come first.
                 let leaves_zone = active().next().is_some_and(|(slot, _)| {
-                    view.zones.can_move_to_other_zone(name, slot)
+                    may_leave_zone(view, name, slot)
                         && (now.since(since) >= HANDOVER_CLAIM_TIMEOUT
                             || !view.placement.has_other_candidate(name, slot))
                 });
@@ -193,4 +193,9 @@ impl Agent {
             (self.failing_mark(catalogue, name), self.scaling_decision(catalogue, name));
         ClaimFields { failing_revision, scaling, ..self.moves.reports.get(name).copied().unwrap_or_default() }
     }
+}
+
+/// A replica does not return to its zone, so it leaves only to prevent an outage.
+fn may_leave_zone(view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> bool {
+    view.zones.can_move_to_other_zone(name, slot) && !view.zones.has_other_replica(name)
 }

@@ -65,6 +65,8 @@ pub(crate) trait ZoneQueries {
     fn are_all_slots_in_zone_running(&self, name: &WorkloadName) -> bool;
     /// Returns whether another zone has capacity for a replica.
     fn has_remote_capacity(&self, need: &Need<'_>) -> bool;
+    /// Returns whether a replica runs in another zone, or on another node of this zone that is not stopping.
+    fn has_other_replica(&self, name: &WorkloadName) -> bool;
     /// Returns whether another zone is in reach that could take a slot of this zone.
     fn can_move_to_other_zone(&self, name: &WorkloadName, slot: u32) -> bool;
 }

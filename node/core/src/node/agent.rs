@@ -4,7 +4,7 @@ use crate::agent::view::{AgentView, LocalPlacementQueries, MemberQueries, ZoneQu
 use crate::agent::{Agent, AgentChanges, ComponentFetch, OfferDecision, PendingClaim, SlotAction};
 use crate::catalogue::Catalogue;
 use crate::claim::Claim;
-use crate::claim_fields::AllotmentFields;
+use crate::claim_fields::{AllotmentFields, MoveReason};
 use crate::context::Context;
 use crate::interface::Output;
 use crate::io::ExecutorEvent;
@@ -382,6 +382,17 @@ impl ZoneQueries for Node {
 
     fn has_remote_capacity(&self, need: &Need<'_>) -> bool {
         self.describe_zones_with_capacity(need).is_some()
+    }
+
+    fn has_other_replica(&self, name: &WorkloadName) -> bool {
+        let stays = |holder: NodeId| {
+            let reason = self.catalogue.claim_fields(name, holder).move_request.map(|request| request.reason);
+            holder != self.ctx.me && !matches!(reason, Some(MoveReason::STOPPING | MoveReason::LEAVING_ZONE))
+        };
+        let mut remote =
+            self.zones.remote_assignment_records(name).flat_map(|(_, record)| &record.claim.ranges);
+        remote.any(|range| range.phase == Phase::Running)
+            || self.claimed_slots(name, |phase| phase == Phase::Running).any(|(holder, _)| stays(holder))
     }
 
     fn can_move_to_other_zone(&self, name: &WorkloadName, slot: u32) -> bool {

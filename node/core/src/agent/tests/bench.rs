@@ -112,6 +112,10 @@ impl ZoneQueries for MockNode {
         self.has_remote_capacity
     }
 
+    fn has_other_replica(&self, _: &WorkloadName) -> bool {
+        false
+    }
+
     fn can_move_to_other_zone(&self, _: &WorkloadName, _: u32) -> bool {
         self.has_remote_capacity
     }
