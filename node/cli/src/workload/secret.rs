@@ -239,8 +239,8 @@ async fn remove_secret(client: &Client, dir: &StateDir, args: SecretRemoveArgs) 
             format_dependent_workloads(&existing)
         ))
         .fix(
-            "first remove the secret from the manifest, or change the credentials with `orbweave provider \
-             set`; or add --force",
+            "first remove the secret from the manifest and deploy, or add --force; to change only its value, use \
+             `orbweave secret set`",
         ));
     }
     let record = sign_secret_record(client, &operator, name, (Some(&existing), &next), None).await?;

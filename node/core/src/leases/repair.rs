@@ -64,6 +64,8 @@ impl Leases {
     pub fn advance_repairs(&mut self, ctx: &mut Context, view: &LeasesView<'_>) {
         self.announce_versions(ctx, view);
         let now = ctx.now.mono;
+        let mut fetch_count =
+            self.repairs.lagging_slots.values().filter(|slot| slot.requested_at.is_some()).count();
         for (key, mut slot) in std::mem::take(&mut self.repairs.lagging_slots) {
             if self.repair_scope(ctx, &key.0) != Some(slot.scope)
                 || self.has_lost_slot(&key)
@@ -83,12 +85,11 @@ impl Leases {
                     continue;
                 }
             }
-            let fetches = self.repairs.lagging_slots.values().filter(|slot| slot.requested_at.is_some());
             if slot.requested_at.is_none()
-                && fetches.count() < CONCURRENT_FETCHES_MAX
+                && fetch_count < CONCURRENT_FETCHES_MAX
                 && self.may_repair(ctx, &key)
             {
-                slot.requested_at = Some(now);
+                (slot.requested_at, fetch_count) = (Some(now), fetch_count + 1);
                 for voter in sources {
                     ctx.send(voter, repair_message(&key.0, slot.scope, SlotRepairBody::Fetch(key.1)));
                 }

@@ -11,8 +11,8 @@ use crate::protocol::lineage::ChangeIntent;
 use crate::workload::SpecError;
 use crate::{migration, object, registers};
 use orbweave_model::plant::DataDefect;
-use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
-use orbweave_state::record::{Record, RecordKind};
+use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
+use orbweave_state::record::{Record, RecordId, RecordKind};
 use orbweave_state::sync::WireVersion;
 use rand::seq::IteratorRandom;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,13 +66,35 @@ impl Node {
             push.recipients.extend(peers.choose(&mut self.ctx.rng));
         }
         for _ in 0..RECIPIENTS_PER_TICK_MAX {
-            let Some(&peer) = push.recipients.iter().choose(&mut self.ctx.rng) else { break };
-            push.recipients.remove(&peer);
-            for record in records.iter().filter(|_| self.links.is_linked(peer)) {
-                let message = PeerMessage::SignedRecord(record.bytes().to_vec().into());
-                self.ctx.send_unreliably(peer, message);
+            let recipients = &mut self.displaced_version_push.recipients;
+            let Some(&peer) = recipients.iter().choose(&mut self.ctx.rng) else { break };
+            recipients.remove(&peer);
+            for record in &records {
+                if self.links.is_linked(peer) && !self.is_secret_of_other_site(record, peer) {
+                    let message = PeerMessage::SignedRecord(record.bytes().to_vec().into());
+                    self.ctx.send_unreliably(peer, message);
+                }
             }
         }
+    }
+
+    /// Returns whether `peer` is in a leaf that does not get the later changes to this secret either.
+    fn is_secret_of_other_site(&self, record: &Record, peer: NodeId) -> bool {
+        let zone = self.leaf_zone_of(peer).filter(|_| record.id().kind == RecordKind::SECRET);
+        zone.is_some_and(|zone| {
+            self.zones_in_audience(&self.audience_of(record), std::iter::once((peer, zone))).is_empty()
+        })
+    }
+
+    /// Returns whether this is a leaf, and a pushed record is a displaced change to a secret that it does not know. The
+    /// sender of a new link may not know that this is a leaf, and the later change might never follow.
+    pub(super) fn is_unknown_secret_in_leaf(&self, bytes: &[u8]) -> bool {
+        let is_unknown = |id: &RecordId, _: &Hash| {
+            id.kind == RecordKind::SECRET && self.records.store().rivals(id.kind, &id.key).next().is_none()
+        };
+        self.zones.is_own_zone_leaf()
+            && Record::open_if(bytes, self.ctx.mesh, &*self.ctx.signature_verifier, is_unknown)
+                .is_ok_and(|record| record.is_some())
     }
 
     /// Returns the number of copies that each set of data has had since it was set aside. Rosters keep these numbers,

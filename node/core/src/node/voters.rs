@@ -176,6 +176,7 @@ impl Node {
             PeerMessage::Copy(workload, session, message) => self.with_registers(|registers, ctx, view| {
                 registers.handle_copy_message(ctx, view, (from, workload, session), message);
             }),
+            PeerMessage::SignedRecord(bytes) if self.is_unknown_secret_in_leaf(&bytes) => {}
             PeerMessage::SignedRecord(bytes) => {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
