@@ -268,6 +268,10 @@ impl VoterManager {
         if is_involved {
             peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
             peers.extend(group.proposed_voters());
+            // A dead node of another zone would count as alive again once nobody probes it.
+            let request = group.operator_voter_request.iter();
+            let open = request.filter(|request| request.replaced_voter_set == group.voters.change());
+            peers.extend(open.flat_map(|request| &request.voters));
         }
         let mut missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
         let invitation = self.propose_voters(ctx, group);

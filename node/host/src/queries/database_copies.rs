@@ -85,7 +85,7 @@ pub async fn find_newest(
         let copy = RemoteCopy { zones: zones.clone(), holder, workload, name, data_id };
         let read = copy.read_of(vec![HEAD_KEY.to_owned()]);
         let response = match is_local {
-            true => Ok(read_here(databases, copy.workload.clone(), read).await),
+            true => read_here(databases, copy.workload.clone(), read).await,
             false => timeout(QUERY_STEP_TIMEOUT, copy.query(read)).await.map_err(io::Error::from).flatten(),
         };
         (copy, has_mirror, response.map(|head| Version::of(&head?, is_local)))
@@ -147,21 +147,25 @@ pub async fn serve(
     send: &mut SendStream,
 ) -> io::Result<()> {
     let _permit = timeout(QUERY_STEP_TIMEOUT, RESPONSE_PERMITS.acquire()).await?;
-    let head = frame::head_bytes(&read_here(databases, workload, read).await, RESPONSE_BYTES_MAX);
+    let head = frame::head_bytes(&read_here(databases, workload, read).await?, RESPONSE_BYTES_MAX);
     let head = head.ok_or_else(|| io::Error::other("the response is too long"))?;
     send.write_unless_stalled(head.into(), QUERY_STEP_TIMEOUT).await.map_err(io::Error::other)?;
     send.finish()
 }
 
-async fn read_here(databases: &Databases, workload: WorkloadName, mut read: CopyRead) -> Option<CopyValues> {
-    let copy = databases.mirror_copy(workload, read.name, read.data_id)?;
+async fn read_here(
+    databases: &Databases,
+    workload: WorkloadName,
+    mut read: CopyRead,
+) -> io::Result<Option<CopyValues>> {
+    let Some(copy) = databases.mirror_copy(workload, read.name, read.data_id) else { return Ok(None) };
     read.keys.truncate(KEYS_PER_QUERY_MAX);
-    let values = copy.follower.get(read.keys, QUERY_STEP_TIMEOUT).await.ok()?;
-    Some(CopyValues {
+    let values = copy.follower.get(read.keys, QUERY_STEP_TIMEOUT).await.map_err(io::Error::other)?;
+    Ok(Some(CopyValues {
         recovery_count: copy.recovery_count,
         as_of: copy.as_of.unwrap_or(copy.data_id),
         values: values.into_iter().map(|value| value.map(ByteVec::from)).collect(),
-    })
+    }))
 }
 
 impl Version {
