@@ -83,6 +83,13 @@ pub struct Replay {
     pub cluster: Cluster,
     /// The sums so far.
     pub totals: Totals,
+    /// The first specification.
+    pub(crate) spec: WorkloadSpec,
+    /// A replica that has one of these variables fails every request.
+    pub(crate) failing_variables: Vec<(String, String)>,
+    /// Whether all requests fail.
+    pub(crate) is_backend_down: bool,
+    options: WorkloadOptions,
     /// The zone, the arrival time and the duration of each waiting request.
     waiting: Vec<(usize, Duration, Duration)>,
     /// The end of each running call.
@@ -112,10 +119,19 @@ impl Replay {
         Self {
             cluster,
             totals: Totals::default(),
+            spec,
+            failing_variables: Vec::new(),
+            is_backend_down: false,
+            options,
             waiting: Vec::new(),
             calls: Vec::new(),
             reports: BTreeMap::new(),
         }
+    }
+
+    /// Updates the service through a host.
+    pub(crate) fn submit(&mut self, host: usize, spec: &WorkloadSpec) {
+        self.cluster.submit_with(host, SERVICE, spec, &self.options);
     }
 
     /// Returns the running replicas of a zone.
@@ -157,7 +173,11 @@ impl Replay {
     fn step(&mut self) {
         let (now, replicas) = (self.cluster.time(), [self.replicas_in(0), self.replicas_in(1)]);
         for (replica, _) in self.calls.extract_if(.., |(_, end)| *end <= now).collect::<Vec<_>>() {
-            self.report(replica).successes += 1;
+            let mut env =
+                self.cluster.hosts[replica.0].instances.get(&replica.1).into_iter().flat_map(|of| &of.env);
+            let fails = self.is_backend_down || env.any(|variable| self.failing_variables.contains(variable));
+            let report = self.report(replica);
+            *if fails { &mut report.failures } else { &mut report.successes } += 1;
         }
         for (zone, arrived_at, duration) in std::mem::take(&mut self.waiting) {
             let remote =

@@ -61,7 +61,11 @@ impl Coverage {
         Kind::EVENTS.into_iter().chain(Kind::LASTING).for_each(|kind| all.count_fault(kind));
         RECORD_KIND_NAMES.iter().for_each(|(kind, _)| all.count_records(*kind, 1));
         all.count_records(RecordKind(u8::MAX), 1);
-        EventKind::of_core().for_each(|kind| all.count_events(kind, 1));
+        // These runs send no requests to services. `simnet requests` does, and fails without these events.
+        let needs_requests = [EventKind::Scaled, EventKind::RevisionTested];
+        EventKind::of_core()
+            .filter(|kind| !needs_requests.contains(kind))
+            .for_each(|kind| all.count_events(kind, 1));
         all
     }
 }

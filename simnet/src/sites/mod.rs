@@ -8,6 +8,7 @@ mod clients;
 mod episodes;
 mod fleet;
 pub mod messages;
+pub mod requests;
 pub mod rollouts;
 pub mod traffic;
 

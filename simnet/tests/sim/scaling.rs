@@ -92,6 +92,12 @@ fn extra_replicas_stay_within_the_quota_and_give_way_to_specified_ones() {
 }
 
 #[test]
+fn scaling_and_trials_of_revisions_survive_crashes_and_partitions() {
+    let outcome = orbweave_simnet::sites::requests::run(0);
+    assert_eq!(outcome.failure, None, "{}", outcome.story);
+}
+
+#[test]
 fn a_trace_is_sorted_by_its_start_times() {
     let trace = parse_trace("app,func,end_timestamp,duration\na,f,5,1\na,g,9,7\na,g,9,4.5\n").unwrap();
     assert_eq!(trace[0], Invocation { at: secs(2), duration: secs(7) });

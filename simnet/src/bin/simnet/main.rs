@@ -51,6 +51,8 @@ enum Command {
     Sites(sites::SitesArguments),
     /// Run many seeds with ordered messages, lost disks and offline sites
     Messages(sites::SitesArguments),
+    /// Run many seeds in which a service scales and is updated under load
+    Requests(sites::SitesArguments),
     /// Run many seeds in which two clouds update a few leaves in waves
     Rollouts(sites::SitesArguments),
     /// Run such rollouts with few and with many leaves, and compare what a leaf costs
@@ -233,6 +235,7 @@ fn main() -> ExitCode {
         Command::Plot(a) => plot::run(&a.file, a.seed, &a.out),
         Command::Sites(a) => sites::run_swarm(&a, orbweave_simnet::sites::run),
         Command::Messages(a) => sites::run_swarm(&a, orbweave_simnet::sites::messages::run),
+        Command::Requests(a) => sites::run_swarm(&a, orbweave_simnet::sites::requests::run),
         Command::Rollouts(a) => sites::run_swarm(&a, orbweave_simnet::sites::rollouts::run),
         Command::LeafCost(a) => sites::compare_leaf_cost(&a),
         Command::MirrorTraffic(a) => sites::measure_traffic(&a),
