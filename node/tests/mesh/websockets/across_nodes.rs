@@ -3,7 +3,7 @@
 use super::assert_nothing_is_forged;
 use super::client::{Client, HOST, chat_manifest, handshake, push, wait_for_log};
 use crate::leaves::{join, wait_for_uplink};
-use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs, wait_for};
+use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs};
 use futures::future::join_all;
 use orbweave_node::api::types::Status;
 use rustix::process::Signal;
