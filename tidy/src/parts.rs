@@ -36,6 +36,7 @@ pub const PARTS: &[Part] = &[
     },
     Part { name: "summary", state: None, uses: &["common"] },
     Part { name: "outcomes", state: None, uses: &["protocol"] },
+    Part { name: "handover", state: None, uses: &[] },
     Part { name: "link_plan", state: None, uses: &[] },
     Part { name: "update_plan", state: None, uses: &[] },
     Part { name: "fleet_records", state: None, uses: &["protocol", "schedule", "update_plan"] },
@@ -90,7 +91,7 @@ pub const PARTS: &[Part] = &[
     Part {
         name: "agent",
         state: Some("Agent"),
-        uses: &["outcomes", "common", "protocol", "context", "catalogue", "zones"],
+        uses: &["outcomes", "handover", "common", "protocol", "context", "catalogue", "zones"],
     },
     Part { name: "scaling", state: Some("Scaler"), uses: &["protocol"] },
     Part { name: "sync", state: Some("Sync"), uses: &["protocol", "context"] },

@@ -184,20 +184,6 @@ pub struct AsideList {
     pub missing: Vec<String>,
 }
 
-/// Explains [`AsideList::missing`].
-#[doc(hidden)]
-pub fn describe_unsearched(missing: &[String]) -> String {
-    use crate::zone_reports::QUERIED_LEAVES_MAX;
-    let names = crate::finding::format_names(missing);
-    match missing.iter().filter(|name| name.starts_with("zone ")).count() > QUERIED_LEAVES_MAX {
-        true => format!(
-            "{names} were not searched, and may have further messages: if more than {QUERIED_LEAVES_MAX} leaves run \
-             a workload, none is queried, so run this command in each"
-        ),
-        false => format!("{names} did not respond, and may have further messages"),
-    }
-}
-
 /// A message that was set aside, with its body.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -11,6 +11,19 @@ use std::collections::BTreeMap;
 /// Maximum number of leaves that are queried because they run a workload. If more run it, none is.
 pub const QUERIED_LEAVES_MAX: usize = 16;
 
+/// Explains [`AsideList::missing`](crate::message::AsideList::missing).
+#[doc(hidden)]
+pub fn describe_unsearched(missing: &[String]) -> String {
+    let names = crate::finding::format_names(missing);
+    match missing.iter().filter(|name| name.starts_with("zone ")).count() > QUERIED_LEAVES_MAX {
+        true => format!(
+            "{names} were not searched, and may have further messages: if more than {QUERIED_LEAVES_MAX} leaves run \
+             a workload, none is queried, so run this command in each"
+        ),
+        false => format!("{names} did not respond, and may have further messages"),
+    }
+}
+
 /// What a node knows of the other zones.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

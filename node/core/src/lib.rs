@@ -89,6 +89,7 @@ mod dispatch;
 pub mod durability;
 mod entries;
 mod fleet_records;
+mod handover;
 pub mod identity;
 pub mod interface;
 pub mod job;

@@ -135,6 +135,8 @@ pub struct Node {
     address_change_limiter: reachability::AddressChangeLimiter,
 
     pub(crate) is_leaving: bool,
+    /// The workloads whose replicas were still running here when the handover ended, each with the reason.
+    not_handed_over: BTreeMap<WorkloadName, &'static str>,
     pub(crate) catalogue: Catalogue,
     displaced_version_push: conflicts::DisplacedVersionPush,
     exclusive_admission: exclusive_admission::ExclusiveAdmission,

@@ -440,9 +440,12 @@ impl UploadWriter {
             file.as_file().sync_all()?;
             let dir = files.container_dir(place);
             let bytes = file.as_file().metadata()?.len();
-            file.persist(dir.join(upload.to_string()))?;
+            let path = dir.join(upload.to_string());
+            file.persist(&path)?;
             File::open(&dir)?.sync_all()?;
             let mut all = files.lock_containers();
+            // A reader of an earlier, damaged copy may have removed the file meanwhile, which it does under this lock.
+            fs::metadata(&path)?;
             let held = all.entry(place.clone()).or_default();
             let before = held.uploads.insert(
                 upload,

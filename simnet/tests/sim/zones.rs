@@ -137,6 +137,8 @@ fn a_replica_stays_in_the_zone_of_a_stopping_node_while_another_one_serves() {
     let mut cluster = zoned_cluster_with_app(3, 1, 2, 0, Faults::default());
     let (zone, _) = replicas_by_zone(&cluster).into_iter().find(|(_, count)| *count == 1).unwrap();
     let holder = hosts_in_zone(&cluster, &zone)[0];
+    // The zones learn that each other's replicas run.
+    cluster.run(secs(10));
     cluster.send_input(holder, Input::Stop);
     let reasons: Vec<_> = cluster.hosts[holder].up().unwrap().not_handed_over().map(|(_, why)| why).collect();
     assert_eq!(reasons, ["no other node of this zone can run it, and other replicas keep serving"]);

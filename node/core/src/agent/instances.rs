@@ -7,7 +7,6 @@ use super::{Agent, ComponentFetch, SlotAction, SlotKey};
 use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::fleet_records::Stage;
 use crate::interface::{Event, EventKind, Output};
 use crate::io::{ExecutorEvent, PROGRAM_ENDED_PREFIX, Start};
 use crate::workload::resources_per_replica;
@@ -331,7 +330,8 @@ impl Agent {
         } else {
             self.release_slot_and_back_off(ctx, key, format!("failed {START_FAILURES_MAX} times: {why}"));
             if let Some(backoff) = self.backoff_by_workload.get_mut(&key.0) {
-                backoff.revision_hash = catalogue.workloads().get(&key.0).map(deployed_revision_hash);
+                backoff.revision_hash =
+                    catalogue.workloads().get(&key.0).map(DesiredWorkload::deployed_revision_hash);
             }
         }
     }
@@ -342,7 +342,7 @@ impl Agent {
         else {
             return;
         };
-        if catalogue.workloads().get(name).is_some_and(|desired| deployed_revision_hash(desired) != failed) {
+        if catalogue.workloads().get(name).is_some_and(|desired| desired.deployed_revision_hash() != failed) {
             self.backoff_by_workload.remove(name);
         }
     }
@@ -471,10 +471,4 @@ impl Agent {
     pub(super) fn prune_backoffs(&mut self, now: Mono) {
         self.backoff_by_workload.retain(|_, backoff| backoff.until + START_RETRY_BACKOFF.max_delay > now);
     }
-}
-
-/// Returns the revision that an operator last chose for this site: its deviation, or else the workload's latest.
-fn deployed_revision_hash(desired: &DesiredWorkload) -> Hash {
-    let deviation = desired.pin.as_ref().filter(|pin| pin.stage == Stage::Deviating);
-    deviation.map_or(desired.revision_hash, |pin| pin.revision_hash)
 }

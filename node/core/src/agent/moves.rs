@@ -6,20 +6,13 @@ use super::{Agent, AssignedSlot};
 use crate::catalogue::{Catalogue, DesiredWorkload};
 use crate::claim_fields::{ClaimFields, MoveReason, MoveRequest};
 use crate::context::Context;
+use crate::handover::PendingHandover;
 use crate::workload::resources_per_replica;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Mono, WorkloadName};
 use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Time for which a stopping node waits for other nodes to claim its slots.
-const HANDOVER_CLAIM_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time for which it waits for another zone to take them, if one could.
-const HANDOVER_ZONE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which it waits in total, until their replicas are running.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub(super) struct Moves {
@@ -27,8 +20,6 @@ pub(super) struct Moves {
     reports: BTreeMap<WorkloadName, ClaimFields>,
     /// When this node began to hand over its replicas in order to stop.
     stopping_since: Option<Mono>,
-    /// The workloads whose replicas were still running here when the handover ended, each with the reason.
-    not_handed_over: BTreeMap<WorkloadName, &'static str>,
     workloads_with_failing_plugin: BTreeSet<WorkloadName>,
 }
 
@@ -61,52 +52,28 @@ impl Agent {
     /// Returns whether this node is stopping, and further waiting would move no replica.
     pub fn is_handover_finished(&self, now: Mono, view: &AgentView<'_>) -> bool {
         let Some(waited) = self.moves.stopping_since.map(|since| now.since(since)) else { return false };
-        let is_moving = |(name, slot): (&WorkloadName, u32)| {
-            self.has_replacement(view, name, slot)
-                || (waited < HANDOVER_CLAIM_TIMEOUT && view.placement.has_other_candidate(name, slot))
-                || (waited < HANDOVER_ZONE_TIMEOUT && may_leave_zone(view, name, slot))
-        };
-        waited >= HANDOVER_TIMEOUT || !self.slots_to_hand_over(view).any(is_moving)
+        !self.pending_handovers(view).any(|(_, handover)| handover.is_moving(waited))
     }
 
-    fn slots_to_hand_over<'a>(
+    /// Returns the replicas that still wait for a replacement.
+    pub fn pending_handovers<'a>(
         &'a self,
         view: &'a AgentView<'_>,
-    ) -> impl Iterator<Item = (&'a WorkloadName, u32)> {
+    ) -> impl Iterator<Item = (&'a WorkloadName, PendingHandover)> {
         let running = self.slots.iter().filter(|(_, slot)| slot.running_instance_id().is_some());
-        running.map(|((name, slot), _)| (name, *slot)).filter(|(name, _)| view.is_handed_over_at_stop(name))
+        let pending = running.filter(|((name, _), _)| view.is_handed_over_at_stop(name));
+        pending.map(|((name, slot), _)| (name, self.handover_of(view, name, *slot)))
     }
 
-    /// Returns whether another node or zone has taken a slot, and is starting its replica.
-    fn has_replacement(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> bool {
+    fn handover_of(&self, view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> PendingHandover {
         let holdings = self.claims_on_slot(view, name, slot);
-        holdings.iter().any(|other| other.holder != view.me && other.phase != Phase::Draining)
-            || view.zones.slot_zone_assignment(name, slot) == SlotZoneAssignment::PreparingInOtherZone
-    }
-
-    /// Returns the workloads whose replicas still wait for a replacement, each with the reason.
-    pub fn explain_pending_handovers(&self, view: &AgentView<'_>) -> BTreeMap<WorkloadName, &'static str> {
-        let explain = |(name, slot): (&WorkloadName, u32)| {
-            let why = if self.has_replacement(view, name, slot) {
-                "the replacement did not start in time"
-            } else if view.placement.has_other_candidate(name, slot) || may_leave_zone(view, name, slot) {
-                "no other node took it in time"
-            } else if view.zones.has_other_replica(name) {
-                "no other node of this zone can run it, and other replicas keep serving"
-            } else {
-                "no other node of this zone or of a hub in reach can run it"
-            };
-            (name.clone(), why)
-        };
-        self.slots_to_hand_over(view).map(explain).collect()
-    }
-
-    pub fn set_not_handed_over(&mut self, reasons: BTreeMap<WorkloadName, &'static str>) {
-        self.moves.not_handed_over = reasons;
-    }
-
-    pub fn not_handed_over(&self) -> &BTreeMap<WorkloadName, &'static str> {
-        &self.moves.not_handed_over
+        PendingHandover {
+            has_replacement: holdings.iter().any(|of| of.holder != view.me && of.phase != Phase::Draining)
+                || view.zones.slot_zone_assignment(name, slot) == SlotZoneAssignment::PreparingInOtherZone,
+            has_candidate_in_zone: view.placement.has_other_candidate(name, slot),
+            can_move_to_other_zone: view.zones.can_move_to_other_zone(name, slot),
+            has_other_replica: view.zones.has_other_replica(name),
+        }
     }
 
     pub fn set_workloads_with_failing_plugin(&mut self, names: BTreeSet<WorkloadName>) {
@@ -138,12 +105,8 @@ impl Agent {
         }
         let request =
             if let Some(since) = self.moves.stopping_since.filter(|_| view.is_handed_over_at_stop(name)) {
-                // The nodes of this zone come first.
-                let leaves_zone = active().next().is_some_and(|(slot, _)| {
-                    may_leave_zone(view, name, slot)
-                        && (now.since(since) >= HANDOVER_CLAIM_TIMEOUT
-                            || !view.placement.has_other_candidate(name, slot))
-                });
+                let first = active().next().map(|(slot, _)| self.handover_of(view, name, slot));
+                let leaves_zone = first.is_some_and(|handover| handover.leaves_zone(now.since(since)));
                 Some((None, if leaves_zone { MoveReason::LEAVING_ZONE } else { MoveReason::STOPPING }))
             } else if self.has_failing_plugin(name) {
                 Some((None, MoveReason::FAILING_PLUGIN))
@@ -193,9 +156,4 @@ impl Agent {
             (self.failing_mark(catalogue, name), self.scaling_decision(catalogue, name));
         ClaimFields { failing_revision, scaling, ..self.moves.reports.get(name).copied().unwrap_or_default() }
     }
-}
-
-/// A replica does not return to its zone, so it leaves only to prevent an outage.
-fn may_leave_zone(view: &AgentView<'_>, name: &WorkloadName, slot: u32) -> bool {
-    view.zones.can_move_to_other_zone(name, slot) && !view.zones.has_other_replica(name)
 }

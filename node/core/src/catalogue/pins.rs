@@ -1,6 +1,6 @@
 //! The revisions that sites run instead of a workload's newest.
 
-use super::Catalogue;
+use super::{Catalogue, DesiredWorkload};
 use crate::context::Context;
 use crate::fleet_records::Stage;
 use crate::interface::Output;
@@ -28,6 +28,14 @@ impl Pin {
             pin.map(|of| (of.stage, of.downloads_newest, &of.revision, &of.config, of.release.is_ok()))
         });
         a == b
+    }
+}
+
+impl DesiredWorkload {
+    /// Returns the revision that an operator last chose for this site: its deviation, or else the workload's latest.
+    pub fn deployed_revision_hash(&self) -> Hash {
+        let deviation = self.pin.as_ref().filter(|pin| pin.stage == Stage::Deviating);
+        deviation.map_or(self.revision_hash, |pin| pin.revision_hash)
     }
 }
 

@@ -136,8 +136,9 @@ impl Node {
         {
             // The only node of a mesh has nothing to report.
             if self.zones.is_multi_zone() || self.alive_count() > 1 {
-                let reasons = self.replica_agent.explain_pending_handovers(&self.agent_view());
-                self.replica_agent.set_not_handed_over(reasons);
+                let view = self.agent_view();
+                let pending = self.replica_agent.pending_handovers(&view);
+                self.not_handed_over = pending.map(|(name, of)| (name.clone(), of.explain())).collect();
             }
             self.on_leave();
         }
@@ -146,7 +147,7 @@ impl Node {
     /// Returns the workloads whose replicas this node has stopped before a replacement ran, each with the reason.
     #[doc(hidden)]
     pub fn not_handed_over(&self) -> impl Iterator<Item = (&WorkloadName, &'static str)> {
-        self.replica_agent.not_handed_over().iter().map(|(name, why)| (name, *why))
+        self.not_handed_over.iter().map(|(name, why)| (name, *why))
     }
 
     /// Returns whether this node has announced that it leaves.

@@ -191,6 +191,7 @@ impl Node {
             next_record_refresh_at: now.mono,
             address_change_limiter: AddressChangeLimiter::default(),
             is_leaving: false,
+            not_handed_over: Default::default(),
             catalogue: Catalogue::new(guard),
             replica_agent: Agent::new(own.started_instance_count),
             record_sync: RecordSync::new(now.mono),

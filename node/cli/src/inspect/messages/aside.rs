@@ -4,9 +4,8 @@ use crate::args::messages::{AsideArgs, SelectionArgs, ShowArgs};
 use crate::output::{self, Format, cell, format_table, sanitise_for_terminal};
 use orbweave_api::Client;
 use orbweave_api::finding::format_names;
-use orbweave_api::message::{
-    AsideContent, AsideList, AsideMessage, AsideOutcome, AsideSelection, describe_unsearched,
-};
+use orbweave_api::message::{AsideContent, AsideList, AsideMessage, AsideOutcome, AsideSelection};
+use orbweave_api::zone_reports::describe_unsearched;
 use orbweave_failure::Failure;
 
 const ID_CHARS_SHOWN: usize = 12;

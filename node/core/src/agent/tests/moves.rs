@@ -67,7 +67,7 @@ fn a_stopping_node_turns_to_other_zones_if_its_own_takes_nothing() {
         while !bench.agent.is_handover_finished(bench.ctx.now.mono, &bench.view()) {
             bench.advance_secs(1);
         }
-        let reported = bench.agent.explain_pending_handovers(&bench.view()).remove(&shop());
+        let reported = bench.agent.pending_handovers(&bench.view()).next().map(|(_, of)| of.explain());
         assert_eq!((bench.elapsed().as_secs(), reported), (wait_s, why), "{assignment:?}");
     }
 }
