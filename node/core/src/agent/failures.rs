@@ -217,7 +217,7 @@ impl Agent {
         // Exclusive work would have to stop here before another node could try.
         let can_move = |slot| {
             desired.spec.exclusive.is_none()
-                && view.may_move(name, desired)
+                && view.catalogue.may_move(name, desired)
                 && view.placement.has_other_candidate(name, slot)
         };
         let cannot_be_refuted = || {

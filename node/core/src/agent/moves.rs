@@ -3,14 +3,13 @@
 
 use super::view::AgentView;
 use super::{Agent, AssignedSlot};
-use crate::catalogue::{Catalogue, DesiredWorkload};
+use crate::catalogue::Catalogue;
 use crate::claim_fields::{ClaimFields, MoveReason, MoveRequest};
 use crate::context::Context;
 use crate::handover::PendingHandover;
 use crate::workload::resources_per_replica;
 use crate::zones::SlotZoneAssignment;
 use orbweave_model::{Mono, WorkloadName};
-use orbweave_scheduler::contract::Replace;
 use orbweave_scheduler::rivals::Phase;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,21 +20,6 @@ pub(super) struct Moves {
     /// When this node began to hand over its replicas in order to stop.
     stopping_since: Option<Mono>,
     workloads_with_failing_plugin: BTreeSet<WorkloadName>,
-}
-
-impl AgentView<'_> {
-    /// Returns whether a workload's replicas may move without an operator.
-    pub(super) fn may_move(&self, name: &WorkloadName, desired: &DesiredWorkload) -> bool {
-        let contract = self.catalogue.partition_contracts().get(name);
-        !desired.is_on_each_node() && contract.is_none_or(|contract| contract.replace != Replace::Never)
-    }
-
-    /// Exclusive work cannot start beside its predecessor, and some contracts wait for a holder to return.
-    fn is_handed_over_at_stop(&self, name: &WorkloadName) -> bool {
-        let is_movable = |desired| self.may_move(name, desired) && desired.spec.exclusive.is_none();
-        self.catalogue.workloads().get(name).is_some_and(is_movable)
-            && self.catalogue.partition_contracts().get(name).is_none_or(|contract| !contract.waits_at_all())
-    }
 }
 
 impl Agent {
@@ -61,7 +45,7 @@ impl Agent {
         view: &'a AgentView<'_>,
     ) -> impl Iterator<Item = (&'a WorkloadName, PendingHandover)> {
         let running = self.slots.iter().filter(|(_, slot)| slot.running_instance_id().is_some());
-        let pending = running.filter(|((name, _), _)| view.is_handed_over_at_stop(name));
+        let pending = running.filter(|((name, _), _)| view.catalogue.is_handed_over_at_stop(name));
         pending.map(|((name, slot), _)| (name, self.handover_of(view, name, *slot)))
     }
 
@@ -100,24 +84,25 @@ impl Agent {
         let too_large = || active().find(|(number, slot)| self.lacks_capacity(view, name, *number, slot));
         let fields =
             ClaimFields { serving_revision: self.refuting_mark(desired, name), ..ClaimFields::default() };
-        if !view.may_move(name, desired) {
+        if !view.catalogue.may_move(name, desired) {
             return ClaimFields { lacks_capacity: too_large().map(|_| true), ..fields };
         }
-        let request =
-            if let Some(since) = self.moves.stopping_since.filter(|_| view.is_handed_over_at_stop(name)) {
-                let first = active().next().map(|(slot, _)| self.handover_of(view, name, slot));
-                let leaves_zone = first.is_some_and(|handover| handover.leaves_zone(now.since(since)));
-                Some((None, if leaves_zone { MoveReason::LEAVING_ZONE } else { MoveReason::STOPPING }))
-            } else if self.has_failing_plugin(name) {
-                Some((None, MoveReason::FAILING_PLUGIN))
-            } else if let Some(slot) = self
-                .slot_to_try_elsewhere(view.catalogue, name)
-                .or_else(|| self.slot_to_move_after_trial(desired, name))
-            {
-                Some((Some(slot), MoveReason::FAILING_REVISION))
-            } else {
-                too_large().map(|(slot, _)| (Some(slot), MoveReason::NO_CAPACITY))
-            };
+        let request = if let Some(since) =
+            self.moves.stopping_since.filter(|_| view.catalogue.is_handed_over_at_stop(name))
+        {
+            let first = active().next().map(|(slot, _)| self.handover_of(view, name, slot));
+            let leaves_zone = first.is_some_and(|handover| handover.leaves_zone(now.since(since)));
+            Some((None, if leaves_zone { MoveReason::LEAVING_ZONE } else { MoveReason::STOPPING }))
+        } else if self.has_failing_plugin(name) {
+            Some((None, MoveReason::FAILING_PLUGIN))
+        } else if let Some(slot) = self
+            .slot_to_try_elsewhere(view.catalogue, name)
+            .or_else(|| self.slot_to_move_after_trial(desired, name))
+        {
+            Some((Some(slot), MoveReason::FAILING_REVISION))
+        } else {
+            too_large().map(|(slot, _)| (Some(slot), MoveReason::NO_CAPACITY))
+        };
         ClaimFields { move_request: request.map(|(slot, reason)| MoveRequest { slot, reason }), ..fields }
     }
 

@@ -6,6 +6,7 @@ mod claims;
 mod cordons;
 mod desired;
 mod heads;
+mod moves;
 mod permissions;
 mod pins;
 mod quotas;
