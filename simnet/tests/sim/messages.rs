@@ -95,8 +95,9 @@ fn message_is_delivered_after_a_partition_heals() {
 
 #[test]
 fn readings_arrive_in_order_and_commands_at_every_site() {
-    // In the last two, a site starts a service just after its return, and a relay changes a session's receiver.
-    for seed in [0, 1, 529_913_044, 663_014_193] {
+    // In the last three, a site starts a service just after its return, a relay changes a session's receiver, and a
+    // node discards an earlier queue that it owned during its last survey.
+    for seed in [0, 1, 529_913_044, 663_014_193, 7_250_073] {
         let outcome = orbweave_simnet::sites::messages::run(seed);
         assert_eq!(outcome.failure, None, "seed {seed}");
         assert!(outcome.counts["readings"] > 500 && outcome.counts["commands"] > 50, "{:?}", outcome.counts);

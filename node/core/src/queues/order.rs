@@ -71,6 +71,14 @@ impl Queues {
         }
     }
 
+    /// Makes the group's queues survey the zone again. Their earlier surveys left out the queues that this node owned.
+    pub(super) fn on_discarded(&mut self, id: QueueId) {
+        let Some(group) = self.get(id).map(|queue| queue.group) else { return };
+        for id in self.in_group(group).map(Queue::id).collect::<Vec<_>>() {
+            self.forget_survey(id);
+        }
+    }
+
     fn forget_survey(&mut self, id: QueueId) {
         if let Some(queue) = self.by_id.get_mut(&id) {
             (queue.is_first_in_zone, queue.has_first_message) = (false, false);

@@ -346,6 +346,9 @@ impl Queues {
         queue.wants_survey |= is_superfluous || (!has_all && !status.is_open);
         queue.copy = None;
         queue.unload();
+        if is_discarded {
+            self.on_discarded(id);
+        }
         self.changed.insert(id);
         self.seal(id);
         true
