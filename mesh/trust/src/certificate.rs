@@ -230,29 +230,8 @@ impl Certificate {
         now: Wall,
         check: &dyn SignatureCheck,
     ) -> Result<Certificate, CertificateError> {
-        let signed = SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, bytes, CERTIFICATE_BYTES_MAX, 1)?;
-        let certificate: Self =
-            wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &signed.payload, CERTIFICATE_BYTES_MAX)?;
-        let Self { mesh, node, issuer, not_before, expires, .. } = certificate;
-        if mesh != authority.mesh() {
-            return Err(CertificateError::OtherMesh { expected: authority.mesh(), found: mesh });
-        }
-        for KeyedSignature { key, signature } in &signed.signatures {
-            if *key != issuer {
-                return Err(CertificateError::WrongSigner { issuer, signer: *key });
-            }
-            if !check.check(key, Domain::Certificate, &signed.payload, signature) {
-                return Err(CertificateError::BadSignature { issuer });
-            }
-        }
-        certificate.validate()?;
-        if authority.is_revoked(&node.into()) {
-            return Err(CertificateError::Revoked { node });
-        }
-        let is_for_site = || authority.is_site_key(&issuer, now) && Self::labels_unchecked(bytes).is_empty();
-        if !authority.may(&issuer, Roles::ADMIT, now) && !is_for_site() {
-            return Err(CertificateError::UntrustedIssuer { issuer });
-        }
+        let certificate = Self::verify_without_dates(bytes, authority, now, check)?;
+        let Self { node, not_before, expires, .. } = certificate;
         if now < not_before {
             return Err(CertificateError::NotYetValid { node, not_before, now });
         }
@@ -273,6 +252,41 @@ impl Certificate {
             Err(CertificateError::Expired { certificate }) => Ok(*certificate),
             verified => verified,
         }
+    }
+
+    /// Like [`Certificate::verify`], but also accepts a certificate that has expired, or that was issued while the
+    /// clocks were ahead. Its node must stay a member of its zone to receive a renewal.
+    #[doc(hidden)]
+    pub fn verify_without_dates(
+        bytes: &[u8],
+        authority: &Authority,
+        now: Wall,
+        check: &dyn SignatureCheck,
+    ) -> Result<Certificate, CertificateError> {
+        let signed = SignedEnvelope::decode(DOCUMENT_NAME_IN_ERRORS, bytes, CERTIFICATE_BYTES_MAX, 1)?;
+        let certificate: Self =
+            wire::decode_open(DOCUMENT_NAME_IN_ERRORS, &signed.payload, CERTIFICATE_BYTES_MAX)?;
+        let Self { mesh, node, issuer, .. } = certificate;
+        if mesh != authority.mesh() {
+            return Err(CertificateError::OtherMesh { expected: authority.mesh(), found: mesh });
+        }
+        for KeyedSignature { key, signature } in &signed.signatures {
+            if *key != issuer {
+                return Err(CertificateError::WrongSigner { issuer, signer: *key });
+            }
+            if !check.check(key, Domain::Certificate, &signed.payload, signature) {
+                return Err(CertificateError::BadSignature { issuer });
+            }
+        }
+        certificate.validate()?;
+        if authority.is_revoked(&node.into()) {
+            return Err(CertificateError::Revoked { node });
+        }
+        let is_for_site = || authority.is_site_key(&issuer, now) && Self::labels_unchecked(bytes).is_empty();
+        if !authority.may(&issuer, Roles::ADMIT, now) && !is_for_site() {
+            return Err(CertificateError::UntrustedIssuer { issuer });
+        }
+        Ok(certificate)
     }
 
     /// Creates an unsigned replacement for this certificate, valid from `now`, with the same node and name

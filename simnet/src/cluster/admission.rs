@@ -21,7 +21,7 @@ impl Cluster {
         self.hosts[i].up().is_some_and(|node| {
             let shown = &self.hosts[peer].certificate;
             let is_of_zone = node.zone_members().contains(self.hosts[peer].id);
-            let verify = if is_of_zone { Certificate::verify_for_renewal } else { Certificate::verify };
+            let verify = if is_of_zone { Certificate::verify_without_dates } else { Certificate::verify };
             let certificate =
                 verify(shown, node.authority(), node.corrected(now.wall), &*self.signature_cache);
             certificate.is_ok_and(|c| c.node == self.hosts[peer].id)
@@ -60,7 +60,7 @@ impl Cluster {
         let Some(node) = self.hosts[peer].up() else { return };
         let (key, wall) = (self.world.admission_key(), node.corrected(now.wall));
         let shown = &self.hosts[i].certificate;
-        let old = Certificate::verify_for_renewal(shown, node.authority(), wall, &*self.signature_cache);
+        let old = Certificate::verify_without_dates(shown, node.authority(), wall, &*self.signature_cache);
         if let Ok(new) = old.and_then(|old| old.successor(node.authority(), key.public(), wall)) {
             let round_trip = self.links.round_trip(self.time, i as u32, peer as u32);
             self.schedule_host_event(

@@ -104,6 +104,35 @@ fn node_with_an_expired_certificate_renews_it_and_reconnects() {
 }
 
 #[test]
+fn certificates_that_were_renewed_while_all_clocks_were_ahead_are_replaced() {
+    const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+    let mut cluster = Cluster::with(vec![HostOptions::default(); 4], 2, Faults::default());
+    cluster.expect(secs(30), check::members_agree);
+    (0..4).for_each(|i| cluster.kill(i));
+    for skew_ms in [YEAR_MS, 0] {
+        let before: Vec<_> = cluster.hosts.iter().map(|h| h.certificate.clone()).collect();
+        cluster.hosts.iter_mut().for_each(|host| host.options.clock.skew_ms = skew_ms);
+        if skew_ms > 0 {
+            (0..4).for_each(|i| cluster.boot(i));
+        } else {
+            // The old certificates must be good for new links.
+            cluster.partition(&[3]);
+            cluster.run(secs(120));
+            cluster.heal();
+        }
+        cluster.expect(secs(300), |c| {
+            let old = c.hosts.iter().zip(&before).find(|(h, before)| h.certificate == **before);
+            old.map_or_else(
+                || check::members_agree(c),
+                |(h, _)| Err(format!("{} has its old certificate", h.name)),
+            )
+        });
+    }
+    cluster.restart(2, secs(1));
+    cluster.expect(secs(90), |c| check::members_agree(c).and_then(|()| check::converged(c)));
+}
+
+#[test]
 fn a_revoked_publishers_component_stops_everywhere() {
     let mut cluster = cluster_with_app(3, 2, 1, Faults::default());
     let publisher = cluster.world.publisher_key();

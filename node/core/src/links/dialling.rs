@@ -414,7 +414,7 @@ impl Links {
             peer.next_dial_at = (!is_last).then(|| now + pause);
             peer.last_dialled_at = Some(now);
             let addresses = peer.addresses();
-            if view.is_certificate_expired {
+            if view.is_certificate_expired || view.is_certificate_future_dated {
                 ctx.emit(Output::AskRenewal { peer: node, addresses: addresses.clone() });
             }
             if !view.is_certificate_expired || !peer.is_in_other_zone() {

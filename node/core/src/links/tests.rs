@@ -79,6 +79,7 @@ impl Bench {
             is_on_scheduled_links: self.is_scheduled,
             is_membership_reliable: true,
             is_certificate_expired: false,
+            is_certificate_future_dated: false,
             queries: &self.members,
         };
         act(&mut self.links, &mut self.ctx, &view)

@@ -16,6 +16,8 @@ pub(crate) struct LinksView<'a> {
     pub is_membership_reliable: bool,
     /// Whether this node's certificate has expired, so that only the nodes of its zone accept it.
     pub is_certificate_expired: bool,
+    /// Whether it is not valid yet. The node still dials other zones, because its own clock may be the wrong one.
+    pub is_certificate_future_dated: bool,
     pub queries: &'a dyn LinkQueries,
 }
 

@@ -47,6 +47,7 @@ impl Node {
             is_on_scheduled_links: self.is_on_scheduled_links(),
             is_membership_reliable: self.placer.is_ready_to_place() && !self.membership.in_self_doubt(),
             is_certificate_expired: self.is_own_certificate_expired(),
+            is_certificate_future_dated: self.is_own_certificate_future_dated(),
             queries: &refs,
         };
         let result = act(&mut self.links, &mut self.ctx, &view);
@@ -230,7 +231,7 @@ impl Node {
             self.nodes.get(&node).is_some_and(|old| old.certificate == info.certificate);
         if node != self.ctx.me
             && !(is_same_certificate && self.certificates.contains_key(&node))
-            && let Ok(certificate) = orbweave_trust::Certificate::verify_for_renewal(
+            && let Ok(certificate) = orbweave_trust::Certificate::verify_without_dates(
                 &info.certificate,
                 &self.authority,
                 self.ctx.wall_time(),

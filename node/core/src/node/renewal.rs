@@ -62,6 +62,7 @@ impl Node {
     pub(crate) fn is_renewal_overdue(&self) -> bool {
         let own = self.certificates.get(&self.ctx.me);
         own.is_some_and(|own| own.renew_from() + LOCAL_RENEWAL_TIMEOUT <= self.ctx.wall_time())
+            || self.is_own_certificate_future_dated()
     }
 
     /// Asks the next gateways of other zones for a renewal, if no node of this zone has made one.
@@ -128,7 +129,8 @@ impl Node {
                 (c.renew_from() <= now || c.not_before > now) && !self.authority.is_revoked(&c.node.into())
             })
             .filter(|c| {
-                self.newest_renewed_certificate(c.node).is_none_or(|newest| newest.renew_from() <= now)
+                let newest = self.newest_renewed_certificate(c.node);
+                newest.is_none_or(|newest| newest.renew_from() <= now || newest.serial <= c.serial)
             })
             .cloned()
             .collect();
@@ -174,6 +176,11 @@ impl Node {
     /// Returns whether this node's certificate has expired, so that other zones refuse it.
     pub(crate) fn is_own_certificate_expired(&self) -> bool {
         self.certificates.get(&self.ctx.me).is_some_and(|own| own.expires <= self.ctx.wall_time())
+    }
+
+    /// Returns whether this node's certificate is not valid yet, so that either its date or this clock is wrong.
+    pub(crate) fn is_own_certificate_future_dated(&self) -> bool {
+        self.certificates.get(&self.ctx.me).is_some_and(|own| self.ctx.wall_time() < own.not_before)
     }
 
     /// Handles the certificate that a peer sent in response to a renewal request.

@@ -352,8 +352,8 @@ impl AuthorisationView<'_> {
         Certificate::verify(certificate, self.authority, at, &*ctx.signature_verifier).map_err(Into::into)
     }
 
-    /// Checks that a certificate is valid for a node in a zone. It may have expired if that is this node's zone,
-    /// which must keep working while no node can renew it.
+    /// Checks that a certificate is valid for a node in a zone. Its dates do not count if that is this node's
+    /// zone, which must keep working while no node can renew it.
     fn check_node_certificate(
         &self,
         ctx: &Context,
@@ -363,7 +363,7 @@ impl AuthorisationView<'_> {
     ) -> Result<(), AuthorisationError> {
         let is_own_zone = zone == self.own_zone && !DataDefect::ExpiryBreaksSite.is_on();
         let verify = if may_have_expired || is_own_zone {
-            Certificate::verify_for_renewal
+            Certificate::verify_without_dates
         } else {
             Certificate::verify
         };

@@ -151,7 +151,7 @@ impl<'a> Secrets<'a> {
         let node = NodeId::from(presented.id().author);
         let info = &NodeRecordBody::from_record(&presented).ok()?.info;
         let verify = if self.nodes.contains_key(&node) {
-            Certificate::verify_for_renewal
+            Certificate::verify_without_dates
         } else {
             Certificate::verify
         };

@@ -251,7 +251,7 @@ impl Gate for NodeGate {
             self.record_peer_time(peer, peer_time, &hello.certificate, &authority);
         }
         let verify = if self.zone_members.load().contains(peer) {
-            Certificate::verify_for_renewal
+            Certificate::verify_without_dates
         } else {
             Certificate::verify
         };

@@ -101,7 +101,7 @@ impl TicketService {
     /// Replaces the certificate of a member that no node of its zone has renewed.
     async fn renew(self: &Arc<Self>, node: NodeId, old: Vec<u8>) -> Result<JoinDecision, LedgerError> {
         self.run_as_admitter(move |this, me| {
-            let verified = Certificate::verify_for_renewal(&old, me.authority, me.now, &Strict);
+            let verified = Certificate::verify_without_dates(&old, me.authority, me.now, &Strict);
             let draft = verified.and_then(|old| old.successor(me.authority, me.key.public(), me.now));
             this.issue_certificate(me, node, draft, Certificate::labels_unchecked(&old))
         })
