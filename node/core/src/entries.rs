@@ -32,6 +32,7 @@ impl Node {
                 | DatabaseEntry::Damaged
                 | DatabaseEntry::LastComponent(..)
                 | DatabaseEntry::KeptRevision(..)
+                | DatabaseEntry::BeforeDeviation(..)
                 | DatabaseEntry::Zone(..) => own.push(entry),
             }
         }

@@ -15,6 +15,7 @@ mod contact_plans;
 mod coordinates;
 mod copies;
 mod data_history;
+mod deviations;
 mod drain;
 mod exclusive_admission;
 mod fleet_status;
@@ -131,6 +132,7 @@ pub struct Node {
     audience_index: audience::AudienceIndex,
     fleet: fleet_status::FleetIndex,
     wave_duties: waves::WaveDuties,
+    deviation_fallbacks: deviations::DeviationFallbacks,
     pub(crate) next_record_refresh_at: Mono,
     address_change_limiter: reachability::AddressChangeLimiter,
 

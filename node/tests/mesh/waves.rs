@@ -199,10 +199,8 @@ async fn a_site_holds_updates_while_it_downloads_and_deviates_while_it_is_cut_of
     fleet["plant"].kill();
     fleet["plant"].up().await;
     let (cloud, plant) = (&fleet["cloud"], &fleet["plant"]);
-    wait_for("status reports the outage", CHANGE_TIMEOUT, async || {
-        cloud.run_line("status").await.stdout.contains("till is down in plant").then_some(())
-    })
-    .await;
+    // The first fix runs again, with the configuration of the second.
+    wait_for_answer(plant, "/unit", "there is no unit").await;
     assert_has(&cloud.run_line("doctor").await.stdout, "rollout rejoin till --site plant`");
     cloud.run_line("rollout rejoin till --site plant").await.ok();
     wait_for_answer(plant, "/", "two").await;

@@ -1,9 +1,11 @@
 //! Runs the previous revision in an empty slot while the component of the newest one cannot be fetched in time, as on
-//! a node that has restarted during a download. The rollout continues from there.
+//! a node that has restarted during a download. The rollout continues from there. Does the same while a site's
+//! deviation does not start.
 
-use super::slot::{Instance, StartupStage};
+use super::instances::START_FAILURES_MAX;
+use super::slot::{AssignedSlot, Instance, StartupStage};
 use super::{Agent, SlotKey};
-use crate::catalogue::Catalogue;
+use crate::catalogue::{Catalogue, DesiredRevision};
 use crate::context::Context;
 use crate::io::Write;
 use crate::protocol::entry::DatabaseEntry;
@@ -25,6 +27,31 @@ fn entry_key(name: &WorkloadName) -> Vec<u8> {
     format!("last component {name}").into_bytes()
 }
 
+impl AssignedSlot {
+    /// Handles a failed start. Returns whether the slot now tries the revision before a deviation, which it
+    /// does once until an instance runs.
+    pub(super) fn fall_back_from_deviation(
+        &mut self,
+        now: Mono,
+        catalogue: &Catalogue,
+        name: &WorkloadName,
+    ) -> bool {
+        let desired = catalogue.workloads().get(name).filter(|of| of.revision_before_deviation().is_some());
+        let Some(desired) = desired.filter(|_| self.current_instance.is_none()) else { return false };
+        let fix = desired.deployed_revision_hash();
+        if let Some((_, is_tried)) = self.failed_deviation.as_mut().filter(|(failed, _)| *failed == fix) {
+            *is_tried &= self.consecutive_failures < START_FAILURES_MAX;
+            return false;
+        }
+        let falls_back = self.last_attempted_revision == Some(fix);
+        if falls_back {
+            self.failed_deviation = Some((fix, true));
+            (self.next_instance, self.consecutive_failures, self.retry_at) = (None, 0, Some(now));
+        }
+        falls_back
+    }
+}
+
 impl Agent {
     pub fn restore_last_components(&mut self, entries: &[DatabaseEntry]) {
         for entry in entries {
@@ -44,11 +71,17 @@ impl Agent {
         }
     }
 
-    /// Returns whether this node has the component `previous`, and is still waiting for `latest`.
-    pub(super) fn can_fall_back(&self, name: &WorkloadName, previous: Hash, latest: Hash) -> bool {
-        self.last_components
-            .get(name)
-            .is_some_and(|last| last.hash == previous && last.delayed == Some(latest))
+    /// Returns whether this node has the component of `previous`, and is still waiting for that of `latest`.
+    pub(super) fn can_fall_back(
+        &self,
+        name: &WorkloadName,
+        previous: &DesiredRevision<'_>,
+        latest: &DesiredRevision<'_>,
+    ) -> bool {
+        let (Ok(previous), Ok(latest)) = (previous.release, latest.release) else { return false };
+        self.last_components.get(name).is_some_and(|last| {
+            last.hash == previous.statement().blake3 && last.delayed == Some(latest.statement().blake3)
+        })
     }
 
     pub(super) fn on_component_running(&mut self, ctx: &mut Context, name: &WorkloadName, hash: Hash) {

@@ -26,7 +26,7 @@ const START_RETRY_BACKOFF: Backoff =
 /// Delay between start attempts while a node on scheduled links is out of contact.
 const OUT_OF_CONTACT_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Number of failed starts after which this node releases the slot, so that another node can try to run it.
-const START_FAILURES_MAX: u32 = 3;
+pub(super) const START_FAILURES_MAX: u32 = 3;
 /// The reason reported when a leaving node stops its slots.
 const REASON_NODE_LEAVING: &str = "this node is leaving";
 
@@ -88,7 +88,9 @@ impl Agent {
         // A new revision may fix the failure, so it does not wait for the backoff. For a program that keeps
         // exiting, so may new options.
         let had_exits = slot.last_attempted_generation != generation && slot.program_exits.take().is_some();
-        let is_new_revision = generation > slot.last_attempted_generation
+        let is_deviating = catalogue.workloads().get(&key.0).is_some_and(DesiredWorkload::is_deviating);
+        let has_rejoined = std::mem::replace(&mut slot.is_deviating, is_deviating) && !is_deviating;
+        let is_new_revision = (generation > slot.last_attempted_generation || has_rejoined)
             && slot.last_attempted_revision.is_some_and(|attempted| attempted != run_key);
         if had_exits || is_new_revision {
             slot.retry_at = None;
@@ -235,7 +237,8 @@ impl Agent {
                 let took = now.since(std::mem::replace(&mut next.started_at, now));
                 let component = next.component;
                 let replaced = slot.current_instance.replace(next);
-                (slot.consecutive_failures, slot.has_run_on_this_node) = (0, true);
+                (slot.consecutive_failures, slot.has_run_on_this_node, slot.failed_deviation) =
+                    (0, true, None);
                 if slot.phase == Phase::Preparing {
                     (slot.phase, slot.phase_entered_at) = (Phase::Running, now);
                 }
@@ -295,6 +298,10 @@ impl Agent {
             return;
         }
         if reason.starts_with(PROGRAM_ENDED_PREFIX) {
+            let slot = self.slots.get_mut(key).filter(|_| ended.is_none());
+            if slot.is_some_and(|slot| slot.fall_back_from_deviation(ctx.now.mono, catalogue, &key.0)) {
+                return;
+            }
             return self.schedule_program_restart(ctx.now.mono, key, run_time, reason);
         }
         self.on_start_failed(ctx, catalogue, key, reason, has_contact);
@@ -315,7 +322,7 @@ impl Agent {
         let is_pinned = contract.is_some_and(|contract| contract.replace == Replace::Never);
         self.on_start_delayed(key, true);
         let Some(slot) = self.slots.get_mut(key) else { return };
-        slot.next_instance = None;
+        let was_starting = slot.next_instance.take().is_some();
         if !has_contact {
             // No peer was reachable to provide the component, so this does not count as a failure.
             slot.retry_at = Some(now + OUT_OF_CONTACT_RETRY_DELAY);
@@ -323,6 +330,9 @@ impl Agent {
         }
         slot.consecutive_failures += 1;
         slot.resumes_previous_revision &= slot.consecutive_failures < START_FAILURES_MAX;
+        if was_starting && slot.fall_back_from_deviation(now, catalogue, &key.0) {
+            return;
+        }
         let stays = slot.current_instance.is_some() || (is_pinned && slot.has_run_on_this_node);
         if slot.consecutive_failures < START_FAILURES_MAX || stays {
             let retry_at = now + START_RETRY_BACKOFF.delay_after_failures(slot.consecutive_failures);

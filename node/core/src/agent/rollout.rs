@@ -8,37 +8,16 @@
 use super::progress::RolloutState;
 use super::trial::Trial;
 use super::{Agent, SlotKey};
-use crate::catalogue::{Catalogue, DesiredWorkload};
+use crate::catalogue::{Catalogue, DesiredRevision, DesiredWorkload};
 use crate::claim::ClaimRange;
 use crate::context::Context;
 use crate::interface::{Event, EventKind};
-use crate::workload::{Revision, WorkloadSpec, resources_per_replica};
+use crate::protocol::lineage::hash_prefix;
+use crate::workload::{WorkloadSpec, resources_per_replica};
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{Hash, NodeId, Resources, WorkloadName};
 use orbweave_trust::Release;
 use std::time::Duration;
-
-/// The revision that a slot should run.
-pub(crate) struct DesiredRevision<'a> {
-    pub(super) generation: u64,
-    pub(super) revision_hash: Hash,
-    pub release: &'a Result<Release, String>,
-    /// Resources required by one replica.
-    pub(super) required_resources: Resources,
-    spec: &'a WorkloadSpec,
-    previous_revision: Option<&'a Revision>,
-}
-
-impl DesiredRevision<'_> {
-    pub(super) fn is_latest(&self) -> bool {
-        self.previous_revision.is_none()
-    }
-
-    /// Returns a copy of all settings that a new instance needs.
-    pub(super) fn revision(&self) -> Revision {
-        self.previous_revision.cloned().unwrap_or_else(|| self.spec.revision())
-    }
-}
 
 /// The progress of a rollout, according to the claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,9 +36,7 @@ pub struct Progress {
 /// across generations that do not affect instances. It changes when an operator retries a revision that was
 /// rolled back.
 pub fn mark(run_key: &Hash, attempt: u64) -> u64 {
-    let attempted = Hash::of(&[&run_key.0[..], &attempt.to_be_bytes()].concat());
-    let [a, b, c, d, e, f, g, h, ..] = attempted.0;
-    u64::from_be_bytes([a, b, c, d, e, f, g, h])
+    hash_prefix(&Hash::of(&[&run_key.0[..], &attempt.to_be_bytes()].concat()))
 }
 
 /// Returns the number that identifies a specification's revision in claims. See [`mark`].
@@ -88,41 +65,6 @@ impl DesiredWorkload {
         let need = resources_per_replica(&previous.need);
         (is_outdated && !need.fits(&resources_per_replica(&self.spec.need))).then_some(need)
     }
-
-    fn latest_revision(&self) -> DesiredRevision<'_> {
-        DesiredRevision {
-            generation: self.spec.generation,
-            revision_hash: self.revision_hash,
-            release: &self.release,
-            required_resources: self.spec.need,
-            spec: &self.spec,
-            previous_revision: None,
-        }
-    }
-
-    fn pinned_revision(&self) -> Option<DesiredRevision<'_>> {
-        self.pin.as_deref().map(|pin| DesiredRevision {
-            generation: pin.revision.generation,
-            revision_hash: pin.revision_hash,
-            release: &pin.release,
-            required_resources: pin.revision.need,
-            spec: &self.spec,
-            previous_revision: Some(&pin.revision),
-        })
-    }
-
-    fn previous_revision(&self) -> Option<DesiredRevision<'_>> {
-        let revision = self.rollout()?.previous.as_ref()?;
-        let previous = self.previous_revision.as_ref()?;
-        Some(DesiredRevision {
-            generation: revision.generation,
-            revision_hash: previous.revision_hash,
-            release: &previous.release,
-            required_resources: revision.need,
-            spec: &self.spec,
-            previous_revision: Some(revision),
-        })
-    }
 }
 
 impl Agent {
@@ -150,8 +92,16 @@ impl Agent {
         slot: u32,
     ) -> Option<DesiredRevision<'a>> {
         let desired = catalogue.workloads().get(name)?;
+        let assigned = self.slots.get(&(name.clone(), slot));
+        let runs =
+            assigned.and_then(|slot| slot.current_instance.as_ref()).map(|current| current.revision_hash);
         if let Some(pinned) = desired.pinned_revision() {
-            return Some(pinned);
+            let has_failed =
+                assigned.is_some_and(|slot| slot.failed_deviation == Some((pinned.revision_hash, true)));
+            let earlier = desired.revision_before_deviation().filter(|earlier| {
+                runs.is_none() && (has_failed || self.can_fall_back(name, earlier, &pinned))
+            });
+            return earlier.or(Some(pinned));
         }
         let (Some(rollout), Some(previous)) = (desired.rollout(), desired.previous_revision()) else {
             return Some(desired.latest_revision());
@@ -160,9 +110,6 @@ impl Agent {
         if self.is_rolled_back(catalogue, name) || trial.is_some_and(Trial::needs_previous_revision) {
             return Some(previous);
         }
-        let assigned = self.slots.get(&(name.clone(), slot));
-        let runs =
-            assigned.and_then(|slot| slot.current_instance.as_ref()).map(|current| current.revision_hash);
         // The state is computed when the workload is evaluated. Until then, no instance of the new revision
         // starts.
         let state = self.rollouts.get(name);
@@ -181,8 +128,7 @@ impl Agent {
                         && !self.is_revision_held_back(catalogue, name, slot))
             });
         let falls_back = || {
-            let (Ok(previous), Ok(latest)) = (previous.release, &desired.release) else { return false };
-            self.can_fall_back(name, previous.statement().blake3, latest.statement().blake3)
+            self.can_fall_back(name, &previous, &desired.latest_revision())
                 && state.is_some_and(|state| !state.has_revision_ever_settled(slot))
         };
         match runs {

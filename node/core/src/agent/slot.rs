@@ -52,6 +52,10 @@ pub(crate) struct AssignedSlot {
     pub(super) has_run_on_this_node: bool,
     /// Whether the newest revision may not fit, so that the slot starts the previous one if it becomes empty.
     pub(super) resumes_previous_revision: bool,
+    /// Whether the site deviated when the slot was last evaluated.
+    pub(super) is_deviating: bool,
+    /// The deviation that did not start in the empty slot, and whether the revision before it is being tried.
+    pub(super) failed_deviation: Option<(Hash, bool)>,
     pub(super) drain_deadline: Option<Mono>,
     /// Number of consecutive failures of the most recently attempted generation.
     pub(super) consecutive_failures: u32,
@@ -86,6 +90,8 @@ impl AssignedSlot {
             fetch_overdue_at: None,
             has_run_on_this_node: false,
             resumes_previous_revision: false,
+            is_deviating: false,
+            failed_deviation: None,
             drain_deadline: None,
             consecutive_failures: 0,
             last_attempted_generation: 0,

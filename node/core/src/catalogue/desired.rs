@@ -119,15 +119,10 @@ impl DesiredWorkload {
         if self.spec.policy().looks_around() { 1 } else { lots::size(self.spec.replicas) }
     }
 
-    /// Returns the accepted releases that instances may run: the current one, the previous one, and a pinned one.
+    /// Returns the accepted releases that instances may run: the current one, the previous one, and pinned ones.
     pub fn releases(&self) -> impl Iterator<Item = &Release> {
         let previous = self.previous_revision.as_ref().and_then(|previous| previous.release.as_ref().ok());
-        self.release
-            .as_ref()
-            .ok()
-            .into_iter()
-            .chain(previous)
-            .chain(self.pin.iter().flat_map(|pin| &pin.release))
+        self.release.as_ref().ok().into_iter().chain(previous).chain(self.pins().flat_map(|pin| &pin.release))
     }
 
     /// Returns whether the current or previous release uses this component.

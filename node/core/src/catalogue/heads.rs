@@ -23,11 +23,11 @@ pub(crate) struct Submitter {
     pub now: Wall,
 }
 
-pub(super) fn displaced_record_key(record: &Record) -> Vec<u8> {
+fn displaced_record_key(record: &Record) -> Vec<u8> {
     format!("displaced {}", record.digest()).into_bytes()
 }
 
-pub(super) fn displaced_record_write(record: &Record) -> Write {
+fn displaced_record_write(record: &Record) -> Write {
     Write::PutRecord { key: displaced_record_key(record), value: record.bytes().to_vec() }
 }
 
@@ -58,6 +58,19 @@ impl Catalogue {
 
     pub fn rewrite_displaced_records(&self, ctx: &mut Context) {
         self.displaced_records().for_each(|record| ctx.queue_write(displaced_record_write(record)));
+    }
+
+    /// Queues the writes for a change of displaced records from `before` to `after`.
+    pub(super) fn persist_displaced(&mut self, ctx: &mut Context, before: Vec<&Record>, after: Vec<&Record>) {
+        let lacks =
+            |records: &[&Record], record: &Record| records.iter().all(|of| of.digest() != record.digest());
+        for record in before.iter().filter(|record| lacks(&after, record)) {
+            ctx.queue_write(Write::DropRecord { key: displaced_record_key(record) });
+        }
+        for record in after.iter().filter(|record| lacks(&before, record)) {
+            ctx.queue_write(displaced_record_write(record));
+            self.changes.has_new_displaced_record = true;
+        }
     }
 
     /// Returns whether a record that is older than the stored one of its author is a concurrent change.
@@ -91,16 +104,7 @@ impl Catalogue {
         let signed: Vec<_> = versions.iter().cloned().chain(orphan).collect();
         versions.extend(self.versions_of_sites(view.record_store, name, &signed));
         let heads = select_heads(versions);
-        let has = |heads: &[SpecVersion], record: &Record| {
-            displaced(heads).any(|kept| kept.digest() == record.digest())
-        };
-        for record in displaced(&before).filter(|record| !has(&heads, record)) {
-            ctx.queue_write(Write::DropRecord { key: displaced_record_key(record) });
-        }
-        for record in displaced(&heads).filter(|record| !has(&before, record)) {
-            ctx.queue_write(displaced_record_write(record));
-            self.changes.has_new_displaced_record = true;
-        }
+        self.persist_displaced(ctx, displaced(&before).collect(), displaced(&heads).collect());
         if !heads.is_empty() {
             self.heads.insert(name.clone(), heads);
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The revision to which all of a workload's slots in this zone are bound.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Pin {
     /// The reason.
     pub stage: Stage,
@@ -20,18 +20,29 @@ pub(crate) struct Pin {
     pub revision_hash: Hash,
     pub release: Result<Release, String>,
     pub config: BTreeMap<String, String>,
+    /// For a deviation, the revision that the site ran before it.
+    pub before_deviation: Option<Arc<Self>>,
 }
 
 impl Pin {
     pub fn is_same(a: Option<&Arc<Self>>, b: Option<&Arc<Self>>) -> bool {
-        let [a, b] = [a, b].map(|pin| {
-            pin.map(|of| (of.stage, of.downloads_newest, &of.revision, &of.config, of.release.is_ok()))
-        });
-        a == b
+        let (Some(a), Some(b)) = (a, b) else { return a.is_none() && b.is_none() };
+        let [one, other] =
+            [a, b].map(|of| (of.stage, of.downloads_newest, &of.revision, &of.config, of.release.is_ok()));
+        one == other && Self::is_same(a.before_deviation.as_ref(), b.before_deviation.as_ref())
     }
 }
 
 impl DesiredWorkload {
+    /// Returns the pin, and that of the revision before a deviation.
+    pub(crate) fn pins(&self) -> impl Iterator<Item = &Arc<Pin>> {
+        std::iter::successors(self.pin.as_ref(), |pin| pin.before_deviation.as_ref())
+    }
+
+    pub(crate) fn is_deviating(&self) -> bool {
+        self.pin.as_ref().is_some_and(|pin| pin.stage == Stage::Deviating)
+    }
+
     /// Returns the revision that an operator last chose for this site: its deviation, or else the workload's latest.
     pub fn deployed_revision_hash(&self) -> Hash {
         let deviation = self.pin.as_ref().filter(|pin| pin.stage == Stage::Deviating);

@@ -2,9 +2,7 @@
 //! are persisted and spread separately.
 
 use super::Catalogue;
-use super::heads::{displaced_record_key, displaced_record_write};
 use crate::context::Context;
-use crate::io::Write;
 use orbweave_state::record::Record;
 use std::collections::BTreeMap;
 
@@ -27,16 +25,7 @@ impl Catalogue {
 
     pub fn set_secret_heads(&mut self, ctx: &mut Context, name: &str, heads: Vec<SecretHead>) {
         let before = self.secret_heads.remove(name).unwrap_or_default();
-        let has = |heads: &[SecretHead], record: &Record| {
-            displaced(heads).any(|kept| kept.digest() == record.digest())
-        };
-        for record in displaced(&before).filter(|record| !has(&heads, record)) {
-            ctx.queue_write(Write::DropRecord { key: displaced_record_key(record) });
-        }
-        for record in displaced(&heads).filter(|record| !has(&before, record)) {
-            ctx.queue_write(displaced_record_write(record));
-            self.changes.has_new_displaced_record = true;
-        }
+        self.persist_displaced(ctx, displaced(&before).collect(), displaced(&heads).collect());
         if !heads.is_empty() {
             self.secret_heads.insert(name.to_owned(), heads);
         }

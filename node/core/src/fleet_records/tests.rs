@@ -66,6 +66,14 @@ fn records_keep_their_encoding() {
 }
 
 #[test]
+fn the_revision_before_a_deviation_keeps_its_encoding() {
+    let revision = Box::new(WorkloadSpec::deletion(2).revision());
+    let entry = DatabaseEntry::BeforeDeviation("till".parse().unwrap(), 3, revision);
+    let bytes = pinned!("entry-before-deviation", &wire::encode(&entry));
+    assert_eq!(wire::decode_open("an entry", &bytes, 1_000), Ok(entry));
+}
+
+#[test]
 fn a_kept_revision_keeps_its_encoding() {
     let kept = KeptRevision {
         started_mark: Some(1),

@@ -20,6 +20,7 @@ impl Node {
         self.known_zones.restore(entries);
         self.mirrors.restore_states(entries);
         self.replica_agent.restore_last_components(entries);
+        self.deviation_fallbacks.restore(entries);
         self.restore_kept_revisions(entries);
         if entries.contains(&DatabaseEntry::Damaged) {
             self.on_state_lost();
@@ -90,6 +91,7 @@ impl Node {
         self.catalogue.rewrite_displaced_records(ctx);
         self.catalogue.rollback_guard().entries().for_each(|entry| ctx.queue_write(entry.into()));
         self.known_zones.writes().chain(kept_revisions).for_each(|write| ctx.queue_write(write));
+        self.deviation_fallbacks.writes().for_each(|write| ctx.queue_write(write));
         self.progress.rewrite(ctx);
         self.registers.rewrite(ctx);
         self.mirrors.rewrite(ctx);

@@ -202,6 +202,7 @@ impl Node {
                 if let Ok(Applied::Changed(TrustStatement::Revoke { key })) = applied {
                     self.evict_revoked_key(key);
                     self.update_all_pins();
+                    self.forget_deviation_fallbacks();
                 }
             }
             RecordKind::SUMMARY => {
@@ -376,6 +377,11 @@ impl Node {
     /// Signs a record with this node's key and decodes the result. Returns `None` if decoding fails.
     /// Authorisation is not checked.
     fn sign_record(&mut self, kind: RecordKind, key: &str, body: Vec<u8>) -> Option<Record> {
+        // A version from before a correction of the clock may have ceased to be future-dated since.
+        let id = RecordId { kind, key: key.to_owned(), author: self.ctx.me.into() };
+        if let Some(earlier) = self.records.timestamp_to_exceed(&self.ctx, &id) {
+            self.ctx.hlc.observe(earlier);
+        }
         let bytes = self.ctx.sign_record(kind, key, body);
         match Record::open(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier) {
             Ok(record) => Some(record),

@@ -155,6 +155,7 @@ impl Node {
             audience_index: Default::default(),
             fleet: Default::default(),
             wave_duties: Default::default(),
+            deviation_fallbacks: Default::default(),
             ctx,
             admission_key: config.admission,
             own_contact_plan: OwnContactPlan::new(&info),

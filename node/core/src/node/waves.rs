@@ -191,6 +191,7 @@ impl Node {
                 None => all_kept.remove(name),
             };
         }
+        let pin = self.add_fallback(name, pin);
         if self
             .catalogue
             .workloads()
@@ -260,7 +261,7 @@ impl Node {
         (stage.map(|stage| self.new_pin(desired, (stage, downloads_newest), revision, config)), kept)
     }
 
-    fn new_pin(
+    pub(super) fn new_pin(
         &self,
         desired: &DesiredWorkload,
         (stage, downloads_newest): (Stage, bool),
@@ -276,8 +277,7 @@ impl Node {
                 .all(|key| !self.authority.is_revoked(&key))
         };
         let known = desired
-            .pin
-            .iter()
+            .pins()
             .filter(|pin| pin.revision.release == revision.release)
             .find_map(|pin| pin.release.clone().ok().filter(is_trusted));
         // An operator has signed that this release may run, so a lower sequence number is no rollback.
@@ -293,6 +293,7 @@ impl Node {
             revision_hash: revision.run_key(),
             revision,
             config,
+            before_deviation: None,
         })
     }
 

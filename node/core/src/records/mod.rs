@@ -362,6 +362,14 @@ impl Records {
         all.filter(|hlc| hlc.wall <= horizon).max()
     }
 
+    /// Returns the timestamp that the next version of a record must exceed: that of the latest version, stored
+    /// or being written, that is not future-dated.
+    pub fn timestamp_to_exceed(&self, ctx: &Context, id: &RecordId) -> Option<Hlc> {
+        let being_written = self.versions_being_written.get(id).map(|(hlc, _)| *hlc);
+        let versions = self.store.get(id).map(Record::hlc).into_iter().chain(being_written);
+        versions.filter(|hlc| hlc.wall <= ctx.latest_plausible_timestamp()).max()
+    }
+
     /// Removes all records of a revoked key and rejects further ones. Returns the IDs of the removed records
     /// that were in effect.
     pub fn ban_author(&mut self, ctx: &mut Context, key: PublicKey) -> Vec<RecordId> {

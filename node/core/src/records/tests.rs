@@ -189,6 +189,16 @@ fn a_future_dated_record_is_held_back_until_its_timestamp() {
 }
 
 #[test]
+fn a_version_must_be_exceeded_once_it_is_no_longer_future_dated() {
+    let mut fixture = Fixture::new();
+    let ahead = fixture.spec(32);
+    fixture.records.stage(&mut fixture.ctx, ahead.clone(), Vec::new(), false);
+    assert_eq!(fixture.records.timestamp_to_exceed(&fixture.ctx, ahead.id()), None);
+    fixture.advance_secs(3);
+    assert_eq!(fixture.records.timestamp_to_exceed(&fixture.ctx, ahead.id()), Some(ahead.hlc()));
+}
+
+#[test]
 fn only_members_and_authorised_keys_may_publish() {
     let mut fixture = Fixture::new();
     let (unknown_key, operator) = (SecretKey::from_bytes([7; 32]), fixture.credentials.operator.clone());

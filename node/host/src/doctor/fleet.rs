@@ -42,7 +42,7 @@ fn workload_findings(workload: &FleetWorkload) -> Vec<Finding> {
             "site-deviating",
             format!("{name} is down in {}: it deviates from the fleet, and the fix does not run", format_names(&down)),
             format!(
-                "a deviation is not rolled back: return to the fleet's revision with `orbweave rollout rejoin {name} \
+                "return to the fleet's revision with `orbweave rollout rejoin {name} \
                  --site {first}`, or deploy another fix; `orbweave events {name} --site {first}` shows the cause"
             ),
         )
@@ -55,7 +55,7 @@ fn workload_findings(workload: &FleetWorkload) -> Vec<Finding> {
             format!("{name} deviates from the fleet in {}, but the fix does not run there", format_names(&stuck)),
             format!(
                 "see `orbweave events {name} --site {first}`; deploy another fix, or run `orbweave rollout rejoin \
-                 {name} --site {first}`, because the replicas that still run cannot be restarted"
+                 {name} --site {first}`; meanwhile the site runs its earlier revision"
             ),
         )
     });

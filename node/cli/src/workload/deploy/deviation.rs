@@ -247,7 +247,7 @@ async fn wait_until_running(client: &Client, deployed: &Deployed<'_>, timeout: S
                 "after {timeout}, {zone} has not reported that it runs this revision of {name}"
             ))
             .fix(format!(
-                "a deviation is not rolled back: see `orbweave events {name} --site {zone}`, or end it with \
+                "the site keeps trying the deviation: see `orbweave events {name} --site {zone}`, or end it with \
                      `orbweave rollout rejoin {name} --site {zone}`"
             )));
         }

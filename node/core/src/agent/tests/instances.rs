@@ -5,6 +5,7 @@ use crate::agent::PendingClaim;
 use crate::catalogue::Pin;
 use crate::context::AfterCommitAction;
 use crate::fleet_records::Stage;
+use crate::workload::Revision;
 use orbweave_model::InstanceId;
 use orbweave_scheduler::contract::{Contract, Replace};
 use orbweave_scheduler::rivals::Phase;
@@ -101,21 +102,67 @@ fn new_revision_ends_the_backoff_of_its_workload() {
     assert!(!bench.agent.is_backing_off(bench.ctx.now.mono, &shop()));
 }
 
-#[test]
-fn rejoining_the_fleet_ends_the_backoff_of_a_failed_deviation() {
-    let mut bench = Bench::new();
+fn deviate(bench: &mut Bench, has_earlier_revision: bool) {
     let desired = &bench.catalogue.workloads()[&shop()];
-    let mut revision = desired.spec.revision();
-    revision.env.extend([("BROKEN".to_owned(), "1".to_owned())]);
-    let pin = Pin {
+    let pin = |revision: Revision| Pin {
         stage: Stage::Deviating,
         downloads_newest: false,
         revision_hash: revision.run_key(),
         revision,
         release: desired.release.clone(),
         config: Default::default(),
+        before_deviation: None,
     };
+    let mut fix = desired.spec.revision();
+    fix.generation += 1;
+    fix.env.extend([("BROKEN".to_owned(), "1".to_owned())]);
+    let before_deviation = has_earlier_revision.then(|| pin(desired.spec.revision()).into());
+    let pin = Pin { before_deviation, ..pin(fix) };
     bench.catalogue.set_pin(&mut bench.ctx, &shop(), Some(pin.into()));
+}
+
+#[test]
+fn a_slot_tries_the_earlier_revision_before_a_failed_deviation_releases_it() {
+    let mut bench = Bench::new();
+    deviate(&mut bench, true);
+    bench.starts_fail = true;
+    bench.hold(0);
+    bench.advance_secs(1);
+    assert_eq!((bench.started, bench.slots()), (2, vec![(0, false)]));
+    bench.advance_secs(8);
+    assert_eq!((bench.started, bench.slots()), (4, vec![]));
+}
+
+#[test]
+fn rejoining_the_fleet_does_not_wait_for_the_retry_of_a_deviation() {
+    let mut bench = Bench::new();
+    bench.starts_fail = true;
+    deviate(&mut bench, false);
+    bench.hold(0);
+    bench.starts_fail = false;
+    bench.catalogue.set_pin(&mut bench.ctx, &shop(), None);
+    bench.run_until_idle();
+    assert_eq!(bench.slots(), [(0, true)]);
+}
+
+#[test]
+fn a_pinned_slot_backs_off_if_neither_a_deviation_nor_the_earlier_revision_starts() {
+    let mut bench = Bench::new();
+    bench.deploy(|spec| spec.partition = Some(Contract { replace: Replace::Never, ..Contract::default() }));
+    bench.hold(0);
+    bench.starts_fail = true;
+    bench.fail(InstanceId(1));
+    deviate(&mut bench, true);
+    bench.advance_secs(300);
+    let started = bench.started;
+    bench.advance_secs(120);
+    assert_eq!(bench.started - started, 2);
+}
+
+#[test]
+fn rejoining_the_fleet_ends_the_backoff_of_a_failed_deviation() {
+    let mut bench = Bench::new();
+    deviate(&mut bench, false);
     bench.starts_fail = true;
     bench.hold(0);
     bench.advance_secs(6);
