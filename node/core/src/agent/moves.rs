@@ -70,6 +70,10 @@ impl Agent {
         self.moves.workloads_with_failing_plugin.contains(name)
     }
 
+    pub(super) fn requests_move(&self, name: &WorkloadName) -> bool {
+        self.moves.reports.get(name).is_some_and(|report| report.move_request.is_some())
+    }
+
     /// Returns the workloads whose moves depend on time or on free capacity, and so need a periodic review.
     pub fn workloads_with_pending_moves(&self) -> impl Iterator<Item = &WorkloadName> {
         self.moves.reports.keys().chain(self.revision_failures.keys()).chain(self.workloads_on_trial())

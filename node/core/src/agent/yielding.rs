@@ -87,6 +87,8 @@ impl Agent {
             return Some("the replica's node is drained".to_owned());
         }
         let request = view.catalogue.claim_fields(name, holder).move_request;
+        // This node's published claim lags behind a request that it has withdrawn.
+        let request = request.filter(|_| holder != view.me || self.requests_move(name));
         if let Some(request) = request.filter(|request| request.covers(slot)) {
             return Some(request.reason.describe().to_owned());
         }
