@@ -436,7 +436,11 @@ impl Node {
     }
 
     fn remote_zone_of_slot(&self, name: &WorkloadName, slot: u32) -> (Option<String>, bool) {
+        // A slot that its zone offers to others counts as vacant, but runs until one of them takes it.
+        let is_offered =
+            |claim: Holding| claim.phase == Phase::Running && Some(claim.holder) != self.followed_leader();
         let runs = match self.slot_zone_assignment(name, slot) {
+            SlotZoneAssignment::Vacant if self.winning_zone_claim(name, slot).is_some_and(is_offered) => true,
             SlotZoneAssignment::Vacant | SlotZoneAssignment::ThisZone => return (None, false),
             SlotZoneAssignment::PreparingInOtherZone => false,
             SlotZoneAssignment::RunningInOtherZone => true,

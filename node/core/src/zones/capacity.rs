@@ -7,6 +7,7 @@ use crate::catalogue::Catalogue;
 use crate::cordon::Service;
 use crate::node_info::NodeInfo;
 use crate::summary::{ROOMS_MAX, Room, VALUES_MAX};
+use crate::workload::resources_per_replica;
 use orbweave_model::{Labels, NodeId, Resources, Selector};
 use orbweave_scheduler::candidate::Need;
 use orbweave_scheduler::zones::room;
@@ -96,9 +97,18 @@ pub(crate) fn free_capacity_by_node<'a>(
     let mut used: BTreeMap<NodeId, Resources> = BTreeMap::new();
     for (name, holders) in catalogue.claims() {
         let need = catalogue.replica_resources(name);
+        // A slot can wait indefinitely for the capacity that a larger revision needs.
+        let previous =
+            catalogue.workloads().get(name).and_then(|desired| desired.rollout()?.previous.as_ref());
+        let smaller = previous.map(|previous| (previous.generation, resources_per_replica(&previous.need)));
+        let smaller = smaller.filter(|(_, smaller)| !smaller.fits(&need));
         for (holder, claim) in holders {
             let used = used.entry(*holder).or_default();
-            *used = used.plus(&need.times(claim.len()));
+            for range in &claim.ranges {
+                let runs = smaller
+                    .filter(|(last, _)| range.generation.is_some_and(|generation| generation <= *last));
+                *used = used.plus(&runs.map_or(need, |(_, smaller)| smaller).times(range.slots.len()));
+            }
         }
     }
     let place = |node: NodeId| {
