@@ -65,6 +65,7 @@ fn check_island_converged(cluster: &Cluster, island: usize) -> Result<(), String
         if spec.as_ref().is_some_and(|spec| spec.is_on_each_node()) {
             // Each zone has slots of its own.
             for zone in all {
+                let Some((first, _)) = cluster.on_land_of(island, zone).next() else { continue };
                 check_workload_converged(
                     cluster,
                     island,
@@ -208,7 +209,17 @@ fn check_rollout_complete(
     match slots.iter().find(|slot| is_outdated(slot) && last_reachable.is_none_or(|last| slot.slot < last)) {
         Some(slot) => {
             let (slot, actual) = (slot.slot, slot.generation);
-            Err(format!("{name}/{slot} runs generation {actual:?}, expected {}", spec.generation))
+            let describe = |report: &SlotReport| {
+                let holder = holders.get(&report.slot).and_then(|id| cluster.host_of(id));
+                format!("{:?} on {}", report.generation, holder.map_or("no node", |i| &cluster.hosts[i].name))
+            };
+            let all: Vec<String> = slots.iter().map(describe).collect();
+            Err(format!(
+                "{name}/{slot} runs generation {actual:?}, expected {}; {} sees {}",
+                spec.generation,
+                cluster.hosts[host].name,
+                all.join(", ")
+            ))
         }
         None => Ok(()),
     }

@@ -114,7 +114,7 @@ impl WorkKept {
     }
 }
 
-/// Returns whether a peer's deletion is in effect while the host writes a version with a later timestamp. The host never writes
+/// Returns whether a peer's deletion is in effect while the host writes a later generation. The host never writes
 /// that deletion, because it would replace the later version on disk.
 fn is_deleted_until_a_submission_is_durable(cluster: &Cluster, host: usize, name: &str) -> bool {
     let generation = |scope| {

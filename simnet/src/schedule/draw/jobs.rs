@@ -22,7 +22,9 @@ impl ScheduleGenerator<'_> {
         if o.jobs == 0 || low_capacity || !dice.chance(JOBS_PROBABILITY_PPM) {
             return;
         }
-        let reliable = self.reliable_hosts();
+        let mut reliable = self.reliable_hosts();
+        // A node of the first release does not notice that it has lost its database, and votes again.
+        reliable.retain(|host| !host.previous_version || !self.loses_database(&host.name));
         let Some(home) = dice.pick(&reliable) else { return };
         let same_zone = reliable.iter().filter(|host| host.zone == home.zone);
         let same_zone: Vec<String> = same_zone.map(|host| host.name.clone()).collect();
@@ -48,6 +50,12 @@ impl ScheduleGenerator<'_> {
             let action = Action::RunJob { job, node, tasks, lot: batch_size, stewards: coordinators, from };
             self.events.push(Timed { at_ms, action, part_of: None });
         }
+    }
+
+    fn loses_database(&self, host: &str) -> bool {
+        self.events.iter().any(
+            |event| matches!(&event.action, Action::DeleteStore(node) | Action::RestoreBackup(node) if node == host),
+        )
     }
 
     /// Returns the hosts that keep their disks and keys and are never malicious.
