@@ -208,7 +208,8 @@ impl Runner<'_> {
             SqlErrorKind::Full => failure.fix("the size is `mesh` in the manifest's `uses.sqlite`"),
             SqlErrorKind::Unavailable if database.is_mirror() => failure.fix("see `orbweave sites`"),
             SqlErrorKind::Unavailable => failure.fix(
-                "try again, or raise --timeout; if `orbweave store ls` shows no quorum and `orbweave sites` a mirror, read NAME@mirror in its zone",
+                "try again, or raise --timeout; if `orbweave store ls` shows no quorum, start or reconnect the voters, \
+                 or read NAME@mirror in a zone that has a mirror",
             ),
             SqlErrorKind::Indeterminate => {
                 Failure::new(format!("indeterminate: {place}{message}. It may have been committed"))
