@@ -52,7 +52,7 @@ impl ActiveRun {
                     voters.truncate(if voters.len() < TARGET_COPY_COUNT { 1 } else { TARGET_COPY_COUNT });
                     spec.exclusive = before.or_else(|| Some(first(voters, EXCLUSIVE_LEASE_MS)));
                 } else if let StaleCommand::Deploy(kind) = command {
-                    let voters = node.choose_initial_voters(
+                    let voters = node.choose_voters_by_labels(
                         name,
                         kind == DataKind::StoresAcrossZones,
                         &Default::default(),

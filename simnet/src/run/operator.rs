@@ -328,10 +328,7 @@ impl ActiveRun {
         } else {
             let across_zones = kind == DataKind::StoresAcrossZones;
             let voters = known.unwrap_or_else(|| {
-                first(
-                    node.choose_initial_voters(name, across_zones, &Default::default()),
-                    LEASE.0.as_millis() as u64,
-                )
+                first(node.choose_initial_voters(name, across_zones), LEASE.0.as_millis() as u64)
             });
             let since = options
                 .stores

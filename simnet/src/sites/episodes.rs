@@ -305,7 +305,7 @@ impl SitesRun {
                 return Ok(Err(format!("the cloud does not know {name}")));
             };
             if let Some(stores) = options.stores.as_mut().filter(|_| !restore.is_complete) {
-                let voters = node.choose_initial_voters(name, false, &spec.requires);
+                let voters = node.choose_voters_by_labels(name, false, &spec.requires);
                 if voters != [cluster.hosts[spare].id] {
                     return Ok(Err("the cloud does not choose the new machine as the voter".to_owned()));
                 }

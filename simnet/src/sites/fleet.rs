@@ -122,8 +122,9 @@ impl Fleet {
     /// Deploys the cloud's store of prices and the template of the tills.
     pub fn deploy(&mut self, replicas: u32) -> [u64; 2] {
         let requires = selector("tier=cloud");
-        let voters =
-            self.cluster.hosts[0].up().map(|node| node.choose_initial_voters(&self.prices, false, &requires));
+        let voters = self.cluster.hosts[0]
+            .up()
+            .map(|node| node.choose_voters_by_labels(&self.prices, false, &requires));
         let voters = Exclusive {
             voters: voters.unwrap_or_default(),
             lease_ms: LEASE.0.as_millis() as u64,

@@ -161,7 +161,7 @@ fn new_stores_do_not_get_two_suspects_as_voters() {
     };
     cluster.expect(secs(20), |cluster| (suspects(cluster).len() == 2).then_some(()).ok_or_else(String::new));
     for name in ["a", "b", "c", "d", "e", "f"] {
-        let voters = cluster.hosts[0].up().unwrap().choose_initial_voters(
+        let voters = cluster.hosts[0].up().unwrap().choose_voters_by_labels(
             &name.parse().unwrap(),
             false,
             &Default::default(),

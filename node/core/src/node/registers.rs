@@ -16,7 +16,7 @@ use crate::replica::plan::StoreCopyOutcome;
 use crate::voters::voters_after_immediate_repair;
 use crate::{migration, object};
 use orbweave_model::uses::DatabaseKind;
-use orbweave_model::{NodeId, Resources, Selector, Wall, WorkloadName};
+use orbweave_model::{NodeId, Resources, Wall, WorkloadName};
 use std::time::Duration;
 
 /// The limit of a database's store: the largest database, and an import that replaces it.
@@ -106,9 +106,7 @@ impl Node {
         let repaired = self.with_voter_group(workload, |group| {
             (!group.is_data_deleted).then(|| voters_after_immediate_repair(group))
         });
-        repaired
-            .flatten()
-            .unwrap_or_else(|| self.choose_initial_voters(workload, false, &Selector::default()))
+        repaired.flatten().unwrap_or_else(|| self.choose_initial_voters(workload, false))
     }
 
     /// Returns whether this node currently votes on a workload's shared stores. A node that has lost its

@@ -212,7 +212,7 @@ impl Node {
             false => None,
             true => {
                 let requires = requirements_in_zone(&template.spec.requires, &site.zone)?;
-                let mut chosen = self.choose_initial_voters(&name, false, &requires);
+                let mut chosen = self.choose_voters_by_labels(&name, false, &requires);
                 chosen.retain(|node| self.nodes.contains_key(node));
                 let lease_ms = lease_ms.unwrap_or(LEASE.0.as_millis() as u64);
                 let voters = match head.and_then(|deleted| deleted.voters()) {

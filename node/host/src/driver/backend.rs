@@ -253,7 +253,7 @@ impl Backend for NodeHandle {
         requires: Selector,
     ) -> Vec<NodeId> {
         let name = workload.clone();
-        self.ask(move |node| node.choose_initial_voters(&name, across_zones, &requires))
+        self.ask(move |node| node.choose_voters_by_labels(&name, across_zones, &requires))
             .await
             .unwrap_or_default()
     }

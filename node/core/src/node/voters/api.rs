@@ -55,8 +55,14 @@ impl Node {
         self.leases.effective_voters_of(workload)
     }
 
-    /// Chooses the initial voters for new stores. `across_zones` and `requires` come from the manifest.
-    pub fn choose_initial_voters(
+    /// Chooses the initial voters for new stores. `across_zones` is the setting from the manifest.
+    pub fn choose_initial_voters(&self, workload: &WorkloadName, across_zones: bool) -> Vec<NodeId> {
+        self.choose_voters_by_labels(workload, across_zones, &Selector::default())
+    }
+
+    /// Like [`Node::choose_initial_voters`], for a workload whose manifest has `requires`.
+    #[doc(hidden)]
+    pub fn choose_voters_by_labels(
         &self,
         workload: &WorkloadName,
         across_zones: bool,
