@@ -9,6 +9,7 @@ mod backup;
 mod blobs;
 mod capacity;
 mod catalogue;
+mod claims;
 mod config;
 mod conflicts;
 mod contact_plans;

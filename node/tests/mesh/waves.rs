@@ -252,6 +252,38 @@ async fn holds_and_deviations_outlast_their_key_and_a_restore_but_deviations_no_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_falls_back_to_its_earlier_revision_until_that_revisions_author_is_revoked() {
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("ship", &["--zone=ship", "--label=tier=site"]).await;
+    let (ship, root) = (&fleet["ship"], fleet.mesh.root.path().display().to_string());
+    deploy(ship, "echo-body", EACH_NODE).await;
+    let grant = async |name: &str| {
+        let granted = ship.run_line(&format!("grant --role operate --key-file {root}/{name}.key")).await.ok();
+        granted.split(' ').next().unwrap().to_owned()
+    };
+    let (author, other) = (grant("author").await, grant("other").await);
+    let as_author = format!("deploy --site ship --operator-key {root}/author.key {WAIT}");
+    run_with_manifest(ship, &as_author, "hello-http", EACH_NODE).await.ok();
+    let broken = format!("{EACH_NODE}\nhealth: /");
+    run_with_manifest(ship, "deploy --site ship --wait --timeout 5s", "trap-on-call", &broken).await.failed();
+    ship.run_line(&format!("revoke {other}")).await.ok();
+    fleet["ship"].kill();
+    fleet["ship"].up().await;
+    let ship = &fleet["ship"];
+    wait_for_answer(ship, "/", "Hello").await;
+
+    ship.run_line(&format!("revoke {author}")).await.ok();
+    fleet["ship"].kill();
+    fleet["ship"].up().await;
+    let ship = &fleet["ship"];
+    wait_for("status to report the outage", CHANGE_TIMEOUT, async || {
+        let status = ship.run_line("status").await;
+        (status.stdout + &status.stderr).contains("till is down in ship").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_canary_gets_its_share_of_the_requests_until_it_is_promoted() {
     const REQUESTS: usize = 400;
     let _permit = acquire_permit().await;

@@ -1,11 +1,14 @@
 //! Tests that every slot ends up with exactly one holder despite node and link failures.
 
 use crate::{assert_no_violations, cluster_with_app, secs};
-use orbweave_model::{Label, Resources};
+use orbweave_core::interface::{Input, Output};
+use orbweave_core::message::Datagram;
+use orbweave_model::{Label, Mono, Now, Resources};
 use orbweave_scheduler::policy::{Near, Policy, Target};
 use orbweave_scheduler::rivals::Reconcile;
 use orbweave_simnet::link::{LinkModel, RoundTrips};
 use orbweave_simnet::{Cluster, Faults, HostOptions, check};
+use orbweave_state::record::RecordKind;
 use std::time::Duration;
 
 fn holders(cluster: &Cluster) -> Vec<usize> {
@@ -379,4 +382,27 @@ fn terminating_replicas_do_not_affect_spreading() {
         assert_eq!(holders(&cluster).len(), 2, "{}", cluster.story(40));
         assert_no_violations(&cluster);
     }
+}
+
+#[test]
+fn a_holder_responds_to_a_conflicting_claim_with_its_own() {
+    let mut cluster = Cluster::of(2, 1, Faults { notice_after: secs(600), ..Faults::default() });
+    cluster.expect(secs(60), check::members_agree);
+    cluster.partition(&[0]);
+    let spec = cluster.spec("app", 1);
+    for host in 0..2 {
+        cluster.submit(host, "app", &spec);
+    }
+    cluster.run(secs(30));
+    let [bytes, response] = [0, 1].map(|host| {
+        let mut records = cluster.hosts[host].up().unwrap().records();
+        Datagram::Record(records.find(|of| of.id().kind == RecordKind::CLAIM).unwrap().bytes()).encode()
+    });
+    let (from, now) = (cluster.hosts[0].id, Now { mono: Mono(0) + cluster.time(), wall: cluster.wall() });
+    let node = cluster.hosts[1].node.as_mut().unwrap();
+    node.handle_input(now, Input::Datagram { from, bytes });
+    let mut outputs = std::iter::from_fn(|| node.poll());
+    assert!(
+        outputs.any(|of| matches!(of, Output::Datagram { to, bytes } if to == from && bytes == response))
+    );
 }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::fleet_records::Stage;
 use crate::interface::Output;
 use crate::workload::Revision;
-use orbweave_model::{Hash, WorkloadName};
+use orbweave_model::{Hash, PublicKey, WorkloadName};
 use orbweave_trust::Release;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,8 @@ pub(crate) struct Pin {
     pub downloads_newest: bool,
     pub revision: Revision,
     pub revision_hash: Hash,
+    /// The key that signed the deviation, or else the workload.
+    pub author: PublicKey,
     pub release: Result<Release, String>,
     pub config: BTreeMap<String, String>,
     /// For a deviation, the revision that the site ran before it.
@@ -27,8 +29,9 @@ pub(crate) struct Pin {
 impl Pin {
     pub fn is_same(a: Option<&Arc<Self>>, b: Option<&Arc<Self>>) -> bool {
         let (Some(a), Some(b)) = (a, b) else { return a.is_none() && b.is_none() };
-        let [one, other] =
-            [a, b].map(|of| (of.stage, of.downloads_newest, &of.revision, &of.config, of.release.is_ok()));
+        let [one, other] = [a, b].map(|of| {
+            (of.stage, of.downloads_newest, &of.revision, of.author, &of.config, of.release.is_ok())
+        });
         one == other && Self::is_same(a.before_deviation.as_ref(), b.before_deviation.as_ref())
     }
 }

@@ -68,7 +68,12 @@ fn records_keep_their_encoding() {
 #[test]
 fn the_revision_before_a_deviation_keeps_its_encoding() {
     let revision = Box::new(WorkloadSpec::deletion(2).revision());
-    let entry = DatabaseEntry::BeforeDeviation("till".parse().unwrap(), 3, revision);
+    let entry = DatabaseEntry::BeforeDeviation(
+        "till".parse().unwrap(),
+        3,
+        revision,
+        orbweave_model::PublicKey([7; 32]),
+    );
     let bytes = pinned!("entry-before-deviation", &wire::encode(&entry));
     assert_eq!(wire::decode_open("an entry", &bytes, 1_000), Ok(entry));
 }

@@ -125,6 +125,9 @@ impl Node {
             if is_news && !self.is_on_scheduled_links() {
                 self.propagate_record(&record, source);
             }
+            if is_news && kind == RecordKind::CLAIM && !is_own {
+                self.send_claim_if_overlooked(author.into(), key);
+            }
         }
     }
 
@@ -202,7 +205,6 @@ impl Node {
                 if let Ok(Applied::Changed(TrustStatement::Revoke { key })) = applied {
                     self.evict_revoked_key(key);
                     self.update_all_pins();
-                    self.forget_deviation_fallbacks();
                 }
             }
             RecordKind::SUMMARY => {
@@ -471,43 +473,6 @@ impl Node {
         self.push_over_uplinks(record, false);
         self.with_sync(|sync, ctx, view| sync.announce_in_zone(ctx, view, record));
         self.with_sync(|sync, ctx, view| sync.announce_to_remote_zones(ctx, view, record));
-    }
-
-    /// Sends a claim directly to the nodes that would reassign its slots if they became vacant, so that those
-    /// nodes need not wait for gossip or reconciliation.
-    fn push_claim_to_placers(&mut self, record: &Record) {
-        if record.id().kind != RecordKind::CLAIM {
-            return;
-        }
-        let Ok(claim) = body::decode_claim(record) else { return };
-        let Some(bytes) = encode_datagram(record) else { return };
-        let Ok(name) = record.id().key.parse::<WorkloadName>() else { return };
-        let placers = self.placer_view().failover_placers(&name, &claim);
-        #[cfg(feature = "plants")]
-        let placers = crate::defects::shuffle_if_defect_injected(placers);
-        for to in placers {
-            self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
-        }
-    }
-
-    pub(super) fn send_claim(&mut self, to: NodeId, name: &WorkloadName) {
-        let id = RecordId { kind: RecordKind::CLAIM, key: name.to_string(), author: self.ctx.me.into() };
-        if let Some(bytes) = self.records.store().get(&id).and_then(encode_datagram) {
-            self.ctx.emit(Output::Datagram { to, bytes });
-        }
-    }
-
-    /// Sends this node's claim immediately to the directly connected members (its hosts). Used on scheduled
-    /// links, where the claim would otherwise wait for the next record exchange. Other nodes keep offering
-    /// the slot until the hosts have the claim.
-    fn send_claim_to_attached_peers(&mut self, record: &Record) {
-        if record.id().kind == RecordKind::CLAIM
-            && let Some(bytes) = encode_datagram(record)
-        {
-            for to in self.links.attached_ground_nodes().to_vec() {
-                self.ctx.emit(Output::Datagram { to, bytes: bytes.clone() });
-            }
-        }
     }
 
     pub(super) fn on_gossip(&mut self, bytes: &[u8]) {

@@ -14,7 +14,7 @@ use crate::waves::gate::{self, Choice, Facts};
 use crate::waves::{SitePlace, Standing, current_wave};
 use crate::workload::Revision;
 use orbweave_model::uses::SITE_CONFIG_KEY;
-use orbweave_model::{Hash, Mono, NodeId, WorkloadName, wire};
+use orbweave_model::{Hash, Mono, NodeId, PublicKey, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, RollbackGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,12 +86,11 @@ impl Node {
         key: &str,
         decode: fn(&[u8]) -> Result<T, E>,
     ) -> Option<Arc<T>> {
-        self.records
-            .store()
-            .rivals(kind, key)
-            .max_by_key(|record| (record.hlc(), record.digest()))?
-            .read(decode)
-            .ok()
+        self.newest(kind, key)?.read(decode).ok()
+    }
+
+    fn newest<'a>(&'a self, kind: RecordKind, key: &'a str) -> Option<&'a Record> {
+        self.records.store().rivals(kind, key).max_by_key(|record| (record.hlc(), record.digest()))
     }
 
     fn wave_progress(&self, name: &WorkloadName, revision_mark: u64) -> WaveProgress {
@@ -258,14 +257,20 @@ impl Node {
         let is_origin = desired.spec.origin.is_some_and(|node| self.nodes.contains_key(&node));
         let downloads_newest =
             is_origin || (matches!(choice, Choice::Kept(_)) && facts.standing == Standing::Admitted);
-        (stage.map(|stage| self.new_pin(desired, (stage, downloads_newest), revision, config)), kept)
+        let pin = stage.map(|stage| {
+            let key = Deviation::key(manifest_name, self.zone());
+            let fix = self.newest(RecordKind::DEVIATION, &key).filter(|_| stage == Stage::Deviating);
+            let author = fix.map_or_else(|| self.manifest_author(desired), |fix| fix.id().author);
+            self.new_pin(desired, (stage, downloads_newest), (revision, author), config)
+        });
+        (pin, kept)
     }
 
     pub(super) fn new_pin(
         &self,
         desired: &DesiredWorkload,
         (stage, downloads_newest): (Stage, bool),
-        revision: Revision,
+        (revision, author): (Revision, PublicKey),
         config: Config,
     ) -> Arc<Pin> {
         let is_trusted = |release: &Release| {
@@ -292,6 +297,7 @@ impl Node {
             release: known.map_or_else(verify, Ok),
             revision_hash: revision.run_key(),
             revision,
+            author,
             config,
             before_deviation: None,
         })

@@ -69,9 +69,14 @@ pub enum DatabaseEntry {
     /// The revision of a workload that this site was last allowed to run.
     #[n(42)]
     KeptRevision(#[n(0)] WorkloadName, #[n(1)] Box<KeptRevision>),
-    /// The revision of a workload that this site ran before the deviation of the given generation.
+    /// The revision of a workload that this site ran before the deviation of the given generation, and its author.
     #[n(43)]
-    BeforeDeviation(#[n(0)] WorkloadName, #[n(1)] u64, #[n(2)] Box<super::workload::Revision>),
+    BeforeDeviation(
+        #[n(0)] WorkloadName,
+        #[n(1)] u64,
+        #[n(2)] Box<super::workload::Revision>,
+        #[n(3)] orbweave_model::PublicKey,
+    ),
 }
 
 /// What a site keeps running while it holds updates.

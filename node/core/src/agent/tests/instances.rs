@@ -109,6 +109,7 @@ fn deviate(bench: &mut Bench, has_earlier_revision: bool) {
         downloads_newest: false,
         revision_hash: revision.run_key(),
         revision,
+        author: desired.record.id().author,
         release: desired.release.clone(),
         config: Default::default(),
         before_deviation: None,

@@ -4,7 +4,7 @@ use super::bench::{Bench, OTHER, shop};
 use super::rollouts::update;
 use crate::agent::OfferDecision;
 use crate::claim::{Claim, ClaimRange};
-use crate::claim_fields::{ClaimFields, MoveReason};
+use crate::claim_fields::{ClaimFields, MoveReason, MoveRequest};
 use crate::zones::SlotZoneAssignment;
 use orbweave_scheduler::rivals::Phase;
 use orbweave_scheduler::verdict::Verdict;
@@ -109,6 +109,17 @@ fn a_revision_that_does_not_fit_waits_for_another_node_or_for_capacity() {
     bench.info.capacity.memory_bytes = memory_bytes;
     bench.advance_secs(1);
     assert_eq!((bench.started, request(&bench)), (2, None));
+}
+
+#[test]
+fn a_holder_does_not_yield_for_a_request_that_it_has_withdrawn() {
+    let mut bench = holding_one_slot();
+    let move_request = Some(MoveRequest { slot: Some(0), reason: MoveReason::NO_CAPACITY });
+    let yields = [bench.mock.me, OTHER].map(|holder| {
+        bench.catalogue.set_claim_fields(&shop(), holder, ClaimFields { move_request, ..Default::default() });
+        bench.agent.should_yield(&bench.view(), &shop(), 0, holder)
+    });
+    assert_eq!(yields, [false, true]);
 }
 
 #[test]
