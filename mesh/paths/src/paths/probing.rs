@@ -26,7 +26,7 @@ const RELAY_PROBES_EXEMPT_FROM_RATE_LIMIT: usize = 2;
 const FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE: u32 = 2;
 const PROBE_BURST_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const PROBE_BURST_INTERVAL_MAX: Duration = Duration::from_secs(2);
-/// Minimum time between two probe rounds that a peer can trigger.
+/// Minimum time between two probe rounds that a peer can trigger, unless the path is direct and works.
 const PEER_TRIGGERED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Minimum pause between periodic probe rounds. The pause grows with the number of peers that either end is
 /// probing, which limits a node's probe traffic.
@@ -109,9 +109,12 @@ impl Paths {
 
     /// Starts a probe round that a peer triggered, unless a round started recently.
     pub(crate) fn start_peer_triggered_probe_round(&mut self, now: Mono, id: ShortId) {
-        let Some(peer) = self.peers.get(&id).filter(|peer| peer.link.is_some()) else { return };
-        if peer.last_round_started_at.is_none_or(|last| now.since(last) >= PEER_TRIGGERED_ROUND_INTERVAL_MIN)
-        {
+        let Some(peer @ Peer { link: Some(link), .. }) = self.peers.get(&id) else { return };
+        // If a direct path fails only in this node's direction, the peer's request is the only sign of it. Checking a
+        // path that works takes one probe.
+        let is_direct = link.health == PathHealth::Working && link.path.is_udp();
+        let interval = if is_direct { PATH_SILENCE_TIMEOUT_MIN } else { PEER_TRIGGERED_ROUND_INTERVAL_MIN };
+        if peer.last_round_started_at.is_none_or(|last| now.since(last) >= interval) {
             self.start_probe_round(now, id, true);
         }
     }

@@ -64,6 +64,26 @@ fn both_ends_leave_a_dead_relay_together_even_just_after_a_periodic_probe() {
 }
 
 #[test]
+fn a_route_that_breaks_in_one_direction_is_left_as_quickly_just_after_a_probe_round() {
+    for delay_ms in (0..1_500).step_by(50) {
+        let mut net = linked_network(&[Public, Public, Public]);
+        net.run(Duration::from_secs(10));
+        let now = net.now;
+        net.nodes[0].paths.handle_network_change(now);
+        net.run(Duration::from_millis(250 + delay_ms));
+        net.cut.insert((0, 2));
+        // Node 0 keeps receiving packets, so only the probes of node 2 tell it of the failure.
+        for _ in 0..70 {
+            let (now, from, to) = (net.now, net.nodes[2].address, net.nodes[0].address);
+            net.nodes[2].paths.route(now, to, 1, false);
+            net.nodes[0].paths.handle_plain_quic_packets(now, from);
+            net.run(Duration::from_millis(10));
+        }
+        assert!(!net.is_direct(0, 2), "at {delay_ms} ms");
+    }
+}
+
+#[test]
 fn a_broken_route_is_bypassed_and_used_again_once_it_works() {
     for is_one_way in [false, true] {
         let mut net = linked_network(&[Public, Public, Public]);
