@@ -6,6 +6,7 @@ pub(crate) mod naming;
 pub(crate) mod nodes;
 pub(crate) mod site_records;
 pub(crate) mod staging;
+pub(crate) mod timestamps;
 pub(crate) mod workloads;
 
 use bytes::Bytes;

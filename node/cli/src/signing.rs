@@ -9,7 +9,7 @@ use orbweave_failure::Failure;
 use orbweave_input::component::Component;
 use orbweave_input::manifest::FileSource;
 use orbweave_model::{Hash, MeshId, Wall, limit};
-use orbweave_trust::{ReleaseStatement, SecretKey};
+use orbweave_trust::{Release, ReleaseStatement, SecretKey, Strict};
 use parts::PartList;
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
@@ -123,16 +123,16 @@ pub fn sign_release(
     mesh: Option<MeshId>,
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
-    sign_workload_release(key, (bytes, &PartList::default()), (name, version), validity, mesh, path)
+    sign_workload_release(key, (bytes, &PartList::default()), (name, version), (validity, None), mesh, path)
 }
 
 /// Like [`sign_release`], but the release also lists the replaced parts and the main component's publisher,
-/// from `known`.
+/// from `known`. Its sequence number is higher than that of `replaced`, whichever clock signed that.
 pub(crate) fn sign_workload_release(
     key: &SecretKey,
     (bytes, known): (&[u8], &PartList),
     (name, version): (&str, &str),
-    validity: Duration,
+    (validity, replaced): (Duration, Option<&[u8]>),
     mesh: Option<MeshId>,
     path: &Path,
 ) -> Result<Vec<u8>, Failure> {
@@ -140,13 +140,18 @@ pub(crate) fn sign_workload_release(
     let mut statement = ReleaseStatement {
         not_before: now - RELEASE_BACKDATE_DURATION,
         expires: now + validity,
-        // The timestamp increases from release to release without a stored counter.
-        sequence: now.0,
+        sequence: next_sequence(now, replaced),
         ..undated_statement(key, bytes, name, version, mesh, path)?
     };
     let parts = PartList::of_component(bytes, known).map_err(|failure| failure.about(path.display()))?;
     statement.exports.extend(parts.entries());
     sign_statement(&statement, key, path)
+}
+
+/// Returns the sequence number for a new release. The time increases from release to release without a stored counter.
+pub(crate) fn next_sequence(now: Wall, replaced: Option<&[u8]>) -> u64 {
+    let replaced = replaced.and_then(|release| Release::read(release, &Strict).ok());
+    replaced.map_or(now.0, |release| now.0.max(release.sequence.saturating_add(1)))
 }
 
 /// Signs the release of a part. It is undated, so the same part always gives the same composed component.

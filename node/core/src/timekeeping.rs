@@ -1,7 +1,7 @@
 //! Corrects this node's clock using the times that peers report, and handles the effects of a correction on
 //! the node's records.
 
-use crate::context::clock::Verdict;
+use crate::context::clock::{Clock, Verdict};
 use crate::interface::{Event, EventKind};
 use crate::links::Links;
 use crate::node::Node;
@@ -29,6 +29,15 @@ impl Node {
         self.ctx.clock.on_peer_time(peer, self.ctx.now, peer_time);
         self.handle_clock_jump(before);
         self.report_clock_status();
+    }
+
+    /// Believes the system clock even if it is earlier than this node's certificate or its persisted time. A
+    /// majority of peers can still outvote it. Call it at startup.
+    #[doc(hidden)]
+    pub fn trust_system_clock(&mut self) {
+        let before = self.ctx.wall_time();
+        self.ctx.clock = Clock::new(before.min(self.ctx.now.wall));
+        self.handle_clock_jump(before);
     }
 
     /// Handles a jump of the wall clock away from `expected`, caused by a correction from peers or by a

@@ -92,6 +92,38 @@ async fn two_nodes_that_disagree_about_the_time_do_not_duplicate_replicas() {
     assert_eq!(count_replicas(&mesh.nodes).await, 2);
 }
 
+#[requires("libfaketime")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_keeps_the_time_of_a_corrected_clock_reports_it_and_can_be_reset() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::start(&[("a", &[])]).await;
+    let node = &mut mesh.nodes[0];
+    let change = async |node: &Node, text: &str, version: &str| {
+        let spec = format!("route: {{ host: hello.mesh }}\nenv: {{ GREETING: {text} }}\n");
+        node.deploy(&manifest("hello", "hello-http", &spec).replace("1.0.0", version)).await;
+        node.set_secret("token", text).await;
+        assert!(node.wait_for_response("hello.mesh", secs(30)).await.contains(text));
+    };
+    let restart = async |node: &mut Node, shift_s, command: &[&str]| {
+        node.kill();
+        node.clock = Some((faketime(), shift_s));
+        node.spawn(command);
+        node.wait_until_ready().await;
+        node.run(&["doctor"]).await.stdout
+    };
+    change(node, "before", "1.0.0").await;
+    restart(node, 60 * 24 * 3_600, &["up"]).await;
+    change(node, "ahead", "2.0.0").await;
+    let findings = restart(node, 0, &["up"]).await;
+    assert!(findings.contains("2 months behind") && findings.contains("--trust-clock"), "{findings}");
+    let findings = restart(node, 0, &["up", "--trust-clock"]).await;
+    assert!(!findings.contains("behind") && findings.contains("changes to hello and token"), "{findings}");
+    change(node, "after", "2.0.0").await;
+    let findings = restart(node, 0, &["up"]).await;
+    assert!(!findings.contains("behind") && !findings.contains("changes to"), "{findings}");
+    assert!(node.wait_for_response("hello.mesh", secs(30)).await.contains("after"));
+}
+
 fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {

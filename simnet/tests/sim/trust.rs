@@ -133,6 +133,50 @@ fn certificates_that_were_renewed_while_all_clocks_were_ahead_are_replaced() {
 }
 
 #[test]
+fn a_zone_that_restarted_with_certificates_from_the_future_returns_to_trusted_clocks() {
+    const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+    for count in [1, 2, 3, 5] {
+        let mut cluster = Cluster::with(vec![HostOptions::default(); count], 2, Faults::default());
+        cluster.expect(secs(30), check::members_agree);
+        let certificates = |c: &Cluster| c.hosts.iter().map(|h| h.certificate.clone()).collect::<Vec<_>>();
+        let are_renewed = |c: &Cluster, old: &[Vec<u8>]| certificates(c).iter().zip(old).all(|(a, b)| a != b);
+        let restart_all = |cluster: &mut Cluster, skew_ms| {
+            (0..count).for_each(|i| cluster.kill(i));
+            cluster.hosts.iter_mut().for_each(|host| host.options.clock.skew_ms = skew_ms);
+            (0..count).for_each(|i| cluster.boot(i));
+            cluster.run(secs(300));
+        };
+        let ahead_count = |c: &Cluster| {
+            let nodes = c.hosts.iter().filter_map(|host| host.node.as_ref());
+            nodes.filter(|node| node.corrected(c.wall()) > c.wall() + secs(60)).count()
+        };
+        let first = certificates(&cluster);
+        restart_all(&mut cluster, YEAR_MS);
+        assert!(are_renewed(&cluster, &first), "{count} nodes");
+        let from_the_future = certificates(&cluster);
+        restart_all(&mut cluster, 0);
+        assert_eq!(
+            ahead_count(&cluster),
+            count,
+            "nodes cannot tell this from a boot without a hardware clock"
+        );
+
+        for i in 0..count {
+            cluster.kill(i);
+            cluster.boot(i);
+            cluster.hosts[i].node.as_mut().unwrap().trust_system_clock();
+            cluster.run(secs(30));
+        }
+        cluster.run(secs(300));
+        assert_eq!(ahead_count(&cluster), 0, "{count} nodes");
+        assert!(are_renewed(&cluster, &from_the_future), "{count} nodes");
+        restart_all(&mut cluster, 0);
+        assert_eq!(ahead_count(&cluster), 0, "{count} nodes, after a restart without the flag");
+        cluster.expect(secs(90), |c| check::members_agree(c).and_then(|()| check::converged(c)));
+    }
+}
+
+#[test]
 fn a_revoked_publishers_component_stops_everywhere() {
     let mut cluster = cluster_with_app(3, 2, 1, Faults::default());
     let publisher = cluster.world.publisher_key();

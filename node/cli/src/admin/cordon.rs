@@ -12,7 +12,6 @@ use orbweave_api::types::{NodeState, NodeView, Service as ServiceView, Status, Z
 use orbweave_core::cordon::{Cordon, Service};
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
-use orbweave_model::{Hlc, Wall};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 
@@ -89,8 +88,7 @@ pub(crate) async fn submit_cordon_record(
     let status: Status = client.get("/v1/status").await?;
     let cordon = Cordon { generation: current.generation + 1, service };
     let body = if keeps_data { cordon.encode_keeping_data() } else { cordon.encode() };
-    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
-    let hlc = Hlc { wall: Wall(output::now_ms().max(current.since_ms + 1)), count: 0 };
+    let hlc = crate::client::timestamps::after(client, Some(current.since_ms)).await?;
     let record = Record::sign(operator, status.mesh, RecordKind::CORDON, &node.id.to_string(), hlc, body);
     client.post_bytes("/v1/records", record.into()).await?;
     let zones: Vec<ZoneView> =

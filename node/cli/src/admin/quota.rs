@@ -10,7 +10,7 @@ use orbweave_core::quota::Quota;
 use orbweave_dir::StateDir;
 use orbweave_failure::Failure;
 use orbweave_input::manifest::quantity::{Memory, Thousandths};
-use orbweave_model::{Hlc, Namespace, Wall};
+use orbweave_model::Namespace;
 use orbweave_scheduler::quota::{Bounds, DataBounds};
 use orbweave_state::record::{Record, RecordKind};
 use std::path::Path;
@@ -154,9 +154,7 @@ async fn submit_quota(
     let quotas: Vec<QuotaView> = client.get("/v1/quotas").await?;
     let before = quotas.iter().find(|quota| quota.namespace == *namespace);
     let generation = before.map_or(0, |quota| quota.generation) + 1;
-    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
-    let wall = Wall(output::now_ms().max(before.map_or(0, |quota| quota.since_ms + 1)));
-    let hlc = Hlc { wall, count: 0 };
+    let hlc = crate::client::timestamps::after(client, before.map(|quota| quota.since_ms)).await?;
     let body = Quota { generation, bounds }.encode_with(&data_bounds);
     let record = Record::sign(&admission, status.mesh, RecordKind::QUOTA, namespace.as_str(), hlc, body);
     client.post_bytes("/v1/records", record.into()).await?;

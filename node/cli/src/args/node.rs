@@ -132,6 +132,10 @@ pub struct NodeArgs {
     /// react; this flag is not saved [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = super::start::parse_shutdown_delay)]
     pub(crate) shutdown_delay: Option<Span>,
+    /// Use this machine's clock even if it is earlier than the node's certificate or data, as after correcting a clock
+    /// that was ahead; this flag is not saved
+    #[arg(long)]
+    pub(crate) trust_clock: bool,
     /// Reset a flag saved by an earlier start to its default; may be repeated
     #[arg(long, value_name = "FLAG")]
     pub forget: Vec<Forget>,

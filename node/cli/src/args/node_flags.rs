@@ -82,7 +82,7 @@ mod tests {
                     flag.get_help().unwrap().to_string().ends_with(&format!("[env: {variable}]")),
                     "{long}"
                 );
-                if matches!(long, "forget" | "shutdown-delay") {
+                if matches!(long, "forget" | "shutdown-delay" | "trust-clock") {
                     continue;
                 }
                 let is_valid = |value: &&str| parse("", &[(&variable, value)]).is_ok();

@@ -182,7 +182,8 @@ impl NodeArgs {
         let saved = given.values().flat_map(|(flag, _, value)| value.to_args(flag));
         let delay = self.shutdown_delay.map(|delay| format!("--shutdown-delay={delay}"));
         let forgotten = self.forget.iter().map(|Forget(flag, _)| format!("--forget={flag}"));
-        saved.chain(forgotten.chain(delay).map(OsString::from)).collect()
+        let trust_clock = self.trust_clock.then(|| "--trust-clock".to_owned());
+        saved.chain(forgotten.chain(delay).chain(trust_clock).map(OsString::from)).collect()
     }
 
     fn forgets(&self, flag: &str) -> bool {

@@ -11,7 +11,7 @@ use orbweave_core::lineage::{ChangeIntent, with_lineage};
 use orbweave_core::workload::{Rollout, WorkloadOptions, WorkloadSpec};
 use orbweave_failure::Failure;
 use orbweave_model::uses::SITE_LABEL;
-use orbweave_model::{Hlc, MeshId, Wall, WorkloadName, limit};
+use orbweave_model::{MeshId, Wall, WorkloadName, limit};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use std::convert::Infallible;
@@ -176,15 +176,11 @@ pub async fn submit_change(
 ) -> Result<u64, Failure> {
     let response = fetch_lineage(client, name, spec.encode_with(options), intent).await?;
     let (lineage, conflicts) = response.map(|of| (Some(of.lineage), of.conflicts)).unwrap_or_default();
-    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
     let previous_time =
         fetch_workload_details(client, name).await?.map(|known| Wall(known.workload.created_ms));
     let times =
         previous_time.map(|time| time.0).into_iter().chain(conflicts.iter().map(|version| version.at_ms));
-    let hlc = Hlc {
-        wall: Wall(times.fold(output::now_ms(), |now, time| now.max(time.saturating_add(1)))),
-        count: 0,
-    };
+    let hlc = super::timestamps::after(client, times.max()).await?;
     let before = fetch_spec(client, name).await?;
     let mut spec = spec.clone();
     let mut options = staging::without_progress(options);

@@ -103,7 +103,8 @@ async fn run_node(dir: &StateDir, args: &UpArgs, supervisor: &Arc<ProcessSupervi
     let settings = Settings::load(dir)?.with_overrides(&args.node);
     let options = options::build_driver_options(dir, &settings)?;
     membership::check_zone(dir, &options.zone)?;
-    let setup = options::build_setup(dir, &settings, &options)?;
+    let mut setup = options::build_setup(dir, &settings, &options)?;
+    setup.trusts_system_clock = args.node.trust_clock;
     let admin = options::bind_admin_server(dir, &settings, &options).await?;
     let stop = CancellationToken::new();
     let (ready, started) = oneshot::channel();

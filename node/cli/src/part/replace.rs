@@ -96,7 +96,7 @@ impl Replacement {
             &self.key,
             (&after, &PartList { replaced, main_publisher: list.main_publisher, ..PartList::default() }),
             (&statement.name, &statement.version),
-            DEPLOY_RELEASE_VALIDITY,
+            (DEPLOY_RELEASE_VALIDITY, Some(&user.spec.release)),
             Some(self.publishers.mesh),
             Path::new(name.as_str()),
         )?;

@@ -10,7 +10,7 @@ use data_encoding::{BASE64, BASE64URL_NOPAD};
 use orbweave_api::Client;
 use orbweave_api::certificate::{CertificateCondition as Condition, CertificateView, LocalCertificateUse};
 use orbweave_api::finding::format_names;
-use orbweave_api::secret::{SecretView, SetSecret};
+use orbweave_api::secret::SetSecret;
 use orbweave_api::types::Status;
 use orbweave_core::secrets::certificates::{
     AcmeSettings, CertificateSettings, KeyOrigin, ORDER_TIMEOUT, PEM_BYTES_MAX, SECRET_SUFFIX,
@@ -41,7 +41,7 @@ struct Change<'a> {
     operator: SecretKey,
     status: Status,
     /// The secret, even if it is deleted.
-    secret: Option<SecretView>,
+    timestamp: Hlc,
     next: NextChange,
     existing: Option<Existing>,
 }
@@ -184,7 +184,11 @@ impl<'a> Change<'a> {
             secret_name,
             operator,
             status: client.get("/v1/status").await?,
-            secret,
+            timestamp: crate::client::timestamps::after(
+                client,
+                secret.as_ref().map(|secret| secret.changed_ms),
+            )
+            .await?,
             next,
             existing,
         })
@@ -258,9 +262,7 @@ impl<'a> Change<'a> {
     }
 
     fn sign(&self, body: Vec<u8>) -> Result<Vec<u8>, Failure> {
-        // The timestamp must be later than that of the replaced record, even if the local clock is behind.
-        let wall = Wall(output::now_ms().max(self.secret.as_ref().map_or(0, |secret| secret.changed_ms + 1)));
-        let timestamp = Hlc { wall, count: 0 };
+        let timestamp = self.timestamp;
         let body = self.next.add_to(body)?;
         Ok(Record::sign(
             &self.operator,

@@ -291,7 +291,7 @@ async fn prepare_workload(
                     &key,
                     (&bytes, &known),
                     (name.as_str(), version),
-                    validity,
+                    (validity, current.as_ref().map(|current| &current.release[..])),
                     Some(status.mesh),
                     &path,
                 )

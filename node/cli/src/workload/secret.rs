@@ -23,7 +23,7 @@ use orbweave_input::manifest::{self, NO_SECRET_NAME};
 use orbweave_input::words;
 use orbweave_model::isolation::{DEFAULT, full_name};
 use orbweave_model::uses::{SITE_LABEL, is_plain_name};
-use orbweave_model::{Hash, Hlc, Label, PublicKey, Selector, Wall, WorkloadName, wire};
+use orbweave_model::{Hash, Label, PublicKey, Selector, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::SecretKey;
 use serde::Serialize;
@@ -345,9 +345,8 @@ async fn sign_secret_record(
     let (hash, requires) = value.unzip();
     let body = Secret { version: next.version, hash, origin: status.node, zone }.encode();
     let body = next.add_to(Secret::restrict_holders(body, requires.unwrap_or_default()))?;
-    // The timestamp must be later than that of the replaced record, even if the local clock is behind.
-    let wall = Wall(output::now_ms().max(before.map_or(0, |secret| secret.changed_ms + 1)));
-    Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, Hlc { wall, count: 0 }, body))
+    let hlc = crate::client::timestamps::after(client, before.map(|secret| secret.changed_ms)).await?;
+    Ok(Record::sign(operator, status.mesh, RecordKind::SECRET, name, hlc, body))
 }
 
 fn format_dependent_workloads(secret: &SecretView) -> String {

@@ -55,7 +55,7 @@ pub(super) async fn run(client: &Client, dir: &StateDir, args: RolloutChangeArgs
     let now = Wall(output::now_ms());
     let statement = ReleaseStatement {
         publisher: publisher.public(),
-        sequence: now.0,
+        sequence: signing::next_sequence(now, Some(&current.0.release)),
         expires: now + signing::DEPLOY_RELEASE_VALIDITY,
         ..previous_release
     };

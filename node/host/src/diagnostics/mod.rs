@@ -170,8 +170,12 @@ impl HealthFacts {
             down_members: down.map(|m| (m.node, m.info.socket_addresses())).collect(),
             problems: node.troubles(),
             access_findings: access::findings(node, now),
-            integrity_findings: [integrity::findings(node, now), trust::secret_conflict_findings(node)]
-                .concat(),
+            integrity_findings: [
+                integrity::findings(node, now),
+                trust::secret_conflict_findings(node),
+                Vec::from_iter(clock::future_records(node, now)),
+            ]
+            .concat(),
             copy_findings: copies::findings(node, now),
             zone_findings: [crate::doctor::zones::findings(node.absent_zones()), sites::findings(node, now)]
                 .concat(),
@@ -385,7 +389,8 @@ pub async fn run_all_checks(handle: &Diagnostics) -> Vec<Finding> {
         }
     }
     found.extend(links::silent(&silent));
-    found.extend(clock::among(&clocks));
+    let stored_time = || clock::behind_stored_time(wall_now(), handle.clock.corrected_wall_time());
+    found.extend(clock::among(&clocks).or_else(stored_time));
     let nat = view.network.nat;
     let own = handle.net.watch_addresses().borrow().clone();
     let advertised: Vec<SocketAddr> = handle

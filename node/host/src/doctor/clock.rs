@@ -2,9 +2,13 @@
 
 use super::format_names;
 use orbweave_api::finding::Finding;
+use orbweave_core::Node;
 use orbweave_core::trouble::{span, span_in_words};
 use orbweave_model::Wall;
+use orbweave_state::record::{Record, RecordKind};
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 /// Maximum offset between this machine's clock and a peer's that `doctor` does not report. The core tolerates
 /// the same offset.
@@ -12,6 +16,8 @@ const PEER_CLOCK_OFFSET_TOLERANCE_MS: u64 = 5_000;
 /// Tolerance for file modification times that lie in the future. Beyond it, `doctor` reports this machine's
 /// clock as wrong.
 const FUTURE_FILE_TIME_TOLERANCE_MS: u64 = 60_000;
+/// Nodes hold back a record that is dated less than this far ahead, and apply it when its time comes.
+const FUTURE_RECORD_TOLERANCE: Duration = Duration::from_secs(3_600);
 
 fn format_offset(ahead_ms: i64, reference: &str) -> String {
     format!("this machine's clock is {} {reference}", span_in_words(ahead_ms))
@@ -37,7 +43,42 @@ fn set_clock_command(systemd: bool, has_program: impl Fn(&str) -> bool) -> Strin
 /// Returns the finding that this machine's clock is `ahead_ms` ahead of the clocks of most peers. The node
 /// then uses the peers' time.
 pub fn off(ahead_ms: i64) -> Finding {
-    Finding::error("clock", format_offset(ahead_ms, "its peers'"), way_to_set())
+    let fix = if ahead_ms < 0 { way_to_set_or_trust() } else { way_to_set() };
+    Finding::error("clock", format_offset(ahead_ms, "its peers'"), fix)
+}
+
+fn way_to_set_or_trust() -> String {
+    format!("{}; if this clock is right, restart each node of the zone once with --trust-clock", way_to_set())
+}
+
+/// Reports that a node without peers does not use the system clock, because its stored time is later.
+pub(crate) fn behind_stored_time(system: Wall, used: Wall) -> Option<Finding> {
+    let behind_ms = used.0.checked_sub(system.0).filter(|ms| *ms > FUTURE_FILE_TIME_TOLERANCE_MS)?;
+    let what = format!("this machine's clock is {} behind the time that the node uses", span(behind_ms));
+    Some(Finding::error("clock", what, way_to_set_or_trust()))
+}
+
+/// Reports the operators' records that were signed while the clocks were ahead.
+pub(crate) fn future_records(node: &Node, now: Wall) -> Option<Finding> {
+    let trust = node.records().filter(|record| record.id().kind == RecordKind::TRUST);
+    let is_ahead = |record: &&Record| record.hlc().wall > now + FUTURE_RECORD_TOLERANCE;
+    // This runs for each `status`, and such records are rare.
+    node.records().find(is_ahead)?;
+    let ahead: Vec<&Record> = node.effective_records().into_iter().chain(trust).filter(is_ahead).collect();
+    let latest = ahead.iter().map(|record| record.hlc().wall).max()?;
+    let describe = |record: &&Record| match record.id().kind {
+        RecordKind::TRUST => "a grant or revocation".to_owned(),
+        _ => record.id().key.clone(),
+    };
+    let names = Vec::from_iter(BTreeSet::from_iter(ahead.iter().map(describe)));
+    Some(Finding::warning(
+        "future-changes",
+        format!(
+            "changes to {} are dated up to {latest} UTC; until then, nodes that lack them refuse them",
+            format_names(&names)
+        ),
+        "deploy these workloads again, and repeat the other commands",
+    ))
 }
 
 /// Reports that the clocks of two nodes differ, with no third node to decide which is correct.

@@ -204,6 +204,7 @@ async fn run_node(
         telemetry,
         listen_ports,
         message_storage_bytes,
+        trusts_system_clock,
     }: Setup,
     dir: StateDir,
     options: UpOptions,
@@ -280,6 +281,9 @@ async fn run_node(
     let has_lost_database = restored.records.is_empty() && dir.blobs().exists();
     let mut node = storage.start_node(config, restored, now)??;
     node.set_message_options(options::message_options(message_storage_bytes, dir.path()));
+    if trusts_system_clock {
+        node.trust_system_clock();
+    }
     if has_lost_database {
         node.await_forgotten_peers();
     }

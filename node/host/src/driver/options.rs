@@ -83,6 +83,9 @@ pub struct Setup {
     /// Time for which a starting node is not ready, unless it has reached the majority of its zone.
     #[doc(hidden)]
     pub rejoin_timeout: Duration,
+    /// Whether the system clock is right even if it is earlier than the node's certificate or stored data.
+    #[doc(hidden)]
+    pub trusts_system_clock: bool,
     /// Separate listen addresses, additional certificates and the redirect to HTTPS.
     #[doc(hidden)]
     pub listeners: ListenerOptions,

@@ -19,7 +19,7 @@ use orbweave_core::sites::Deviation;
 use orbweave_core::workload::WorkloadSpec;
 use orbweave_dir::{StateDir, random_bytes};
 use orbweave_failure::Failure;
-use orbweave_model::{Hlc, PublicKey, Wall, WorkloadName, wire};
+use orbweave_model::{PublicKey, Wall, WorkloadName, wire};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, ReleaseStatement, Roles, SecretKey, Strict, TrustStatement};
 use serde::Serialize;
@@ -252,7 +252,7 @@ impl<'a> RecordReplacer<'a> {
             }
         };
         // Of two records with the same generation the later one wins.
-        let hlc = Hlc { wall: Wall(output::now_ms().max(dependent.signed_ms + 1)), count: 0 };
+        let hlc = crate::client::timestamps::after(client, Some(dependent.signed_ms)).await?;
         let record =
             Record::sign(self.key_for_role(role).await?, mesh, kind, &dependent.record_key, hlc, body);
         client.post_bytes("/v1/records", record.into()).await?;

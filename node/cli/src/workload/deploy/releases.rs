@@ -23,6 +23,7 @@ pub fn find_reusable_release(
         && statement.name == file.manifest.metadata.name.as_str()
         && statement.version == file.manifest.spec.version.0
         && statement.blake3 == Hash::of(bytes)
+        && statement.not_before.0 <= output::now_ms()
         && statement.expires > min_expiry;
     same.then(|| current.release.clone())
 }
