@@ -143,6 +143,12 @@ async fn a_node_killed_a_hundred_times_has_every_record_that_it_acknowledged() {
         }
         writer.write_and_kill(node, &SEQUENTIAL_NAMES, &mut rng).await;
     }
+    // A busy machine acknowledges fewer records before each kill, so it needs more rounds.
+    for _ in 0..3 * KILLS {
+        if writer.ledger.lock().unwrap().count <= 2 * KILLS {
+            writer.write_and_kill(node, &SEQUENTIAL_NAMES, &mut rng).await;
+        }
+    }
     let count = writer.ledger.lock().unwrap().count;
     assert!(count > 2 * KILLS, "only {count} records were acknowledged in all");
     println!("{KILLS} kills, {count} records acknowledged");
