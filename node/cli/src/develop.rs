@@ -61,7 +61,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     };
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
-    let kept = KeptState::open(&dir, source.has_database, args.reset)?.filter(|_| !source.is_job);
+    let kept = KeptState::open(&dir, source.has_database, args.reset).await?.filter(|_| !source.is_job);
     let watcher = Watcher::new(&dir, source.manifest);
     let mut node = tokio::select! {
         node = TemporaryNode::start(&dir, kept.as_ref(), &args.node_flags) => node?,

@@ -1,14 +1,17 @@
 //! The node's state that `dev` keeps between runs, for a project with an SQLite database.
 
+use super::node::STOP_TIMEOUT;
 use orbweave_dir::{StateDir, StateDirError};
 use orbweave_failure::Failure;
 use orbweave_model::WorkloadName;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 /// The directory in the project. It is hidden, so that neither builds nor static files include the node's keys.
 pub(super) const DIR_NAME: &str = ".orbweave-dev";
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A project's directory for the state of its node.
 #[derive(Clone)]
@@ -19,11 +22,18 @@ pub(super) struct KeptState {
 impl KeptState {
     /// Prepares the state of the project in `project` for a run. Returns `None` if there is none and it is not
     /// `wanted`. With `reset`, first deletes the state of earlier runs.
-    pub fn open(project: &Path, is_wanted: bool, reset: bool) -> Result<Option<Self>, Failure> {
+    pub async fn open(project: &Path, is_wanted: bool, reset: bool) -> Result<Option<Self>, Failure> {
         let kept = Self { dir: project.join(DIR_NAME) };
         let state = StateDir::locate(Some(kept.state_path()))?;
         if state.path().is_dir() {
-            let _lock = state.lock().map_err(|error| match error {
+            // The node of a run that was killed exits a moment later.
+            let started_at = Instant::now();
+            let mut lock = state.lock();
+            while matches!(lock, Err(StateDirError::InUse { .. })) && started_at.elapsed() < STOP_TIMEOUT {
+                tokio::time::sleep(LOCK_POLL_INTERVAL).await;
+                lock = state.lock();
+            }
+            let _lock = lock.map_err(|error| match error {
                 StateDirError::InUse { .. } => {
                     Failure::new(format!("another `orbweave dev` is running in {}", project.display()))
                         .fix("stop it first")

@@ -34,7 +34,7 @@ const START_ATTEMPTS: u32 = 5;
 /// Number of attempts to delete the state, because the node's threads may still create files.
 const REMOVE_ATTEMPTS: u32 = 10;
 const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of lines of the node's log that are shown if the node exits.
 const LOG_LINES_SHOWN: usize = 10;
 
@@ -166,9 +166,11 @@ pub(super) async fn run_as_child(root: &Path, flags: Vec<OsString>) -> Result<()
     let dir = StateDir::locate(Some(root.join(STATE_DIR_NAME)))?;
     let parent_exit = tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink()));
     tokio::select! {
-        result = start::run(dir, *args) => return result,
+        result = start::run(dir.clone(), *args) => return result,
         _ = parent_exit => {}
     }
+    // The node's threads keep its database open until the process exits, so the next run must wait until then.
+    std::mem::forget(dir.lock());
     for _ in 0..REMOVE_ATTEMPTS {
         if fs::remove_dir_all(root).is_ok() {
             break;

@@ -2,7 +2,7 @@
 
 use super::{Dev, SERVICE, orbweave};
 use crate::conversion::assert_contains;
-use crate::support::{acquire_permit, secs, wait_for};
+use crate::support::acquire_permit;
 use rustix::process::Signal;
 use std::fs;
 
@@ -41,9 +41,9 @@ async fn a_database_outlasts_runs_and_gets_new_migrations_until_it_is_reset() {
 
     let state = dev.state_dir().await;
     dev.stop(Signal::KILL).await;
-    wait_for("the node's exit", secs(30), async || (!state.parent().unwrap().exists()).then_some(())).await;
     dev.start();
     assert_contains(&dev.sql("shop", "SELECT * FROM notes").await, &["tea", "ann"]);
+    assert!(!state.parent().unwrap().exists());
     let nodes =
         orbweave(&["--dir", dev.state_dir().await.to_str().unwrap(), "nodes", "-o", "json"]).await.ok();
     assert!(!nodes.contains("first"), "the flags of the first run still apply: {nodes}");
