@@ -1,6 +1,7 @@
 //! The actor: the task that owns the sans-IO `Node`, feeds it inputs, and executes its outputs.
 
 mod publishing;
+mod websocket_routes;
 
 use crate::clock::{MeshClock, MonotonicClock, wall_now};
 use crate::executor::jobs::{BatchExecutor, JobContext};
@@ -100,6 +101,7 @@ pub struct Actor {
     clock: MonotonicClock,
     routes_changed: bool,
     changed_workloads: BTreeSet<WorkloadName>,
+    websocket_routes: websocket_routes::WebSocketRoutes,
     trust_document_count: usize,
     last_seen_record_store_version: Option<StoreVersion>,
     is_stop_requested: bool,
@@ -145,6 +147,7 @@ impl Actor {
             clock,
             routes_changed: true,
             changed_workloads: BTreeSet::new(),
+            websocket_routes: Default::default(),
             trust_document_count: 0,
             last_seen_record_store_version: None,
             is_stop_requested: false,

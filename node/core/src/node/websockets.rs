@@ -21,9 +21,9 @@ impl Node {
     }
 
     /// Returns the other nodes of this zone that hold a replica, also one that starts or drains, or that carry a
-    /// [pushing leaf](Self::pushing_leaves).
+    /// [pushing leaf](Self::pushing_leaves) if leaves [send their pushes](Self::do_leaves_send_pushes).
     #[doc(hidden)]
-    pub fn pushing_nodes(&self, name: &WorkloadName) -> BTreeSet<NodeId> {
+    pub fn pushing_nodes(&self, name: &WorkloadName, do_leaves_send: bool) -> BTreeSet<NodeId> {
         let Some(desired) = self.catalogue.workloads().get(name) else { return BTreeSet::new() };
         let is_trusted = |node| {
             self.nodes.get(&node).is_none_or(|info| desired.spec.requires.matches_trusted(&info.labels))
@@ -32,21 +32,20 @@ impl Node {
         let mut holders: BTreeSet<NodeId> = self.replica_holders(name).collect();
         holders.retain(|&node| node != self.ctx.me && is_trusted(node) && !is_dark(node));
         let is_in_zone = |node: &NodeId| *node != self.ctx.me && self.counts(*node);
-        holders.extend(self.carriers_of_pushing_leaves(name).into_iter().filter(is_in_zone));
+        holders.extend(self.carriers_of_pushing_leaves(name, do_leaves_send).into_iter().filter(is_in_zone));
         holders
     }
 
     /// Returns the other zones at which a hub subscribes, each with the nodes through which it is reached. A leaf
     /// counts only if it alone runs the workload, so that it does not pay for the subscriptions of a whole fleet.
     #[doc(hidden)]
-    pub fn pushing_zones(&self, name: &WorkloadName) -> BTreeMap<String, Vec<NodeId>> {
+    pub fn pushing_zones(&self, name: &WorkloadName, do_leaves_send: bool) -> BTreeMap<String, Vec<NodeId>> {
         if self.zones.is_own_zone_leaf() {
             return BTreeMap::new();
         }
-        let includes_leaves = !self.do_leaves_send_pushes(name);
         let leaders = self.remote_leaders_with_replicas(name);
-        let leaders = leaders.filter(|leader| includes_leaves || !self.zones.is_leaf_gateway(*leader));
-        let gateways = leaders.chain(self.carriers_of_pushing_leaves(name));
+        let leaders = leaders.filter(|leader| !do_leaves_send || !self.zones.is_leaf_gateway(*leader));
+        let gateways = leaders.chain(self.carriers_of_pushing_leaves(name, do_leaves_send));
         let mut zones: BTreeSet<&str> = gateways.filter_map(|gateway| self.zones.zone_of(gateway)).collect();
         zones.remove(self.zone());
         zones.into_iter().map(|zone| (zone.to_owned(), self.next_hops_to_zone(zone))).collect()
@@ -93,8 +92,7 @@ impl Node {
         }
     }
 
-    fn carriers_of_pushing_leaves(&self, name: &WorkloadName) -> BTreeSet<NodeId> {
-        let is_sent = self.do_leaves_send_pushes(name);
+    fn carriers_of_pushing_leaves(&self, name: &WorkloadName, is_sent: bool) -> BTreeSet<NodeId> {
         self.pushing_leaves(name).filter(|_| is_sent).filter_map(|leaf| self.zones.carrier_of(leaf)).collect()
     }
 

@@ -2,16 +2,15 @@
 
 use super::Actor;
 use crate::view;
-use orbweave_core::Node;
 use orbweave_ingress::RouteTable;
-use orbweave_ingress::channels::{ALL_OTHER_ZONES, Routes, WebSocketRoute};
-use orbweave_model::WorkloadName;
+use orbweave_ingress::channels::Routes;
 use orbweave_model::uses::Uses;
 
 impl Actor {
     /// Publishes what has changed. A change to a few workloads reads none of the others.
     pub(super) fn publish_changes(&mut self) {
-        let changed = std::mem::take(&mut self.changed_workloads);
+        let (mut changed, now) = (std::mem::take(&mut self.changed_workloads), self.clock.now());
+        changed.extend(self.websocket_routes.take_outdated(now));
         if !self.routes_changed && changed.is_empty() {
             return;
         }
@@ -24,7 +23,8 @@ impl Actor {
             context.authorizer.set_zone_members(node.zone_members());
             channels.change_routes(|routes| {
                 *routes = Routes::default();
-                node.workload_names().for_each(|name| update_websocket_route(node, routes, name));
+                node.workload_names().for_each(|name| self.websocket_routes.update(node, routes, name, now));
+                self.websocket_routes.retain(routes);
             });
             context.routes.set(view::route_table(node));
             return context.providers.review(|name| self.granted_resources(name));
@@ -33,7 +33,7 @@ impl Actor {
         changed.iter().for_each(|name| view::update_route(node, &mut table, name));
         context.authorizer.add_components(changed.iter().flat_map(|name| node.components_of(name)));
         channels.change_routes(|routes| {
-            changed.iter().for_each(|name| update_websocket_route(node, routes, name))
+            changed.iter().for_each(|name| self.websocket_routes.update(node, routes, name, now))
         });
         context.routes.set(table.with_initial_sync_complete(node.has_caught_up()));
         changed.iter().for_each(|name| {
@@ -54,31 +54,4 @@ impl Actor {
             uses => uses,
         }
     }
-}
-
-fn update_websocket_route(node: &Node, routes: &mut Routes, name: &WorkloadName) {
-    let is_public = || node.permitted_routes(name).iter().any(|rule| !rule.is_internal);
-    let Some(settings) = node.websockets_of(name).filter(|_| is_public()) else {
-        routes.remove_mut(name);
-        if node.may_handle_websocket_events(name) {
-            routes.insert_mut(name.clone(), WebSocketRoute { is_closed: true, ..Default::default() }.into());
-        }
-        return;
-    };
-    let uplinks = node.push_uplinks(name);
-    let route = WebSocketRoute {
-        is_closed: false,
-        message_bytes_max: settings.message_bytes_max as usize,
-        connections_per_client_max: settings.connections_per_client_max as usize,
-        origins: settings.origins.clone(),
-        own_zone: node.zone().to_owned(),
-        nodes: node.pushing_nodes(name),
-        carrier: uplinks.iter().flatten().next().copied().filter(|_| node.do_leaves_send_pushes(name)),
-        zones: match uplinks {
-            Some(uplinks) => [(ALL_OTHER_ZONES.to_owned(), uplinks)].into(),
-            None => node.pushing_zones(name),
-        },
-        leaves: node.pushing_leaves(name).collect(),
-    };
-    routes.insert_mut(name.clone(), route.into());
 }

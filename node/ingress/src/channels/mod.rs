@@ -248,8 +248,13 @@ impl Channels {
         state.pushes += 1;
         let push = Push { origin: self.origin, sequence: state.pushes, event: name, content };
         state.deliver((workload, channel), Arrival::LocalGuest, &push, &message);
-        if let Some(carrier) = self.route(workload).and_then(|route| route.carrier)
-            && !state.services.get(workload).is_some_and(|service| service.topics.knows_connection(channel))
+        if let Some(route) = self.route(workload)
+            && let Some(carrier) = route.carrier
+            && (route.has_both_paths
+                || !state
+                    .services
+                    .get(workload)
+                    .is_some_and(|service| service.topics.knows_connection(channel)))
         {
             let head = FeedMessage::new(kind::PUSH, workload, None, channel);
             state.send_to_carrier(carrier, &FeedMessage { push: Some(push), ..head });

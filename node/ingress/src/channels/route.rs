@@ -25,6 +25,8 @@ pub struct WebSocketRoute {
     pub zones: BTreeMap<String, Vec<NodeId>>,
     /// In a leaf that sends its pushes without a subscription, the next node on their way to a hub.
     pub carrier: Option<NodeId>,
+    /// Whether hubs may subscribe at this leaf too, so that a subscriber need not be one of its own nodes.
+    pub has_both_paths: bool,
     /// The gateways of the leaves that run the service, and so may send pushes.
     pub leaves: BTreeSet<NodeId>,
 }

@@ -157,6 +157,32 @@ async fn a_push_from_a_leaf_reaches_all_zones_once_and_no_other_zone_subscribes_
 }
 
 #[tokio::test]
+async fn a_push_that_takes_both_paths_from_a_leaf_reaches_the_subscribers_of_either_once() {
+    // The leaf's carrier, a hub that subscribes at it, the leaf, and a hub that subscribes at the leaf through it.
+    let nodes = [
+        channels("east", &[], &[("ship", 2)]),
+        channels("west", &[], &[("east", 0)]),
+        channels("ship", &[], &[(ALL_OTHER_ZONES, 0)]),
+        channels("north", &[], &[("ship", 0)]),
+    ];
+    for (index, carrier, leaves) in [(0, None, [node(2)].into()), (2, Some(node(0)), [].into())] {
+        let route = WebSocketRoute::clone(&nodes[index].route(&name("chat")).unwrap());
+        let route = WebSocketRoute { carrier, leaves, has_both_paths: true, ..route };
+        nodes[index].change_routes(|routes| routes.insert_mut(name("chat"), route.into()));
+    }
+    let mut network = Network(nodes.to_vec(), Vec::new());
+    let clients: Vec<_> = nodes.iter().map(|of| connect(of, "room").0).collect();
+    network.settle();
+    let (own, _) = connect(&nodes[0], "connection:0-a");
+    network.settle();
+    push(&nodes[2], "connection:0-a", "first");
+    ["a", "b"].into_iter().for_each(|text| push(&nodes[2], "room", text));
+    network.settle();
+    assert_eq!(received(&own), ["first"]);
+    clients.iter().for_each(|client| assert_eq!(received(client), ["a", "b"]));
+}
+
+#[tokio::test]
 async fn a_leaf_without_clients_opens_a_feed_for_its_first_push_and_keeps_it_only_while_needed() {
     let mut network = fleet();
     let nodes = network.0.clone();

@@ -9,6 +9,7 @@ use super::route::{ALL_OTHER_ZONES, WebSocketRoute};
 use super::wire::{FeedMessage, Push, kind};
 use orbweave_model::{NodeId, WorkloadName};
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -72,13 +73,24 @@ pub struct Topics {
     sources: Vec<Source>,
     channels: HashMap<Arc<str>, HashMap<u64, Arc<Outbox>>>,
     topics: HashMap<Arc<str>, Topic>,
+    /// The last sequence number of each pushing process.
     last_sequences: HashMap<u64, u64>,
+    /// The same for each zone from which its pushes arrive, because each has its own subscribers.
+    last_sequences_by_zone: HashMap<(u64, Option<Arc<str>>), u64>,
 }
 
 impl Topics {
     pub fn new(workload: WorkloadName) -> Self {
-        let (channels, topics, last_sequences) = Default::default();
-        Self { workload, route: Arc::default(), sources: Vec::new(), channels, topics, last_sequences }
+        let (sources, channels, topics, last_sequences, last_sequences_by_zone) = Default::default();
+        Self {
+            workload,
+            route: Arc::default(),
+            sources,
+            channels,
+            topics,
+            last_sequences,
+            last_sequences_by_zone,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -204,20 +216,16 @@ impl Topics {
         if source.is_some_and(|source| !topic.upstreams.iter().any(|upstream| upstream.of == *source)) {
             return;
         }
-        if sender.is_some() {
-            if self.last_sequences.len() >= ORIGINS_MAX {
-                self.last_sequences.clear();
-            }
-            // After a change of relay, a push can arrive twice or late.
-            let last = self.last_sequences.entry(push.origin).or_default();
-            if push.sequence <= *last {
-                return;
-            }
-            *last = push.sequence;
+        // After a change of relay or path, a push can arrive twice or late.
+        let path = (push.origin, source.and_then(|source| source.zone.clone()));
+        if sender.is_some() && !advance(&mut self.last_sequences_by_zone, path, push.sequence) {
+            return;
         }
+        let is_first_copy = sender.is_none() || advance(&mut self.last_sequences, push.origin, push.sequence);
         let mut encoded = HashMap::new();
         for Subscription { of, .. } in &topic.subscribers {
-            let is_wanted = Some(of.node) != sender && wants(&self.route, of, source);
+            let has_copy = !is_first_copy && of.zone.as_deref() == Some(ALL_OTHER_ZONES);
+            let is_wanted = Some(of.node) != sender && !has_copy && wants(&self.route, of, source);
             let Some(feed) = links.downstreams.get(&of.node).filter(|_| is_wanted) else { continue };
             let bytes = encoded.entry(&of.zone).or_insert_with(|| {
                 let head = FeedMessage::new(kind::PUSH, &self.workload, of.zone.as_deref(), channel);
@@ -225,7 +233,8 @@ impl Topics {
             });
             links.dropped_pushes += u64::from(!feed.queue.send_push(&self.workload, bytes.clone()));
         }
-        let members = self.channels.get(channel).into_iter().flat_map(HashMap::values);
+        let members =
+            self.channels.get(channel).filter(|_| is_first_copy).into_iter().flat_map(HashMap::values);
         members.for_each(|outbox| outbox.push(message.clone()));
     }
 
@@ -273,6 +282,17 @@ impl Topics {
             self.topics.remove(name);
         }
     }
+}
+
+/// Records a sequence number, and returns whether it is the highest for `key`.
+fn advance<K: Eq + Hash>(last_sequences: &mut HashMap<K, u64>, key: K, sequence: u64) -> bool {
+    if last_sequences.len() >= ORIGINS_MAX {
+        last_sequences.clear();
+    }
+    let last = last_sequences.entry(key).or_default();
+    let is_highest = sequence > *last;
+    *last = sequence.max(*last);
+    is_highest
 }
 
 /// Returns whether a subscriber gets the pushes from `source`, or without a source those of local guests.

@@ -5,6 +5,7 @@ use super::client::{Client, HOST, chat_manifest, handshake, push, wait_for_log};
 use crate::leaves::{join, wait_for_uplink};
 use crate::support::{CHANGE_TIMEOUT, Fleet, Mesh, acquire_permit, released_program, secs};
 use futures::future::join_all;
+use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::types::Status;
 use rustix::process::Signal;
 use tokio::time::{Instant, timeout};
@@ -77,16 +78,31 @@ async fn pushes_cross_zones_and_a_leaf_pays_only_for_its_subscriptions() {
         wait_for_uplink(holder, "the push", |of| of.bytes_by_purpose.get("requests") > Some(&200_000)).await;
     assert!(counted.bytes_by_purpose["requests"] < 300_000, "{:?}", counted.bytes_by_purpose);
 
-    // A leaf that alone runs the service pushes to the hubs.
-    fleet["east"]
-        .deploy(&chat_manifest("placement: { requires: [node=engine] }\nenv: { GREETING: ahoy }"))
-        .await;
-    for client in &mut clients[..2] {
-        while client.request("greeting").await != "ahoy" {}
-        assert_eq!(client.request("subscribe news").await, "done");
-    }
-    push(&fleet["engine"], "news", "from the ship").await;
-    assert_eq!([clients[0].text().await, clients[1].text().await], ["from the ship"; 2]);
+    // A leaf that alone runs the service pushes to the hubs. None is lost while the hub's replica drains.
+    let aboard = chat_manifest("placement: { requires: [node=engine] }\nenv: { GREETING: ahoy }");
+    let pushing = async {
+        // Both clients must keep responding to pings.
+        while join_all(clients[..2].iter_mut().map(|client| client.request("greeting"))).await != ["ahoy"; 2]
+        {
+        }
+        for client in &mut clients[..2] {
+            assert_eq!(client.request("subscribe news").await, "done");
+        }
+        let (mut push_count, mut has_drained) = (0, false);
+        while !has_drained {
+            has_drained = fleet[home].events().await.iter().any(|event| event.kind == NodeEventKind::Stopped);
+            for _ in 0..20 {
+                push(&fleet["engine"], "news", &push_count.to_string()).await;
+                push_count += 1;
+            }
+        }
+        for client in &mut clients[..2] {
+            for number in 0..push_count {
+                assert_eq!(client.text().await, number.to_string());
+            }
+        }
+    };
+    tokio::join!(fleet["east"].deploy(&aboard), pushing);
 
     // If all zones run it, a leaf's push reaches the hubs and the other leaf, and its own clients only once.
     join(&mut fleet, "deck", "boat", &["--metered=1GB"]).await;

@@ -5,6 +5,7 @@ use futures::{SinkExt, StreamExt};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
 use tokio_websockets::{ClientBuilder, Message, WebSocketStream};
 
 pub const HOST: &str = "chat.mesh";
@@ -34,9 +35,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 
     /// Returns the next message that is no ping.
     pub async fn next(&mut self) -> Message {
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
-            let message =
-                tokio::time::timeout(CHANGE_TIMEOUT, self.0.next()).await.unwrap().unwrap().unwrap();
+            let message = timeout_at(deadline, self.0.next()).await.expect("no message").unwrap().unwrap();
             if !message.is_ping() {
                 return message;
             }
