@@ -2,6 +2,7 @@
 
 use crate::args::ListArgs;
 use crate::args::schedule::{Missed, Overlap, ScheduleCommand, ScheduleSetArgs};
+use crate::client::timestamps::FUTURE_MIN;
 use crate::job::submit::template;
 use crate::output::{self, Format, TextColour, cell, format_table};
 use crate::signing;
@@ -166,7 +167,12 @@ async fn wait_until_confirmed(client: &Client, schedule: &Schedule) -> Result<Sc
     let (name, started) = (&schedule.name, Instant::now());
     loop {
         let view: ScheduleView = client.get(&format!("/v1/schedules/{name}")).await?;
-        if view.generation != Some(schedule.term.generation) {
+        if view.generation > Some((Wall(schedule.term.generation) + FUTURE_MIN).0) {
+            let what = format!("another key changed the schedule {name} while the clocks were ahead");
+            return Err(
+                Failure::new(what).fix("repeat the command with that key, which `orbweave audit` names")
+            );
+        } else if view.generation != Some(schedule.term.generation) {
             let what = format!("another command changed the schedule {name} at the same time");
             return Err(Failure::new(what).fix("see `orbweave schedule ls`"));
         }

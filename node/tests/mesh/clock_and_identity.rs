@@ -1,7 +1,9 @@
 //! Tests nodes with a wrong clock, a duplicate identity or an outdated database. No replica may run twice,
 //! and the node must recover automatically once the cause is fixed.
 
-use crate::support::{Mesh, Node, acquire_permit, faketime, manifest, secs, up_with_fake_clock, wait_for};
+use crate::support::{
+    Mesh, Node, acquire_permit, component_path, faketime, manifest, secs, up_with_fake_clock, wait_for,
+};
 use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::types::{InstanceView, Phase, Status};
 use orbweave_requires::requires;
@@ -102,6 +104,8 @@ async fn a_node_that_keeps_the_time_of_a_corrected_clock_reports_it_and_can_be_r
         let spec = format!("route: {{ host: hello.mesh }}\nenv: {{ GREETING: {text} }}\n");
         node.deploy(&manifest("hello", "hello-http", &spec).replace("1.0.0", version)).await;
         node.set_secret("token", text).await;
+        let program = component_path("hash-input");
+        node.run(&["schedule", "set", "tidy", program.to_str().unwrap(), "--cron", "@daily"]).await.ok();
         assert!(node.wait_for_response("hello.mesh", secs(30)).await.contains(text));
     };
     let restart = async |node: &mut Node, shift_s, command: &[&str]| {
@@ -117,10 +121,15 @@ async fn a_node_that_keeps_the_time_of_a_corrected_clock_reports_it_and_can_be_r
     let findings = restart(node, 0, &["up"]).await;
     assert!(findings.contains("2 months behind") && findings.contains("--trust-clock"), "{findings}");
     let findings = restart(node, 0, &["up", "--trust-clock"]).await;
-    assert!(!findings.contains("behind") && findings.contains("changes to hello and token"), "{findings}");
+    assert!(
+        !findings.contains("behind") && findings.contains("changes to hello, tidy and token"),
+        "{findings}"
+    );
+    assert!(findings.contains("the schedule tidy starts no jobs"), "{findings}");
     change(node, "after", "2.0.0").await;
     let findings = restart(node, 0, &["up"]).await;
     assert!(!findings.contains("behind") && !findings.contains("changes to"), "{findings}");
+    assert!(!findings.contains("tidy"), "{findings}");
     assert!(node.wait_for_response("hello.mesh", secs(30)).await.contains("after"));
 }
 

@@ -1,6 +1,7 @@
 //! Tests that a schedule starts exactly one job per tick, despite failures, partitions and daylight-saving time.
 
 mod changes;
+mod clocks;
 mod replacement;
 mod sites;
 

@@ -9,7 +9,7 @@ use orbweave_model::{Hlc, Wall, limit};
 use std::time::Duration;
 
 /// How far ahead a record must be for nodes to regard its date as an error, with a margin.
-const FUTURE_MIN: Duration = limit::CLOCK_AHEAD_MAX.saturating_mul(5);
+pub(crate) const FUTURE_MIN: Duration = limit::CLOCK_AHEAD_MAX.saturating_mul(5);
 
 /// Returns the timestamp for a record that replaces one signed at `previous_ms`. It is later even if the local clock
 /// is behind. The exception is a record from the node's future, which nodes replace with one dated now.

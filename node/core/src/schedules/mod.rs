@@ -105,6 +105,8 @@ pub(crate) struct SchedulesView<'a> {
     pub jobs: &'a JobsView<'a>,
     pub store: &'a Store,
     pub zone: &'a str,
+    /// Later times were written while the clocks were ahead, and do not order what follows their correction.
+    pub horizon: Wall,
     /// Whether this node has exchanged records with a peer since it started, or has stopped waiting for one.
     pub has_caught_up: bool,
     /// Returns whether another zone is reachable.
@@ -275,20 +277,46 @@ impl Current {
         last.map_or(Wall(self.schedule.term.generation), |last| last.starts_after)
     }
 
+    /// Returns a problem if this version was made while the clocks were ahead.
+    fn date_problem(&self, horizon: Wall) -> Option<Problem> {
+        let date = self.schedule.term.starts_after.max(Wall(self.schedule.term.generation));
+        (date > horizon)
+            .then(|| Problem::Invalid(format!("it was changed with a clock that showed {date} UTC")))
+    }
+
     /// Returns this node's newest status, which may be about another version.
     fn newest_own_status(&self, ctx: &Context, statuses: &Statuses) -> Option<ScheduleStatus> {
-        self.own_status.clone().or_else(|| statuses.get(&ctx.me).map(|status| ScheduleStatus::clone(status)))
+        let own = self.own_status.as_ref().or_else(|| statuses.get(&ctx.me));
+        own?.up_to(ctx.latest_possible_peer_timestamp())
     }
 }
 
 /// The statuses of one schedule, by their authors.
-type Statuses = BTreeMap<NodeId, Arc<ScheduleStatus>>;
+type Statuses = BTreeMap<NodeId, ScheduleStatus>;
+
+impl ScheduleStatus {
+    /// Returns the status without the times after `horizon`, or `None` if its version is dated after it.
+    fn up_to(&self, horizon: Wall) -> Option<Self> {
+        let plausible = |time: Option<Wall>| time.filter(|time| *time <= horizon);
+        (self.generation <= horizon.0).then(|| Self {
+            fence: plausible(Some(self.fence)).unwrap_or_default(),
+            active_after: plausible(self.active_after),
+            last_started: plausible(self.last_started),
+            last_skipped: plausible(self.last_skipped),
+            ..self.clone()
+        })
+    }
+}
 
 impl SchedulesView<'_> {
     fn statuses(&self, name: &WorkloadName) -> Statuses {
         let decode = |body: &[u8]| orbweave_model::wire::decode_open("a schedule's status", body, 1_024);
         let records = self.store.rivals(RecordKind::SCHEDULE_STATUS, name.as_str());
-        records.filter_map(|record| Some((record.id().author.into(), record.read(decode).ok()?))).collect()
+        let read = |record: &Record| {
+            let status: Arc<ScheduleStatus> = record.read(decode).ok()?;
+            Some((record.id().author.into(), status.up_to(self.horizon)?))
+        };
+        records.filter_map(read).collect()
     }
 
     /// Returns the jobs of a schedule that this node coordinates, each with its tick.

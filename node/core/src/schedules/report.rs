@@ -111,7 +111,7 @@ impl Schedules {
                 && view.jobs.authority.is_revoked(&status.operator)
                 && (1..=STEWARDS_MAX).contains(&status.coordinators.len())
         };
-        statuses.values().map(|status| &**status).filter(is_revoked).max_by_key(|status| status.generation)
+        statuses.values().filter(is_revoked).max_by_key(|status| status.generation)
     }
 }
 
@@ -134,6 +134,8 @@ impl Current {
             // Revocations are known in every zone, and the schedule's own zone may have no nodes left.
             let removed = term.coordinators.iter().copied().filter(|node| view.is_removed(*node));
             problems.push(Problem::MajorityRemoved(removed.collect()));
+        } else if let Some(problem) = self.date_problem(view.horizon).filter(|_| is_set) {
+            problems.push(problem);
         } else if is_set && term.zone == view.zone && !view.jobs.is_on_scheduled_links {
             problems.extend(self.coordinator_problems(ctx, view, statuses));
             // This includes the ticks that were left to the previous coordinators.

@@ -136,7 +136,8 @@ impl Template {
     ) -> ScheduleReport {
         let mut problems = self.signed.authority_problems(ctx, view);
         let is_late = self.start_due_since.is_some_and(|since| ctx.now.mono > since + super::PUNCTUAL_WITHIN);
-        problems.extend(is_late.then_some(Problem::NotStartedInSite));
+        problems
+            .extend(self.signed.date_problem(view.horizon).or(is_late.then_some(Problem::NotStartedInSite)));
         ScheduleReport {
             name: self.signed.schedule.name.clone(),
             schedule: Some(Arc::clone(&self.signed.schedule)),
@@ -237,7 +238,7 @@ impl Template {
         let (now, term) = (ctx.wall_time(), &self.signed.schedule.term);
         let earlier = [
             Some(term.generation),
-            current.map(|current| current.schedule.term.generation),
+            current.map(|current| current.schedule.term.generation).filter(|known| *known <= view.horizon.0),
             proposed.as_ref().map(|proposed| rank(proposed).0),
         ];
         let generation = earlier.into_iter().flatten().fold(now.0, |last, of| last.max(of.saturating_add(1)));
@@ -277,6 +278,7 @@ impl Template {
 
 /// Returns whether a start would replace the one in effect.
 fn is_later(ctx: &Context, start: &Handover, current: Option<&Current>) -> bool {
+    let in_effect = current.and_then(Current::start).map(rank);
     rank(start).0 <= ctx.latest_plausible_timestamp().0
-        && Some(rank(start)) > current.and_then(Current::start).map(rank)
+        && Some(rank(start)) > in_effect.filter(|known| known.0 <= ctx.latest_possible_peer_timestamp().0)
 }

@@ -73,6 +73,10 @@ impl Schedules {
             predecessors: Vec::new(),
             is_per_site: change.is_per_site.then_some(true),
         };
+        let generation_after = |known: &Current| {
+            let next = known.schedule.term.generation.saturating_add(1);
+            if next > view.horizon.0 { now.0 } else { next.max(now.0) }
+        };
         let is_full =
             self.newest_versions().filter(|other| other.calendar.is_some()).count() >= SCHEDULES_MAX;
         let template = self.templates.get(name).map(|template| &template.signed);
@@ -82,8 +86,7 @@ impl Schedules {
             if is_set && !change.is_removal && template.is_some() != change.is_per_site {
                 return Err(ChangeError::PerSiteChanged);
             }
-            let generation =
-                known.map_or(0, |known| known.schedule.term.generation.saturating_add(1)).max(now.0);
+            let generation = known.map_or(now.0, generation_after);
             let term = Term { generation, coordinators: vec![ctx.me], ..term };
             return if is_full && !is_set { Err(ChangeError::TooMany) } else { Ok(term) };
         }
@@ -96,17 +99,20 @@ impl Schedules {
                 return Err(ChangeError::OtherZone(known.zone.clone()));
             }
             let active_after = current.active_after(&statuses);
-            term.generation = term.generation.max(known.generation.saturating_add(1));
+            term.generation = generation_after(current);
             // Only a majority of the earlier coordinators can rule out that a past tick has a job.
             let may_inherit = !change.is_forced && !change.is_removal && revoked.is_none();
             let pending = current.pending_tick(now, &statuses).filter(|_| may_inherit);
             let start = pending.map_or(now, |tick| Wall(tick.0.saturating_sub(1)));
-            term.starts_after = start.max(active_after.unwrap_or(known.starts_after));
+            let previous_start = active_after.unwrap_or(known.starts_after);
+            term.starts_after = if previous_start > view.horizon { now } else { start.max(previous_start) };
             earlier.extend(known.predecessors.iter().filter(|_| active_after.is_none()).cloned());
             earlier.push(known.coordinators.clone());
         }
         earlier.extend(revoked.map(|status| status.coordinators.clone()));
-        let is_listed = revoked.is_some() || current.is_some_and(|current| current.schedule.plan.is_some());
+        // Nodes that lack a removal with a future date refuse it, so it can be repeated.
+        let is_in_use = |of: &Current| of.schedule.plan.is_some() || of.date_problem(view.horizon).is_some();
+        let is_listed = revoked.is_some() || current.is_some_and(is_in_use);
         if change.is_removal && !is_listed {
             return Err(ChangeError::Unknown);
         }

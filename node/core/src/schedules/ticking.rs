@@ -33,7 +33,10 @@ impl Schedules {
                 self.retired_blobs.extend(&current.missing_blobs);
             }
             current.keep_blobs(ctx, &[]);
-            if current.involves_this_node(ctx) && !view.jobs.is_leaving {
+            if current.involves_this_node(ctx)
+                && !view.jobs.is_leaving
+                && current.date_problem(view.horizon).is_none()
+            {
                 current.coordinate(ctx, view);
             }
         }

@@ -3,6 +3,7 @@
 use super::format_names;
 use orbweave_api::finding::Finding;
 use orbweave_core::Node;
+use orbweave_core::schedules::Schedule;
 use orbweave_core::trouble::{span, span_in_words};
 use orbweave_model::Wall;
 use orbweave_state::record::{Record, RecordKind};
@@ -68,7 +69,9 @@ pub(crate) fn future_records(node: &Node, now: Wall) -> Option<Finding> {
     let latest = ahead.iter().map(|record| record.hlc().wall).max()?;
     let describe = |record: &&Record| match record.id().kind {
         RecordKind::TRUST => "a grant or revocation".to_owned(),
-        _ => record.id().key.clone(),
+        _ => {
+            Schedule::of(record).map_or_else(|| record.id().key.clone(), |schedule| schedule.name.to_string())
+        }
     };
     let names = Vec::from_iter(BTreeSet::from_iter(ahead.iter().map(describe)));
     Some(Finding::warning(
@@ -77,7 +80,7 @@ pub(crate) fn future_records(node: &Node, now: Wall) -> Option<Finding> {
             "changes to {} are dated up to {latest} UTC; until then, nodes that lack them refuse them",
             format_names(&names)
         ),
-        "deploy these workloads again, and repeat the other commands",
+        "deploy these workloads again, and repeat the other commands with the keys that signed them",
     ))
 }
 
