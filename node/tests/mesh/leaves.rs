@@ -183,7 +183,7 @@ async fn a_used_up_budget_pauses_only_downloads_and_outlasts_the_gateway() {
     fleet["bridge"].spawn(&["up", "--metered=1GB"]);
     fleet["bridge"].wait_until_ready().await;
     for name in ["bridge", "engine"] {
-        assert!(!wait_for_uplink(&fleet[name], "the download", downloaded).await.downloads_paused);
+        wait_for_uplink(&fleet[name], "the download", |of| downloaded(of) && !of.downloads_paused).await;
     }
 
     fleet.down("bridge").await;

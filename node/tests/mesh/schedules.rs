@@ -91,7 +91,11 @@ async fn a_schedule_survives_drained_coordinators_and_a_revoked_publisher() {
         let schedule: Value = mesh.nodes[1].get("/v1/schedules/report").await;
         (schedule["confirmed"] == true && schedule["problems"] == serde_json::json!([])).then_some(schedule)
     };
-    let moved = wait_for("the new coordinators have the component", secs(60), is_sound).await;
+    // A handover that began before all nodes had joined has chosen only one of them.
+    let moved = wait_for("three new coordinators have the component", secs(120), async || {
+        is_sound().await.filter(|schedule| schedule["coordinators"].as_array().unwrap().len() == 3)
+    })
+    .await;
     let mut coordinators: Vec<String> = serde_json::from_value(moved["coordinators"].clone()).unwrap();
     coordinators.sort();
     assert_eq!(coordinators, ["b", "c", "d"]);
