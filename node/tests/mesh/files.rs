@@ -1,7 +1,6 @@
 //! Tests the file access that manifests grant to services and jobs.
 
 use crate::support::{Mesh, Node, acquire_permit, http_request, manifest, secs, wait_for};
-use orbweave_requires::requires;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -95,8 +94,8 @@ async fn service_has_its_assets_on_every_node_and_a_scratch_dir_per_replica() {
     .await;
 }
 
-#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn python_and_javascript_programs_can_access_their_files() {
     let built = crate::toolchains::built_dir();
     let _permit = acquire_permit().await;

@@ -127,8 +127,8 @@ async fn rust_c_and_preview_1_programs_run_unmodified() {
     check_programs(&checked_in_dir(), &[("rust", "rust", 1), ("c", "c", 1), ("preview1", "c", 3)]).await;
 }
 
-#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn python_and_javascript_programs_run_unmodified() {
     let dir = built_dir();
     let _permit = acquire_permit().await;
@@ -141,16 +141,16 @@ async fn rust_c_and_preview_1_programs_run_as_services() {
     check_programs_as_services(&checked_in_dir(), &[("rust", "rust"), ("c", "c"), ("preview1", "c")]).await;
 }
 
-#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn python_and_javascript_programs_run_as_services() {
     let dir = built_dir();
     let _permit = acquire_permit().await;
     check_programs_as_services(&dir, &[("python", "python"), ("javascript", "javascript")]).await;
 }
 
-#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn todo_example_shows_an_item_added_through_another_node() {
     let dir = built_dir();
     let _permit = acquire_permit().await;
@@ -168,8 +168,8 @@ async fn todo_example_shows_an_item_added_through_another_node() {
     .await;
 }
 
-#[requires("toolchains")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn image_example_serves_images_through_another_node_and_rejects_other_files() {
     let dir = built_dir();
     let _permit = acquire_permit().await;

@@ -23,6 +23,7 @@ const SLOW_SCENARIOS: &[&str] = &[
     "steady-10000.toml",
     "wan-300-failover.toml",
     "wan-300-quiet.toml",
+    "zone-half-lost.toml",
     // `tests/sim/zones.rs` covers these two with fewer nodes.
     "zone-gateways-lost.toml",
     "zone-lost.toml",
