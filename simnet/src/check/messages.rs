@@ -1,5 +1,5 @@
 //! Checks that messages reach only subscribers, and that no acknowledged message is lost: after healing,
-//! every subscribed workload receives it unless it has expired.
+//! every subscribed workload receives it unless it has expired. No message may circle between nodes without delay.
 //!
 //! Messages that were ever stored on a lost disk or a malicious host are exempt from the delivery check.
 
@@ -23,6 +23,8 @@ use std::time::Duration;
 /// Time after which a new topic subscription is assumed to have reached all nodes, in the absence of
 /// partitions.
 const SUBSCRIPTION_PROPAGATION_TIME: Duration = Duration::from_secs(30);
+/// The number of times that one queue may store one message. A delayed routing loop needs over an hour for that.
+const VISITS_MAX: usize = 100;
 
 /// Checks that acknowledged messages arrive, and only at subscribers. See the [module](self).
 #[derive(Debug, Default)]
@@ -61,6 +63,21 @@ impl Messages {
             return Err(format!("{workload} received a message on {topic} that was never published"));
         }
         Ok(())
+    }
+
+    /// Records that a host has stored a message. Fails if the message keeps returning to the same queue.
+    fn record_entry(&mut self, message: MessageId, host: usize, key: &[u8]) -> Result<(), String> {
+        let entries = self.entries_by_message.entry(message).or_default();
+        entries.insert((host, key.to_vec()));
+        if entries.len() <= VISITS_MAX {
+            return Ok(());
+        }
+        let queue = key.get(..queue_key(QueueId(0)).len()).unwrap_or(key);
+        let later = entries.range((host, queue.to_vec())..);
+        match later.take_while(|(other, key)| *other == host && key.starts_with(queue)).count() {
+            0..=VISITS_MAX => Ok(()),
+            visits => Err(format!("a message is in a routing loop: one queue has stored it {visits} times")),
+        }
     }
 
     /// Records the messages offered to a malicious host, which may falsely acknowledge custody.
@@ -149,7 +166,7 @@ impl Checker for Messages {
                         && key.starts_with(QUEUE_ENTRIES.as_bytes())
                     {
                         for stored in StoredMessage::read_all(cluster.world.mesh, value, 0) {
-                            self.entries_by_message.entry(stored.id).or_default().insert((host, key.clone()));
+                            self.record_entry(stored.id, host, key)?;
                         }
                     }
                 }

@@ -15,7 +15,7 @@
 //! | [`Keepers`] | voters' disks: the data of exclusive work never reverts to an older version |
 //! | `Handover` | voters' disks: a new voter has every acknowledged key and object |
 //! | [`Jobs`] | job coordinators: a batch's outcome is final, and accepted jobs finish |
-//! | [`Messages`] | instances and disks: acknowledged messages arrive, and only at subscribers |
+//! | [`Messages`] | instances and disks: acknowledged messages arrive, only at subscribers, and never circle without delay |
 //! | [`Rollouts`] | starts: a revision reaches a few slots at a time, and none after it fails |
 //! | [`WorkKept`] | holders: a slot is released only for a valid reason |
 //! | [`Deaths`] | verdicts: no node is declared down on one verdict, or by an isolated node |

@@ -48,6 +48,8 @@ pub(super) struct Outgoing {
     checked_subscriptions: Option<u64>,
     is_resolving: bool,
     subscriber_placed_at: Option<Mono>,
+    /// For messages in a routing loop, the offset before which they wait together, and until when.
+    loop_delay: Option<(u64, Mono)>,
 }
 
 impl Outgoing {
@@ -332,17 +334,20 @@ impl Messages {
             || (is_ordered && !self.queues.is_first_in_group(id, hands_over(view, route)))
     }
 
-    fn is_looping(&self, ctx: &Context, id: QueueId, route: &Route) -> bool {
-        let Some(queue) =
-            self.queues.get(id).filter(|_| matches!(route, Route::Forward(_) | Route::HandOver(_)))
-        else {
-            return false;
-        };
-        let excess_hops =
-            queue.loaded_from(0).next().and_then(|(_, first)| first.hops.checked_sub(ROUTING_LOOP_HOPS));
-        excess_hops.is_some_and(|more| {
-            ctx.now.mono < queue.created_at() + ROUTING_LOOP_BACKOFF.delay_after_failures(more)
-        })
+    /// Returns whether a queue must wait because its first message is in a routing loop. The delay counts from the
+    /// latest arrival, because a message that circles returns to the same queue each time.
+    fn is_looping(&mut self, ctx: &Context, id: QueueId, route: &Route) -> bool {
+        let is_sent = matches!(route, Route::Forward(_) | Route::HandOver(_));
+        let Some(queue) = self.queues.get(id).filter(|_| is_sent) else { return false };
+        let Some((mark, first)) = queue.loaded_from(0).next() else { return false };
+        let Some(excess_hops) = first.hops.checked_sub(ROUTING_LOOP_HOPS) else { return false };
+        let delay = &mut self.outgoing.entry(id).or_default().loop_delay;
+        delay.take_if(|(end, _)| *end <= mark.message);
+        let (_, until) = delay.get_or_insert_with(|| {
+            let end = queue.head().message.saturating_add(queue.message_count());
+            (end, queue.appended_at() + ROUTING_LOOP_BACKOFF.delay_after_failures(excess_hops))
+        });
+        ctx.now.mono < *until
     }
 
     fn forward(

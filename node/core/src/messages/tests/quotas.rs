@@ -120,12 +120,16 @@ fn buffered_telemetry_survives_a_restart_and_keeps_the_newest_records() {
 }
 
 fn transfer(bench: &Bench, n: u64, topic: &str) -> PeerMessage {
+    transfer_after_hops(bench, n, topic, 1)
+}
+
+fn transfer_after_hops(bench: &Bench, n: u64, topic: &str, hops: u32) -> PeerMessage {
     let (publication, to) =
         (Publication::new(name("shop"), topic, vec![7; 1_000]), MessageAddress::parse(topic).unwrap());
     let bundle = Envelope::new(bench.world.ids[1], publication, to, (Wall(1_800_000_000_000), n))
         .bundle(MeshId([1; 32]));
     let share = Share { subscribers: vec![name("stock")], all_but: None };
-    CustodyMessage::Transfer(Transfer { ticket: n, bundle: bundle.into(), share, left_ms: u64::MAX, hops: 1 })
+    CustodyMessage::Transfer(Transfer { ticket: n, bundle: bundle.into(), share, left_ms: u64::MAX, hops })
         .into()
 }
 
@@ -145,6 +149,23 @@ fn a_flooding_peer_leaves_room_for_others() {
     bench.in_flight.push((2, 0, transfer(&bench, 99, "orders.new")));
     bench.settle();
     assert!(bench.members[0].messages.storage().bytes > used + 1_000, "each peer has its own share");
+}
+
+#[test]
+fn messages_in_a_routing_loop_are_delayed_on_every_round() {
+    let mut bench = Bench::new(3);
+    bench.world.earlier_releases = [1, 2].into();
+    bench.deploy("stock", topics("", "orders.new"), &[1]);
+    for round in 0..3 {
+        for n in 0..10 {
+            bench.in_flight.push((2, 0, transfer_after_hops(&bench, 10 * round + n, "orders.new", 10)));
+        }
+        bench.settle();
+        bench.run_for(Duration::from_secs(1));
+        assert_eq!(bench.received(1).len() as u64, 10 * round);
+        bench.run_for(Duration::from_secs(5));
+        assert_eq!(bench.received(1).len() as u64, 10 * round + 10, "they wait together");
+    }
 }
 
 #[test]
