@@ -122,3 +122,18 @@ async fn joining_or_restarting_node_never_returns_404_for_a_deployed_service() {
         n2.kill();
     }
 }
+
+#[tokio::test]
+async fn a_service_with_data_is_deployed_right_after_a_first_start_that_failed() {
+    let _permit = acquire_permit().await;
+    let mut mesh = Mesh::prepare(&[("n1", &[])]);
+    let node = &mut mesh.nodes[0];
+    node.run(&["init", "test"]).await.ok();
+    let taken = std::net::UdpSocket::bind(("127.0.0.1", node.port)).unwrap();
+    node.spawn(&["up"]);
+    assert!(node.wait_for_error_exit(secs(60)).await.contains("cannot listen on"));
+    drop(taken);
+    // The state now looks like that of a node that has lost its database, so the node first waits for peers.
+    node.up().await;
+    node.deploy(&manifest("counter", "counter", "uses: { keyvalue: { default: mesh } }\n")).await;
+}
