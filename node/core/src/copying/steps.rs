@@ -7,7 +7,7 @@ use crate::interface::Output;
 use crate::io::BatchId;
 use crate::protocol::store_copy::{CopyMessage, KeyListingPage};
 use crate::register::{Ballot, RegisterEntry};
-use crate::replica::disk::register_disk_write;
+use crate::replica::disk::{register_disk_write, split_store_id};
 use crate::replica::objects::ObjectCopy;
 use crate::replica::plan::{CopyGoal, CopyPlan, StoreCopyOutcome};
 use crate::replica::source::{self, CopySource};
@@ -115,6 +115,13 @@ impl Copier<'_> {
     fn on_key_page(&mut self, ctx: &mut Context, id: (NodeId, &WorkloadName, u64), mut page: KeyListingPage) {
         let (entries, highest) = (std::mem::take(&mut page.entries), page.highest_ballot);
         let Some((copying, _)) = self.copy_for_session(id.0, id.1, id.2) else { return };
+        // The source still uses other data of this workload. Its registers would overwrite those that this node has
+        // set aside. It starts a new session once it has changed to the same data.
+        let is_other =
+            |store: &str| split_store_id(store).is_some_and(|(_, of)| of != copying.plan.stores_created_at);
+        if page.keys.iter().any(|(store, ..)| is_other(store)) {
+            return;
+        }
         let Some(source) = copying.sources.get_mut(&id.0) else { return };
         if source.on_page(ctx.now.mono, page) {
             copying.highest_promised_ballot = copying.highest_promised_ballot.max(highest);

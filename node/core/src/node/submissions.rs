@@ -157,14 +157,6 @@ impl Node {
         self.validate_exclusivity(&name, spec)
     }
 
-    /// Returns whether a record with this body would be refused only until this node has waited for its peers.
-    #[doc(hidden)]
-    pub fn must_await_peers_for(&self, name: &WorkloadName, body: &[u8]) -> bool {
-        let has_data =
-            |body: WorkloadRecordBody| body.store_voters.is_some() || body.spec.exclusive.is_some();
-        !self.has_awaited_peers() && !self.wants(name) && WorkloadRecordBody::decode(body).is_ok_and(has_data)
-    }
-
     /// Returns why a record with this body would exceed its namespace's quota of storage.
     #[doc(hidden)]
     pub fn storage_quota_refusal(&self, name: &WorkloadName, body: &[u8]) -> Option<String> {

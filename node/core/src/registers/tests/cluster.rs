@@ -42,6 +42,7 @@ pub struct MockLookup {
     me: NodeId,
     needs_copy: bool,
     members: BTreeSet<NodeId>,
+    data_id: Option<Wall>,
 }
 
 impl StoreLookup for MockLookup {
@@ -83,7 +84,7 @@ impl StoreLookup for MockLookup {
     }
 
     fn store_creation_time(&self, _: &WorkloadName) -> StoreCreation {
-        StoreCreation::Unknown
+        self.data_id.map_or(StoreCreation::Unknown, StoreCreation::CreatedAt)
     }
 }
 
@@ -91,6 +92,8 @@ pub struct TestCluster {
     pub members: Vec<Member>,
     pub rng: ChaCha8Rng,
     pub voter_count: usize,
+    /// The ID of the stores in use, if they have one.
+    pub data_id: Option<Wall>,
     pub limits: StoreLimits,
     /// Percentage of messages that are lost.
     pub loss_percent: u32,
@@ -128,6 +131,7 @@ impl TestCluster {
             members: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             voter_count: voters,
+            data_id: None,
             limits: StoreLimits { total_bytes_max: 1 << 20, value_ttl: None },
             loss_percent: 0,
             delay_max_ms: 10,
@@ -177,6 +181,7 @@ impl TestCluster {
             me: self.id(i),
             needs_copy: self.members[i].needs_copy,
             members: self.members.iter().map(|member| member.ctx.me).collect(),
+            data_id: self.data_id,
         }
     }
 
@@ -393,7 +398,7 @@ impl TestCluster {
             let voters: Vec<NodeId> = (0..self.voter_count).map(|voter| self.id(voter)).collect();
             let holders: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.id(i)).collect();
             let plan = CopyPlan {
-                stores_created_at: Wall(0),
+                stores_created_at: self.data_id.unwrap_or(Wall(0)),
                 source_voter_set: (Change::default(), voters),
                 goal: CopyGoal::RestoreLostState,
                 keeps_local_replica: false,
@@ -406,6 +411,14 @@ impl TestCluster {
                 registers.copier().set_copy_plan(ctx, &workload(), Some(plan))
             });
         }
+    }
+
+    /// Makes a node set aside all stores but those in use.
+    pub fn set_aside_other_stores(&mut self, i: usize) {
+        let in_use = self.data_id;
+        self.with_node(i, |registers, ctx, _| {
+            registers.set_aside_other_stores(ctx, &workload(), in_use, |_| false);
+        });
     }
 
     /// Returns the number of entries on a node's disk.

@@ -93,6 +93,22 @@ fn deleted_and_expired_values_are_removed_from_all_disks() {
 }
 
 #[test]
+fn a_copy_takes_nothing_from_voters_that_still_use_other_data() {
+    let mut cluster = TestCluster::new(3, 3, 5);
+    cluster.data_id = Some(orbweave_model::Wall(1));
+    cluster.submit(0, "a", RegisterOperation::Write(Some(1)));
+    cluster.advance_ms(1_000);
+    cluster.data_id = Some(orbweave_model::Wall(2));
+    cluster.kill(0);
+    cluster.start(0, true);
+    cluster.advance_ms(5_000);
+    assert_eq!((cluster.disk_entry_count(0), cluster.has_all_data(0)), (0, false));
+    (1..3).for_each(|i| cluster.set_aside_other_stores(i));
+    cluster.advance_ms(30_000);
+    assert!(cluster.has_all_data(0));
+}
+
+#[test]
 fn concurrent_increments_of_one_key_make_progress() {
     let mut cluster = TestCluster::new(3, 3, 4);
     cluster.concurrency_max = 60;
