@@ -123,7 +123,6 @@ impl Net {
         let stop = CancellationToken::new();
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (tunnels, from_mesh_port) = mpsc::channel(HANDSHAKES_MAX);
-        let blobs = BlobStore::open(&config.blob_dir, Arc::clone(&counts)).await?;
         let (udp, address, discovery) = bind_udp_and_tcp(
             &config,
             (&events, &tunnels),
@@ -137,6 +136,8 @@ impl Net {
             tunnel::listen(address).map_err(|source| NetError::Listen { address, transport: "tcp", source })
         });
         let fallback = fallback.transpose()?;
+        // After the ports are bound, because the directory counts as a sign that the node has run before.
+        let blobs = BlobStore::open(&config.blob_dir, Arc::clone(&counts)).await?;
         let features = (!options.is_on_scheduled_links).then(|| local_features(&config, &options));
         let me = LocalHelloInfo {
             boot_id: endpoint::random_u64(),

@@ -2,11 +2,11 @@
 //! is Debian's `docker-registry`, on loopback.
 
 use crate::support::{
-    CommandOutput, Mesh, Node, ORBWEAVE, acquire_permit, component_path, manifest, secs, wait_for,
+    CommandOutput, Mesh, Node, ORBWEAVE, acquire_permit, allocate_four, component_path, manifest, secs,
+    wait_for,
 };
 use orbweave_requires::requires;
 use serde_json::{Value, json};
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -29,7 +29,7 @@ impl Registry {
     }
 
     async fn start_with(dir: &Path, passwords: Option<&str>, tls: Value) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = allocate_four();
         let host = format!("127.0.0.1:{port}");
         std::fs::create_dir_all(dir).unwrap();
         let auth = passwords.map(|passwords| {

@@ -129,11 +129,12 @@ async fn a_service_with_data_is_deployed_right_after_a_first_start_that_failed()
     let mut mesh = Mesh::prepare(&[("n1", &[])]);
     let node = &mut mesh.nodes[0];
     node.run(&["init", "test"]).await.ok();
-    let taken = std::net::UdpSocket::bind(("127.0.0.1", node.port)).unwrap();
+    let taken = std::net::UdpSocket::bind(("127.0.0.1", node.port + 1)).unwrap();
     node.spawn(&["up"]);
     assert!(node.wait_for_error_exit(secs(60)).await.contains("cannot listen on"));
     drop(taken);
-    // The state now looks like that of a node that has lost its database, so the node first waits for peers.
+    // With this directory, the state looks like that of a node that has lost its database, and waits for peers.
+    std::fs::create_dir(node.dir.blobs()).expect("a start that could not listen leaves no such directory");
     node.up().await;
     node.deploy(&manifest("counter", "counter", "uses: { keyvalue: { default: mesh } }\n")).await;
 }

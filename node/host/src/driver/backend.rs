@@ -35,6 +35,7 @@ use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::timeout;
 
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of recent events that `orbweave describe` shows for a workload.
 const DESCRIBE_COMMAND_EVENTS_MAX: usize = 50;
 /// Maximum time that the admin API waits for a command to be written to disk. A disk that takes longer is
@@ -252,6 +253,10 @@ impl Backend for NodeHandle {
         across_zones: bool,
         requires: Selector,
     ) -> Vec<NodeId> {
+        // A node that has just started knows too few nodes to choose from, and would refuse the new stores.
+        while self.ask(|node| node.has_awaited_peers()).await == Some(false) {
+            tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
+        }
         let name = workload.clone();
         self.ask(move |node| node.choose_voters_by_labels(&name, across_zones, &requires))
             .await

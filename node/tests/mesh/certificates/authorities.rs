@@ -70,8 +70,8 @@ impl Pebble {
 
 /// Starts a CA whose directory `limited` leads to a rate limit, and `malformed` to an invalid URL. Returns its port.
 pub async fn start_refusing_ca() -> u16 {
-    let port = allocate_four();
-    let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let chain = vec![CertificateDer::from_pem_file(fixture("service.pem")).unwrap()];

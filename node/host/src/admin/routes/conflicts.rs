@@ -11,9 +11,6 @@ use orbweave_api::conflicts::{LineageResponse, VersionView};
 use orbweave_core::Node;
 use orbweave_core::lineage::{ChangeIntent, Restore};
 use orbweave_model::{Wall, WorkloadName, limit};
-use std::time::Duration;
-
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn write_routes() -> Router<ActorHandle> {
     let limit = DefaultBodyLimit::max(2 * limit::RECORD_BYTES_MAX);
@@ -58,14 +55,6 @@ async fn get_lineage(
     let restore = query.restore_from.map(|id| Restore { from: Wall(id), is_complete: query.restored });
     let intent =
         ChangeIntent { discards: query.discard.map(Wall), skips_quorum_check: query.without_quorum, restore };
-    // The submission follows this request. A node that has just started would refuse one that creates data.
-    let must_wait = || {
-        let (name, body) = (name.clone(), body.clone());
-        actor.query_node(move |node| node.must_await_peers_for(&name, &body))
-    };
-    while must_wait().await == Some(true) {
-        tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
-    }
     let response = actor.query_node(move |node| {
         let lineage =
             node.lineage_for(&name, &body, intent).map_err(|e| ApiError::bad_request(e.to_string()))?;
