@@ -34,9 +34,7 @@ impl Node {
     fn dispatch_message(&mut self, from: NodeId, message: PeerMessage) -> bool {
         match message {
             PeerMessage::Job(message, _) => self.on_job_message(from, message),
-            PeerMessage::SlotStore(message, _) => {
-                self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message));
-            }
+            PeerMessage::SlotStore(message, _, data_id) => self.on_slot_store_message(from, message, data_id),
             PeerMessage::SlotRepair(message) => {
                 self.on_slot_repair_message(from, message);
                 return false;

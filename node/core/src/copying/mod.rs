@@ -72,8 +72,10 @@ pub(crate) trait RepairQueue {
     fn on_disputed(&mut self, register: (WorkloadName, RegisterKey));
 }
 
-/// Returns this node's status as the source of a voter set's data for a receiver, and whether it has that data.
-type SourceStatus<'a> = dyn Fn(&WorkloadName, NodeId, Change) -> Option<(CopySourceVoterState, bool)> + 'a;
+/// Returns this node's status as the source of a voter set's data for a receiver, whether it has that data, and the
+/// ID of its stores.
+type SourceStatus<'a> =
+    dyn Fn(&WorkloadName, NodeId, Change) -> Option<(CopySourceVoterState, bool, Option<Wall>)> + 'a;
 
 impl StoreCopies {
     pub fn next_due(&self) -> Option<Mono> {

@@ -116,6 +116,7 @@ impl CopySession {
         let mut page = KeyListingPage {
             page_number: self.current_page.0.page_number,
             nonce: self.current_page.0.nonce,
+            data_id: self.current_page.0.data_id,
             source_state_if_last_page: is_last.then_some(source_state),
             highest_ballot: replica.highest_possible_promise(),
             total_bytes: replica.total_bytes(),
@@ -148,14 +149,16 @@ impl Copier<'_> {
         (base, nonce, number): (Change, u64, u64),
     ) {
         let (from, workload, _) = &id;
-        let Some((standing, has_data)) = source_status(workload, *from, base) else {
+        let Some((standing, has_data, data_id)) = source_status(workload, *from, base) else {
             return;
         };
         let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         if number == 0 && self.copies.served_copy_sessions.get_mut(&id).is_none() {
-            let page =
-                (KeyListingPage { nonce: ctx.rng.next_u64(), ..KeyListingPage::default() }, BatchId(0));
+            let page = (
+                KeyListingPage { nonce: ctx.rng.next_u64(), data_id, ..KeyListingPage::default() },
+                BatchId(0),
+            );
             let (cursor, written, used) = (has_data.then_some(None), BTreeSet::new(), ctx.now.mono);
             let mut session = CopySession {
                 id: id.2,
@@ -171,6 +174,7 @@ impl Copier<'_> {
         }
         let is_same = |session: &&mut CopySession| {
             (session.source_voter_set_id, session.has_data_to_serve) == (base, has_data)
+                && session.current_page.0.data_id == data_id
                 && (number == 0 || session.current_page.0.nonce == nonce)
         };
         let Some(session) = self.copies.served_copy_sessions.get_mut(&id).filter(is_same) else {
@@ -204,7 +208,8 @@ impl Copier<'_> {
         else {
             return self.outbox.send_copy_message(id, CopyMessage::RestartSession, None);
         };
-        if !source_status(workload, *from, session.source_voter_set_id).is_some_and(|(_, has_data)| has_data)
+        if !source_status(workload, *from, session.source_voter_set_id)
+            .is_some_and(|(_, has_data, _)| has_data)
         {
             return;
         }

@@ -117,9 +117,8 @@ impl Copier<'_> {
         let Some((copying, _)) = self.copy_for_session(id.0, id.1, id.2) else { return };
         // The source still uses other data of this workload. Its registers would overwrite those that this node has
         // set aside. It starts a new session once it has changed to the same data.
-        let is_other =
-            |store: &str| split_store_id(store).is_some_and(|(_, of)| of != copying.plan.stores_created_at);
-        if page.keys.iter().any(|(store, ..)| is_other(store)) {
+        let listed = page.keys.iter().filter_map(|(store, ..)| Some(split_store_id(store)?.1));
+        if listed.chain(page.data_id).any(|id| id != copying.plan.stores_created_at) {
             return;
         }
         let Some(source) = copying.sources.get_mut(&id.0) else { return };

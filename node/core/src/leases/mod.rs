@@ -31,7 +31,8 @@ pub(crate) use stores::VoterStatus;
 pub(crate) use succession::{VoterChangeError, effective_voters, successors_sealed_by_majority};
 
 use crate::context::Context;
-use crate::exclusive::{Exclusive, Voter};
+use crate::exclusive::{Change, Exclusive, Voter};
+use crate::peer_message::PeerMessage;
 use crate::vault::message::{Copy, VaultMessage, Words};
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use state_loss::StateLossTracker;
@@ -120,13 +121,18 @@ impl Leases {
         std::mem::take(&mut self.newly_leased_workloads)
     }
 
+    /// Handles a message about a slot store, unless its sender uses other data of the workload than this node.
     pub fn handle_message(
         &mut self,
         ctx: &mut Context,
         view: &LeasesView<'_>,
         from: NodeId,
         message: VaultMessage,
+        data_id: Option<Wall>,
     ) {
+        if data_id.zip(self.data_ids.get(&message.workload)).is_some_and(|(theirs, own)| theirs != *own) {
+            return;
+        }
         let VaultMessage { workload, slot, ballot, opening, words: body, change } = message;
         let (key, opening) = ((workload, slot), (ballot, opening));
         match body {
@@ -144,11 +150,22 @@ impl Leases {
             Words::Inherited(copy) => self.on_slot_data_response(ctx, view, from, &key, copy),
         }
     }
-}
 
-fn slot_store_message(key: &SlotKey, opening: SlotStoreSessionId, body: Words) -> VaultMessage {
-    let ((workload, slot), (ballot, opening)) = (key.clone(), opening);
-    VaultMessage { workload, slot, ballot, opening, words: body, change: None }
+    /// Builds a message about a slot store.
+    fn build_message(&self, key: &SlotKey, session: SlotStoreSessionId, body: Words) -> PeerMessage {
+        self.build_message_of_voter_set(None, key, session, body)
+    }
+
+    fn build_message_of_voter_set(
+        &self,
+        change: Option<Change>,
+        key: &SlotKey,
+        (ballot, opening): SlotStoreSessionId,
+        words: Words,
+    ) -> PeerMessage {
+        let message = VaultMessage { workload: key.0.clone(), slot: key.1, ballot, opening, words, change };
+        PeerMessage::SlotStore(message, None, self.data_ids.get(&key.0).copied())
+    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! The replica of a slot store that each voter of exclusive work keeps. A voter retains its replica when
 //! other voters succeed it.
 
-use super::{Leases, SlotKey, SlotStoreSessionId, slot_store_message};
+use super::{Leases, SlotKey, SlotStoreSessionId};
 use crate::common::agreed_value;
 use crate::context::Context;
 use crate::entry::DatabaseEntry;
 use crate::exclusive::EXCLUSIVE_REPLICAS_MAX;
 use crate::io::Write;
-use crate::vault::message::{Changes, Copy, VaultMessage, Version, Words};
+use crate::peer_message::PeerMessage;
+use crate::vault::message::{Changes, Copy, Version, Words};
 use crate::vault::{KEY_BYTES_MAX, KEYS_MAX, VAULT_BYTES_MAX, VaultEntry};
 use minicbor::bytes::ByteVec;
 use orbweave_model::plant::{self, Plant};
@@ -270,8 +271,8 @@ impl Leases {
     }
 
     /// Builds a message from this node as a voter, tagged with its voter set.
-    fn build_replica_message(&self, key: &SlotKey, session: SlotStoreSessionId, body: Words) -> VaultMessage {
-        VaultMessage { change: Some(self.joined_voter_set(&key.0)), ..slot_store_message(key, session, body) }
+    fn build_replica_message(&self, key: &SlotKey, session: SlotStoreSessionId, body: Words) -> PeerMessage {
+        self.build_message_of_voter_set(Some(self.joined_voter_set(&key.0)), key, session, body)
     }
 
     fn persist_replica_version(&self, ctx: &mut Context, key: &SlotKey) {

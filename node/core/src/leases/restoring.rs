@@ -4,11 +4,11 @@ use super::replica::newest_agreed_copy;
 use super::succession::UNKNOWN_HOLDER;
 use super::view::LeasesView;
 use super::voter::{LeaseGrant, highest_plausible_ballot};
-use super::{Leases, SlotKey, SlotStoreSessionId, VoterRole, slot_store_message};
+use super::{Leases, SlotKey, SlotStoreSessionId, VoterRole};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::{Change, EXCLUSIVE_REPLICAS_MAX, voter_lease_duration};
-use crate::vault::message::{Copy, VaultMessage, Words};
+use crate::vault::message::{Copy, Words};
 use crate::voting::Vote;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use std::collections::BTreeSet;
@@ -42,10 +42,10 @@ impl Leases {
             for key in missing {
                 let received = self.restored_copies_by_slot.entry(key.clone()).or_default();
                 received.retain(|voter, _| voter.0 == voters.change());
-                for voter in voters.lenders() {
-                    if *voter != ctx.me && !received.contains_key(&(voters.change(), *voter)) {
-                        ctx.send(*voter, slot_store_message(&key, session, Words::Inherit));
-                    }
+                let mut silent = voters.lenders().to_vec();
+                silent.retain(|voter| *voter != ctx.me && !received.contains_key(&(voters.change(), *voter)));
+                for voter in silent {
+                    ctx.send(voter, self.build_message(&key, session, Words::Inherit));
                 }
             }
         }
@@ -80,8 +80,8 @@ impl Leases {
             && self.is_replica_complete(ctx, key)
         {
             let session = (self.latest_grant(key).map_or(0, |(_, ballot)| ballot), session.1);
-            let response = slot_store_message(key, session, Words::Inherited(self.replica_snapshot(key)));
-            ctx.send(from, VaultMessage { change: Some(voters.change()), ..response });
+            let body = Words::Inherited(self.replica_snapshot(key));
+            ctx.send(from, self.build_message_of_voter_set(Some(voters.change()), key, session, body));
         }
     }
 
@@ -156,17 +156,27 @@ impl Leases {
         }
     }
 
-    /// Sets the data that this node's votes are about. If it `replaces` other data, this node forgets its leases and
-    /// its part in the voter changes.
+    /// Sets the data that this node's votes are about. A holder of other data gives up its leases and stores. If it
+    /// `replaces` data of which this node was a voter, the node also forgets what it has restored after a loss, and its
+    /// part in the voter changes.
     pub fn set_data_id(&mut self, ctx: &mut Context, name: &WorkloadName, id: Wall, replaces: bool) {
         let is_changed = self.data_ids.insert(name.clone(), id).is_some_and(|before| before != id);
+        if is_changed || replaces {
+            ctx.is_node_state_entry_dirty |= self.state_loss_tracker.forget_workload(name, replaces);
+            self.held_leases.retain(|(workload, _), _| workload != name);
+            let open = self.slot_stores.keys().filter(|(workload, _)| workload == name);
+            for key in open.cloned().collect::<Vec<_>>() {
+                self.close_store(ctx, &key);
+            }
+        }
         if !replaces {
             if is_changed && self.voter_set_memberships.contains_key(name) {
                 self.publish_votes(ctx, name, Vec::new());
             }
             return;
         }
-        self.held_leases.retain(|(workload, _), _| workload != name);
+        self.restored_copies_by_slot.retain(|(workload, _), _| workload != name);
+        self.slots_inherited_after_loss.retain(|(workload, _)| workload != name);
         self.voter_handovers.remove(name);
         if self.voter_set_memberships.remove(name).is_some() || self.exclusive_voters(name).is_some() {
             self.publish_votes(ctx, name, Vec::new());

@@ -102,6 +102,15 @@ impl StateLossTracker {
         })
     }
 
+    /// Forgets that a workload is newer than the loss and, `with_copies`, that it was copied since: both held for
+    /// other data. Returns whether there is a loss record to persist.
+    pub fn forget_workload(&mut self, workload: &WorkloadName, with_copies: bool) -> bool {
+        let Some(loss) = &mut self.loss else { return false };
+        loss.workloads_created_after_loss.iter_mut().for_each(|names| names.retain(|name| name != workload));
+        loss.slots_copied_since_loss.retain(|(name, _)| !with_copies || name != workload);
+        true
+    }
+
     /// Like [`Self::record_workload_creation`], for the stores with the ID `since`.
     fn record_stores_creation(&mut self, workload: &WorkloadName, since: Wall, created_at: Wall) -> bool {
         let loss = self.loss.as_mut().filter(|loss| (since..created_at).contains(&loss.detected_at));
@@ -290,6 +299,24 @@ mod tests {
         assert!(tracker.record_stores_creation(&name, Wall(50), Wall(101)));
         let restarted = StateLossTracker::new(Mono(0), tracker.state_loss());
         assert_eq!([40, 50, 101].map(|id| restarted.has_lost_stores(&name, Wall(id))), [true, false, false]);
+    }
+
+    #[test]
+    fn what_held_for_other_data_does_not_vouch_for_the_new() {
+        let slot: SlotKey = ("till".parse().unwrap(), 0);
+        let mut leases = Leases::new(Mono(0), None);
+        let mut ctx = crate::testing::TestMesh::new().context(1);
+        leases.state_loss_tracker.record_loss(Mono(0), Wall(100));
+        leases.set_data_id(&mut ctx, &slot.0, Wall(200), false);
+        leases.record_workload_creation(&mut ctx, &slot.0, Wall(200));
+        assert!(!leases.has_lost_slot(&slot));
+        leases.set_data_id(&mut ctx, &slot.0, Wall(60), false);
+        assert!(leases.has_lost_slot(&slot), "this data is older than the loss");
+        leases.on_workload_restored(&mut ctx, &slot.0);
+        leases.set_data_id(&mut ctx, &slot.0, Wall(60), false);
+        assert!(!leases.has_lost_slot(&slot));
+        leases.set_data_id(&mut ctx, &slot.0, Wall(50), true);
+        assert!(leases.has_lost_slot(&slot) && leases.state_loss_tracker.has_lost_stores(&slot.0, Wall(50)));
     }
 
     #[test]

@@ -5,7 +5,7 @@ mod overlay;
 
 use super::replica::{fits_store_limits, newest_agreed_copy};
 use super::view::LeasesView;
-use super::{Leases, SlotKey, SlotStoreSessionId, slot_store_message};
+use super::{Leases, SlotKey, SlotStoreSessionId};
 use crate::context::Context;
 use crate::exclusive::{Exclusive, Voter};
 use crate::interface::Output;
@@ -243,7 +243,7 @@ impl Leases {
     }
 
     /// Closes a store and fails all its operations. The pending write may still take effect.
-    fn close_store(&mut self, ctx: &mut Context, key: &SlotKey) {
+    pub(super) fn close_store(&mut self, ctx: &mut Context, key: &SlotKey) {
         let Some(store) = self.slot_stores.remove(key) else { return };
         let carried = store.interrupted_write.map(|(_, writing)| writing);
         for (id, _) in
@@ -315,7 +315,7 @@ impl Leases {
         let pending: Vec<Voter> = replicas.into_iter().filter(|replica| !has_responded(replica)).collect();
         let opening = store.session;
         for (_, replica) in pending {
-            ctx.send(replica, slot_store_message(key, opening, payload.clone()));
+            ctx.send(replica, self.build_message(key, opening, payload.clone()));
         }
     }
 
@@ -359,7 +359,7 @@ impl Leases {
             Words::Behind => {
                 // The replica missed writes. Send it the committed data first; the pending write follows.
                 let copy = store.snapshot();
-                ctx.send(from.1, slot_store_message(key, opening, Words::Replace(copy)));
+                ctx.send(from.1, self.build_message(key, opening, Words::Replace(copy)));
             }
             Words::Fenced => {
                 store.rejecting_replicas.insert(from);
@@ -402,7 +402,7 @@ impl Leases {
             (SlotStoreOpeningStage::Ready, Some(writing)) if number < writing.sequence_number => {
                 let payload = Words::Change(writing.sequence_number, writing.changes.clone());
                 let opening = store.session;
-                ctx.send(from.1, slot_store_message(key, opening, payload));
+                ctx.send(from.1, self.build_message(key, opening, payload));
             }
             (SlotStoreOpeningStage::Ready, Some(writing)) if number == writing.sequence_number => {
                 store.acknowledging_replicas.insert(from, now);

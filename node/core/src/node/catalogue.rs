@@ -63,7 +63,6 @@ impl Node {
             self.replica_agent.note_unused_components();
         }
         for name in specified {
-            self.record_data_creation_time(&name);
             self.align_data_with_spec(&name);
             self.update_voters(&name);
             self.update_pin(&name);
@@ -85,7 +84,7 @@ impl Node {
 
     /// Records the creation time of a workload's data. If this node lost its state before that time, the
     /// loss cannot have affected the workload's data.
-    fn record_data_creation_time(&mut self, name: &WorkloadName) {
+    pub(super) fn record_data_creation_time(&mut self, name: &WorkloadName) {
         let Some(desired) = self.catalogue.workloads().get(name) else { return };
         if let Some((stores, created_at)) = desired.store_voters.as_ref().zip(desired.data_created_at()) {
             self.leases.record_stores_creation(&mut self.ctx, name, stores.since, created_at);

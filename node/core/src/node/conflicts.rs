@@ -139,16 +139,18 @@ impl Node {
         let in_use = current.filter(|_| !desired.deletes_stores_with_workload);
         let has_returned = body.voters().is_some()
             && self.registers.set_aside_other_stores(&mut self.ctx, name, in_use, is_deleted);
-        if has_returned {
-            // This node has forgotten its part in the voter changes of that data.
-            self.leases.on_stores_returned(&mut self.ctx, name);
-            self.voter_manager.mark_for_review(name);
-        }
+        self.record_data_creation_time(name);
         // Later voters were chosen after the recovery, so no earlier loss of theirs matters either.
         if let Some((survivor, at)) = body.lineage.as_ref().and_then(|lineage| lineage.recovery)
             && (survivor == self.ctx.me || body.spec.exclusive.is_some())
         {
             self.leases.accept_recovery(&mut self.ctx, name, at);
+        }
+        if has_returned {
+            // This node has forgotten its part in the voter changes of that data. An earlier recovery does not
+            // make up for that.
+            self.leases.on_stores_returned(&mut self.ctx, name);
+            self.voter_manager.mark_for_review(name);
         }
     }
 }

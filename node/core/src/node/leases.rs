@@ -10,9 +10,10 @@ use crate::node::Node;
 use crate::node::voters::voter_records;
 use crate::node_info::NodeInfo;
 use crate::protocol::slot_repair::SlotRepairMessage;
+use crate::vault::message::VaultMessage;
 use crate::voting::{Vote, Votes};
 use orbweave_model::plant::{self, Plant};
-use orbweave_model::{InstanceId, Mono, NodeId, WorkloadName};
+use orbweave_model::{InstanceId, Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::membership::{MemberState, Membership};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_state::store::Store;
@@ -79,6 +80,18 @@ impl Node {
         if self.supports_rosters() {
             self.with_leases(Leases::advance_repairs);
         }
+    }
+
+    pub(crate) fn on_slot_store_message(
+        &mut self,
+        from: NodeId,
+        message: VaultMessage,
+        data_id: Option<Wall>,
+    ) {
+        // After a deployment by an earlier release, the ID that this node remembers may be outdated.
+        let desired = self.catalogue.workloads().get(&message.workload);
+        let data_id = data_id.filter(|_| desired.is_some_and(|desired| desired.data_id.is_some()));
+        self.with_leases(|leases, ctx, view| leases.handle_message(ctx, view, from, message, data_id));
     }
 
     pub(crate) fn on_slot_repair_message(&mut self, from: NodeId, message: SlotRepairMessage) {

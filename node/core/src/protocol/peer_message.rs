@@ -16,7 +16,7 @@ use crate::protocol::vault::message::VaultMessage;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use orbweave_model::wire::{self, WireError};
-use orbweave_model::{NodeId, WorkloadName, limit};
+use orbweave_model::{NodeId, Wall, WorkloadName, limit};
 
 /// A message between nodes. A node ignores a variant that it does not know, and skips unknown trailing fields.
 ///
@@ -26,9 +26,9 @@ pub enum PeerMessage {
     /// A message about a job.
     #[n(0)]
     Job(#[n(0)] JobMessage, #[n(1)] Option<ProgressMark>),
-    /// A message about the slot store of exclusive work.
+    /// A message about the slot store of exclusive work, with the ID of the sender's data if it knows that.
     #[n(1)]
-    SlotStore(#[n(0)] VaultMessage, #[n(1)] Option<ProgressMark>),
+    SlotStore(#[n(0)] VaultMessage, #[n(1)] Option<ProgressMark>, #[n(2)] Option<Wall>),
     /// A message of the custody protocol, by which releases up to 0.3.0 forward the messages that workloads publish.
     #[n(2)]
     Custody(#[n(0)] CustodyMessage, #[n(1)] Option<ProgressMark>),
@@ -140,7 +140,7 @@ impl PeerMessage {
     pub(crate) fn mark_mut(&mut self) -> Option<&mut Option<ProgressMark>> {
         match self {
             Self::Job(_, mark)
-            | Self::SlotStore(_, mark)
+            | Self::SlotStore(_, mark, _)
             | Self::Custody(_, mark)
             | Self::Registers(_, mark) => Some(mark),
             _ => None,
@@ -156,7 +156,7 @@ impl From<JobMessage> for PeerMessage {
 
 impl From<VaultMessage> for PeerMessage {
     fn from(message: VaultMessage) -> Self {
-        Self::SlotStore(message, None)
+        Self::SlotStore(message, None, None)
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::exclusive::Change;
 use crate::register::{Ballot, RegisterEntry};
 use minicbor::{Decode, Encode};
+use orbweave_model::Wall;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum CopyMessage {
@@ -63,6 +64,9 @@ pub struct KeyListingPage {
     /// The checksum of each listed register's contents. Earlier releases send none.
     #[n(7)]
     pub checksums: Option<Vec<u32>>,
+    /// The ID of the source's stores. Earlier releases send none.
+    #[n(8)]
+    pub data_id: Option<Wall>,
 }
 
 /// The persisted voter state of the node from which stores are being copied.

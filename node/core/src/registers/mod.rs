@@ -292,8 +292,13 @@ impl Registers {
         session: (NodeId, WorkloadName, u64),
         message: CopyMessage,
     ) {
-        let status =
-            |workload: &WorkloadName, to, base| view.store_lookup.copy_source_status(workload, to, base);
+        let status = |workload: &WorkloadName, to, base| {
+            let (state, has_data) = view.store_lookup.copy_source_status(workload, to, base)?;
+            match view.store_lookup.store_creation_time(workload) {
+                StoreCreation::CreatedAt(id) => Some((state, has_data, Some(id))),
+                StoreCreation::Unknown | StoreCreation::Deleted => Some((state, has_data, None)),
+            }
+        };
         self.copier().handle_copy_message(ctx, &status, session, message);
     }
 

@@ -3,7 +3,7 @@
 use crate::context::Context;
 use crate::exclusive::Voter;
 use crate::leases::view::LeasesView;
-use crate::leases::{Leases, SlotKey, slot_store_message};
+use crate::leases::{Leases, SlotKey};
 use crate::vault::message::Words;
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl Leases {
             |voter: &Voter| store.confirmed_sequences.get(voter) < Some(&store.committed_sequence);
         for (_, node) in self.newest_voters_granting(ctx, key, store.session.0).filter(is_lagging) {
             let probe = Words::Change(PROBE_SEQUENCE_NUMBER, Vec::new());
-            ctx.send(node, slot_store_message(key, store.session, probe));
+            ctx.send(node, self.build_message(key, store.session, probe));
         }
         self.slot_stores.get_mut(key).into_iter().for_each(|store| store.last_request_at = now);
     }

@@ -5,7 +5,7 @@ use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::Exclusive;
 use crate::leases::view::LeasesView;
-use crate::leases::{Leases, NO_SESSION, slot_store_message};
+use crate::leases::{Leases, NO_SESSION};
 use crate::vault::message::{Copy, Words};
 use crate::voting::Votes;
 use orbweave_model::{NodeId, WorkloadName};
@@ -39,7 +39,7 @@ impl Leases {
                 .extend(voters.keys().filter(|voter| !received.contains(voter)).map(|voter| (*voter, *slot)));
         }
         for (voter, slot) in pending {
-            ctx.send(voter, slot_store_message(&(name.clone(), slot), NO_SESSION, Words::Inherit));
+            ctx.send(voter, self.build_message(&(name.clone(), slot), NO_SESSION, Words::Inherit));
         }
     }
 
@@ -54,7 +54,7 @@ impl Leases {
             self.voter_set_memberships.get(&key.0).map_or(&[][..], |term| &term.sealed_successor_sets);
         if seals.iter().any(|seal| seal.voters.contains(&from)) && self.is_replica_complete(ctx, key) {
             let copy = self.replica_snapshot(key);
-            ctx.send(from, slot_store_message(key, NO_SESSION, Words::Inherited(copy)));
+            ctx.send(from, self.build_message(key, NO_SESSION, Words::Inherited(copy)));
         }
     }
 

@@ -212,8 +212,8 @@ impl Bench {
     fn step(&mut self, i: usize) -> bool {
         let me = self.id(i);
         let Member { leases, ctx, .. } = &mut self.members[i];
-        if let Some(PeerMessage::SlotStore(message, _)) = ctx.next_loopback_message() {
-            self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, me, message));
+        if let Some(PeerMessage::SlotStore(message, _, data_id)) = ctx.next_loopback_message() {
+            self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, me, message, data_id));
             return true;
         }
         if let Some(RecordDraft { body, after_commit_actions: after, .. }) = ctx.next_record_draft() {
@@ -259,12 +259,13 @@ impl Bench {
     }
 
     fn deliver(&mut self, from: NodeId, i: usize, bytes: &[u8]) {
-        if let Ok(PeerMessage::SlotStore(message, _)) = PeerMessage::decode(bytes) {
+        if let Ok(PeerMessage::SlotStore(message, _, data_id)) = PeerMessage::decode(bytes) {
             self.store_message_count += 1;
             if self.zone.stalled.contains(&self.id(i)) {
                 return;
             }
-            return self.with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, from, message));
+            return self
+                .with_node(i, |leases, ctx, view| leases.handle_message(ctx, view, from, message, data_id));
         }
         if let Ok(PeerMessage::SlotRepair(message)) = PeerMessage::decode(bytes) {
             self.store_message_count += 1;

@@ -309,3 +309,30 @@ fn a_voter_takes_no_writes_to_other_data_of_the_same_workload() {
     bench.run_for_ms(20_000);
     assert_eq!(stored_values(&bench), ["old", "new", "new"]);
 }
+
+#[test]
+fn a_holder_neither_reads_nor_overwrites_other_data_of_the_same_workload() {
+    let mut bench = Bench::new(5);
+    let name = bench.slot.0.clone();
+    let set_data_id = |bench: &mut Bench, i, id, replaces| {
+        bench.with_node(i, |leases, ctx, _| {
+            if replaces {
+                leases.take_slot_data(ctx, &name);
+            }
+            leases.set_data_id(ctx, &name, Wall(id), replaces);
+        });
+    };
+    (0..5).for_each(|i| set_data_id(&mut bench, i, 7, false));
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    bench.submit(3, set("loser"));
+    // The first voter has not heard of the other data yet.
+    (1..5).for_each(|i| set_data_id(&mut bench, i, 8, i < 3));
+    bench.run_for_ms(5_000);
+    bench.members[3].results.clear();
+    bench.submit(3, get());
+    bench.submit(3, set("winner"));
+    bench.run_for_ms(5_000);
+    assert_eq!(bench.members[3].results[0], Ok(Outcome::Values(vec![None])));
+    assert_eq!(stored_values(&bench), ["loser", "winner", "winner"]);
+}

@@ -28,9 +28,11 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         highest_ballot: Ballot(5, 6),
         total_bytes: 66,
         checksums: None,
+        data_id: None,
     };
     let mark = ProgressMark { run: 1, batch_count: 2, tag: 3 };
     let checked_page = KeyListingPage { checksums: Some(vec![8]), ..page.clone() };
+    let page_with_data_id = KeyListingPage { data_id: Some(Wall(5)), ..checked_page.clone() };
     let copy = |message| PeerMessage::Copy(workload.clone(), 9, message);
     let repair = |body| {
         let (workload, data_id, voter_set) = (workload.clone(), Some(Wall(5)), Change::default());
@@ -57,6 +59,7 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
             PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, Some(8), Some(mark)),
         ),
         ("copy-page-with-checksums", copy(CopyMessage::KeyPage(Box::new(checked_page)))),
+        ("copy-page-with-data-id", copy(CopyMessage::KeyPage(Box::new(page_with_data_id)))),
         ("progress", PeerMessage::Progress(mark)),
         ("seen-progress", PeerMessage::SeenProgress(vec![mark])),
         ("disk-status", PeerMessage::DiskStatus(false)),
@@ -84,6 +87,16 @@ fn a_mark_leaves_a_message_readable_for_earlier_releases() {
     let (released, unmarked) = (Letter::Registers(messages.clone()), PeerMessage::Registers(messages, None));
     assert_eq!(unmarked.encode(), released.encode());
     assert_eq!(Letter::decode(&bytes), Ok(released));
+}
+
+#[test]
+fn a_data_id_leaves_a_message_readable_for_earlier_releases() {
+    let (workload, words) = ("till".parse().unwrap(), crate::vault::message::Words::Open);
+    let message = VaultMessage { workload, slot: 2, ballot: 3, opening: 4, words, change: None };
+    let with_id = PeerMessage::SlotStore(message.clone(), None, Some(Wall(5)));
+    let bytes = pinned!("letter-with-data-id", &with_id.encode());
+    assert_eq!(PeerMessage::decode(&bytes), Ok(with_id));
+    assert_eq!(Letter::decode(&bytes), Ok(Letter::Vault(message)));
 }
 
 #[test]

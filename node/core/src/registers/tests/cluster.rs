@@ -92,8 +92,8 @@ pub struct TestCluster {
     pub members: Vec<Member>,
     pub rng: ChaCha8Rng,
     pub voter_count: usize,
-    /// The ID of the stores in use, if they have one.
-    pub data_id: Option<Wall>,
+    /// The ID of the stores that each node uses, if they have one.
+    pub data_ids: BTreeMap<usize, Wall>,
     pub limits: StoreLimits,
     /// Percentage of messages that are lost.
     pub loss_percent: u32,
@@ -131,7 +131,7 @@ impl TestCluster {
             members: Vec::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
             voter_count: voters,
-            data_id: None,
+            data_ids: BTreeMap::new(),
             limits: StoreLimits { total_bytes_max: 1 << 20, value_ttl: None },
             loss_percent: 0,
             delay_max_ms: 10,
@@ -181,7 +181,7 @@ impl TestCluster {
             me: self.id(i),
             needs_copy: self.members[i].needs_copy,
             members: self.members.iter().map(|member| member.ctx.me).collect(),
-            data_id: self.data_id,
+            data_id: self.data_ids.get(&i).copied(),
         }
     }
 
@@ -398,7 +398,7 @@ impl TestCluster {
             let voters: Vec<NodeId> = (0..self.voter_count).map(|voter| self.id(voter)).collect();
             let holders: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != self.id(i)).collect();
             let plan = CopyPlan {
-                stores_created_at: self.data_id.unwrap_or(Wall(0)),
+                stores_created_at: self.data_ids.get(&i).copied().unwrap_or(Wall(0)),
                 source_voter_set: (Change::default(), voters),
                 goal: CopyGoal::RestoreLostState,
                 keeps_local_replica: false,
@@ -413,11 +413,11 @@ impl TestCluster {
         }
     }
 
-    /// Makes a node set aside all stores but those in use.
-    pub fn set_aside_other_stores(&mut self, i: usize) {
-        let in_use = self.data_id;
+    /// Makes a node use the stores with this ID, and set aside all others.
+    pub fn use_data(&mut self, i: usize, id: u64) {
+        self.data_ids.insert(i, Wall(id));
         self.with_node(i, |registers, ctx, _| {
-            registers.set_aside_other_stores(ctx, &workload(), in_use, |_| false);
+            registers.set_aside_other_stores(ctx, &workload(), Some(Wall(id)), |_| false);
         });
     }
 

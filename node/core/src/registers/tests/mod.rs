@@ -94,18 +94,27 @@ fn deleted_and_expired_values_are_removed_from_all_disks() {
 
 #[test]
 fn a_copy_takes_nothing_from_voters_that_still_use_other_data() {
-    let mut cluster = TestCluster::new(3, 3, 5);
-    cluster.data_id = Some(orbweave_model::Wall(1));
-    cluster.submit(0, "a", RegisterOperation::Write(Some(1)));
-    cluster.advance_ms(1_000);
-    cluster.data_id = Some(orbweave_model::Wall(2));
-    cluster.kill(0);
-    cluster.start(0, true);
-    cluster.advance_ms(5_000);
-    assert_eq!((cluster.disk_entry_count(0), cluster.has_all_data(0)), (0, false));
-    (1..3).for_each(|i| cluster.set_aside_other_stores(i));
-    cluster.advance_ms(30_000);
-    assert!(cluster.has_all_data(0));
+    for is_empty in [false, true] {
+        let mut cluster = TestCluster::new(3, 3, 5);
+        (0..3).for_each(|i| cluster.use_data(i, 1));
+        if !is_empty {
+            cluster.submit(0, "a", RegisterOperation::Write(Some(1)));
+        }
+        cluster.advance_ms(1_000);
+        cluster.use_data(0, 2);
+        cluster.kill(0);
+        cluster.start(0, true);
+        cluster.advance_ms(5_000);
+        assert_eq!((cluster.disk_entry_count(0), cluster.has_all_data(0)), (0, false));
+        (1..3).for_each(|i| cluster.use_data(i, 2));
+        cluster.submit(1, "b", RegisterOperation::Write(Some(2)));
+        cluster.advance_ms(30_000);
+        assert!(cluster.has_all_data(0));
+        cluster.kill(1);
+        cluster.submit(0, "b", RegisterOperation::Read(None));
+        cluster.advance_ms(5_000);
+        assert_eq!(last_read(&cluster, "b"), Some(2));
+    }
 }
 
 #[test]
