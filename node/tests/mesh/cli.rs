@@ -44,8 +44,10 @@ async fn readme_commands_start_a_service_on_three_nodes() {
     }
     // Nodes that have only just met may both claim a slot, until each has the other's claim.
     for node in [a, b] {
-        let has_two =
-            async || (node.get::<Vec<InstanceView>>("/v1/instances").await.len() == 2).then_some(());
+        let has_two = async || {
+            let all: Vec<InstanceView> = node.get("/v1/instances").await;
+            (all.len() == 2 && node.holders("hello").await.len() == 2).then_some(())
+        };
         wait_for("exactly two replicas", secs(20), has_two).await;
     }
     assert_listings_consistent(&mesh).await;

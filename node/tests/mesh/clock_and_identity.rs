@@ -26,6 +26,7 @@ async fn deploy_three_replicas(mesh: &Mesh) {
     mesh.nodes[0]
         .deploy(&manifest("hello", "hello-http", "replicas: 3\nroute: { host: hello.mesh }\n"))
         .await;
+    mesh.wait_for_replicas("hello", 3, &mesh.ids().await, secs(30)).await;
     assert_eq!(count_replicas(&mesh.nodes).await, 3);
 }
 

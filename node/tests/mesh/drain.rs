@@ -20,6 +20,7 @@ async fn drain_moves_all_replicas_without_failing_a_request() {
     let mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[])]).await;
     let node = &mesh.nodes[0];
     node.deploy(&manifest("hello", "hello-http", SPEC)).await;
+    mesh.wait_for_replicas("hello", 2, &mesh.ids().await, secs(30)).await;
     let before = holders(&mesh).await;
     let victim = before[0].clone();
 

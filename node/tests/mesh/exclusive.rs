@@ -21,6 +21,7 @@ async fn counter_continues_after_its_voters_change_and_its_node_is_killed() {
     let mut mesh = Mesh::start(&[("n1", &[]), ("n2", &[]), ("n3", &[]), ("n4", &[])]).await;
     let ids = mesh.ids().await;
     mesh.nodes[0].deploy(&manifest("counter", "counter", SPEC)).await;
+    mesh.wait_for_replicas("counter", 1, &ids, secs(30)).await;
     let mut last =
         wait_for("a first number", secs(30), async || increment_counter(&mesh.nodes[0]).await.ok()).await;
     for _ in 0..20 {

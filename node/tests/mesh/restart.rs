@@ -14,6 +14,7 @@ async fn last_of_three_nodes_keeps_serving_after_the_others_are_killed() {
     let spec = "replicas: 1\nroute: { host: single.mesh, idempotent: true }\n";
     mesh.nodes[0].deploy(&manifest("single", "hello-http", spec)).await;
     let ids = mesh.ids().await;
+    mesh.wait_for_replicas("single", 1, &ids, secs(60)).await;
     let holder = mesh.nodes[0].holders("single").await[0];
     // The holder of the single replica must be one of the killed nodes.
     let survivor = (0..3).rev().find(|&i| ids[i] != holder).unwrap();

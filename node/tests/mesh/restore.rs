@@ -83,7 +83,7 @@ async fn assert_has(node: &Node, contents: &Contents) {
     assert_secrets(node, &[("unused", "sesame")]).await;
     assert!(node.run(&["scale", "values", "6"]).await.failed().contains("at most 5 replicas"));
     node.run(&["rollout", "undo", "web"]).await.ok();
-    node.run(&["rollout", "status", "web"]).await.ok();
+    node.run(&["rollout", "status", "web", "--wait"]).await.ok();
     let greeting = node.wait_for_response("web.mesh", CHANGE_TIMEOUT).await;
     assert_eq!(greeting.split_whitespace().next(), contents.first_greeting.split_whitespace().next());
     let listing: Value = node.run(&["ticket", "ls", "-o", "json"]).await.json();

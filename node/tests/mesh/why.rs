@@ -303,8 +303,12 @@ async fn failure_on_another_node_is_reported_by_the_queried_node() {
     let file = mesh.root.path().join("bad.yaml");
     let spec = "health: /health\nroute: { host: bad.mesh }\nplacement: { requires: [tier=edge] }\n";
     std::fs::write(&file, manifest("bad", "trap-on-call", spec)).unwrap();
-    let output = node.run(&["deploy", "-f", file.to_str().unwrap(), "--wait", "--timeout", "15s"]).await;
-    assert!(output.failed().contains("bad/0 failed: the health check /health"));
+    let error = wait_for("a deployment that outlasts the first start", secs(120), async || {
+        let output = node.run(&["deploy", "-f", file.to_str().unwrap(), "--wait", "--timeout", "15s"]).await;
+        Some(output.failed()).filter(|error| error.contains("bad/0 failed"))
+    })
+    .await;
+    assert!(error.contains("bad/0 failed: the health check /health"), "{error}");
     let why = node.run(&["why", "bad"]).await.ok();
     let line = why.lines().find(|line| line.starts_with("Last failure: ")).expect(&why);
     assert!(line.contains(" n2 ") && line.contains("health check /health"), "{line}");
