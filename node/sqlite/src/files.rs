@@ -7,7 +7,7 @@ use crate::protocol::{
     BlobId, CHUNK_BYTES, CHUNK_PAGES, Checkpoint, Commit, Failure, Image, Import, PAGE_BYTES,
 };
 use crate::shared::Shared;
-use crate::transaction::{deadline_after, within};
+use crate::transaction::{DELETION_GROWTH_BYTES, deadline_after, within};
 use orbweave_sql::sqlite::Error;
 use rusqlite::Connection;
 use std::collections::BTreeMap;
@@ -149,6 +149,8 @@ fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<Na
         }
         Ok(verdict)
     };
+    // The export of a full database can include that margin.
+    let bytes_max = shared.limits.database_bytes + DELETION_GROWTH_BYTES;
     match with_untrusted_file(
         (&path, rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY),
         &shared.working_memory,
@@ -160,7 +162,7 @@ fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<Na
             Err(FileError::Invalid(problem))
         }
         Err(fault) => Err(fault.into()),
-        Ok(_) if copy.as_file().metadata()?.len() > shared.limits.database_bytes => Err(shared.full().into()),
+        Ok(_) if copy.as_file().metadata()?.len() > bytes_max => Err(shared.full().into()),
         Ok(_) => Ok(copy),
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 /// Number of SQLite connections that are kept for reuse: all that can run concurrently.
 const IDLE_WORKERS_MAX: usize = READERS_MAX + 1;
 /// Growth beyond the limit that a deletion may cause, by splitting pages of an index.
-const DELETION_GROWTH_BYTES: u64 = 64 << 10;
+pub(crate) const DELETION_GROWTH_BYTES: u64 = 64 << 10;
 /// Number of times that a transaction is tried if the caller has seen nothing of it.
 const ATTEMPTS_MAX: u32 = 8;
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);

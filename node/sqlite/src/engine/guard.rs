@@ -1,14 +1,15 @@
 //! What an untrusted statement may do. Connections are shared, so it may leave no state in one.
 
+use super::authoriser::{Action, Decision};
 use super::{costly, math};
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
-use rusqlite::{Connection, Result};
+use rusqlite::{Connection, Result, ffi};
 
 /// Number of SQLite's instructions between checks of the deadline.
 const PROGRESS_INSTRUCTIONS: i32 = 200;
 
 pub(super) const TRANSACTION_IN_MIGRATION: &str =
     "migrations already run in a transaction; remove BEGIN, COMMIT and ROLLBACK";
+pub(super) const NAME_NOT_UTF8: &str = "a name or an argument of a pragma is not UTF-8; convert or rename it";
 
 /// Pragmas that only read, or that change the database within a transaction.
 const ALLOWED_PRAGMAS: &[&str] = &[
@@ -58,48 +59,68 @@ pub(super) fn add_callbacks(
 }
 
 /// Returns the decision, or the reason for a denial.
-pub(super) fn authorise(context: &AuthContext<'_>, is_migration: bool) -> Result<Authorization, String> {
-    let reason = match context.action {
-        AuthAction::Pragma { pragma_name, pragma_value } => {
-            return authorise_pragma(&pragma_name.to_ascii_lowercase(), pragma_value, is_migration);
+pub(super) fn authorise(action: &Action<'_>, is_migration: bool) -> Result<Decision, String> {
+    let reason = match (action.code, action.arguments) {
+        (ffi::SQLITE_PRAGMA, [Some(name), value]) => {
+            return authorise_pragma(&name.to_ascii_lowercase(), value, is_migration);
         }
-        AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
+        (ffi::SQLITE_ATTACH | ffi::SQLITE_DETACH, _) => {
             "ATTACH, DETACH and VACUUM are not allowed; to copy or shrink a database, use `orbweave store export` and `orbweave store import`"
         }
-        AuthAction::Unknown { .. } => "this kind of statement is not allowed",
         // Every temporary table, view, index or trigger starts with a row in the temporary schema.
-        AuthAction::Insert { .. } if context.database_name == Some("temp") => {
+        (ffi::SQLITE_INSERT, _) if action.database == Some("temp") => {
             "temporary tables, views and triggers are not allowed; use WITH, or an ordinary table"
         }
-        AuthAction::Function { function_name: "load_extension" | "fts3_tokenizer" } => {
+        (ffi::SQLITE_FUNCTION, [_, Some("load_extension" | "fts3_tokenizer")]) => {
             "load_extension() and fts3_tokenizer() are not allowed; use the built-in extensions"
         }
-        AuthAction::Transaction { .. } if is_migration => TRANSACTION_IN_MIGRATION,
-        _ => return Ok(Authorization::Allow),
+        (ffi::SQLITE_TRANSACTION, _) if is_migration => TRANSACTION_IN_MIGRATION,
+        // The first and the last of the codes that we have reviewed.
+        (ffi::SQLITE_CREATE_INDEX..=ffi::SQLITE_RECURSIVE, _) => return Ok(Decision::Allow),
+        _ => "this kind of statement is not allowed",
     };
     Err(reason.to_owned())
 }
 
 /// Returns whether a statement changes a setting that can outlast its transaction.
-pub(super) fn changes_setting(context: &AuthContext<'_>) -> bool {
-    matches!(context.action, AuthAction::Pragma { pragma_name, pragma_value: Some(_) }
-        if pragma_name.eq_ignore_ascii_case("defer_foreign_keys"))
+pub(super) fn changes_setting(action: &Action<'_>) -> bool {
+    pragma_value(action, "defer_foreign_keys").is_some()
 }
 
-fn authorise_pragma(name: &str, value: Option<&str>, is_migration: bool) -> Result<Authorization, String> {
+/// Returns the value to which a statement sets `PRAGMA foreign_keys`.
+pub(super) fn foreign_keys_setting(action: &Action<'_>) -> Option<bool> {
+    parse_switch(pragma_value(action, "foreign_keys")?)
+}
+
+fn pragma_value<'a>(action: &Action<'a>, pragma: &str) -> Option<&'a str> {
+    let [name, value] = action.arguments;
+    value.filter(|_| {
+        action.code == ffi::SQLITE_PRAGMA && name.is_some_and(|name| name.eq_ignore_ascii_case(pragma))
+    })
+}
+
+fn parse_switch(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "1" | "on" | "true" | "yes" => Some(true),
+        "0" | "off" | "false" | "no" => Some(false),
+        _ => None,
+    }
+}
+
+fn authorise_pragma(name: &str, value: Option<&str>, is_migration: bool) -> Result<Decision, String> {
     let is_ignored = IGNORED_PRAGMAS.contains(&name);
-    let is_on = |value: &str| ["1", "on", "true", "yes"].iter().any(|on| value.eq_ignore_ascii_case(on));
     match value {
-        _ if ALLOWED_PRAGMAS.contains(&name) => Ok(Authorization::Allow),
-        _ if name == "optimize" => Ok(Authorization::Ignore),
-        None if is_ignored || READABLE_PRAGMAS.contains(&name) => Ok(Authorization::Allow),
-        Some(_) if is_ignored => Ok(Authorization::Ignore),
-        Some(value) if name == "foreign_keys" && (is_on(value) || is_migration) => Ok(Authorization::Ignore),
-        Some(_) if name == "foreign_keys" => {
-            Err("PRAGMA foreign_keys can be turned off only in a migration; \
-            instead of a dump, load the SQLite file with `orbweave store import`"
-                .to_owned())
-        }
+        _ if ALLOWED_PRAGMAS.contains(&name) => Ok(Decision::Allow),
+        _ if name == "optimize" => Ok(Decision::Ignore),
+        None if is_ignored || READABLE_PRAGMAS.contains(&name) => Ok(Decision::Allow),
+        Some(_) if is_ignored => Ok(Decision::Ignore),
+        Some(value) if name == "foreign_keys" => match parse_switch(value) {
+            Some(is_on) if is_on || is_migration => Ok(Decision::Ignore),
+            Some(_) => Err("PRAGMA foreign_keys can be turned off only in a migration; \
+                instead of a dump, load the SQLite file with `orbweave store import`"
+                .to_owned()),
+            None => Err(format!("PRAGMA foreign_keys cannot be {value:.64}; write ON or OFF")),
+        },
         Some(_) if READABLE_PRAGMAS.contains(&name) => {
             Err(format!("PRAGMA {name} can only be read; remove the statement"))
         }

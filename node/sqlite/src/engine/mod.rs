@@ -1,5 +1,6 @@
 //! SQLite itself: runs untrusted statements on one version of a database, and collects the changed pages.
 
+mod authoriser;
 mod costly;
 mod file;
 mod guard;

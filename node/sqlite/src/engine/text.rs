@@ -39,13 +39,6 @@ impl Kind {
     }
 }
 
-/// Returns the value to which a statement sets `PRAGMA foreign_keys`, negated.
-pub(super) fn disables_foreign_keys(sql: &str) -> Option<bool> {
-    let words: Vec<String> = words(sql).take(3).map(str::to_ascii_lowercase).collect();
-    let [pragma, name, value] = &words[..] else { return None };
-    (pragma == "pragma" && name == "foreign_keys").then(|| ["0", "off", "false", "no"].contains(&&**value))
-}
-
 /// Returns whether a statement that writes also sets `changes()`.
 pub fn counts_changes(sql: &str) -> bool {
     matches!(Kind::of(sql), Kind::Modify | Kind::Delete)

@@ -20,6 +20,7 @@ pub(crate) fn with_untrusted_file<T>(
     let result = Heap::new(memory).limited(bytes_max, 0, deadline, || {
         let mut connection = settings::limited(Connection::open_with_flags(path, flags)?)?;
         guard::add_callbacks(&mut connection, move || Instant::now() >= deadline)?;
+        drop_modules(&connection);
         // The file's header can suggest any size.
         connection.execute_batch("PRAGMA cache_size = -2000")?;
         Ok(work(&connection)?)
@@ -41,4 +42,12 @@ pub(crate) fn with_untrusted_file<T>(
         result => return result,
     };
     Err(Fault::Fatal(Error::Statement(code, format!("the file {problem}; remove that, and import it again"))))
+}
+
+/// Leaves only the ordinary tables in which virtual tables keep their data. Otherwise `integrity_check` would report
+/// a search index that differs from its content, which ordinary statements can cause.
+#[allow(unsafe_code)]
+fn drop_modules(connection: &Connection) {
+    // SAFETY: The handle is valid while the connection is borrowed, and a null list keeps no module.
+    unsafe { ffi::sqlite3_drop_modules(connection.handle(), std::ptr::null_mut()) };
 }

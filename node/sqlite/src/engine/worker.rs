@@ -1,5 +1,6 @@
 //! One SQLite connection, which serves one transaction at a time. All its methods block.
 
+use super::authoriser::{self, Action, Decision};
 use super::file::File;
 use super::heap::{self, Heap};
 use super::{Fault, Kind, guard, settings, text, vfs};
@@ -11,9 +12,9 @@ use orbweave_sql::sqlite::{Error, Rows, Value};
 use rusqlite::config::DbConfig;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::functions::FunctionFlags;
-use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{Batch, Connection, ffi};
+use std::str::Utf8Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
@@ -43,6 +44,22 @@ struct Context {
     is_spoiled: bool,
     /// The reason why the authoriser denied the current statement.
     denial: Option<String>,
+    /// The value that the current statement of a migration has given to `PRAGMA foreign_keys`.
+    foreign_keys_setting: Option<bool>,
+}
+
+impl Context {
+    fn authorise(&mut self, action: Result<Action<'_>, Utf8Error>) -> Decision {
+        let decision = action.map_err(|_| guard::NAME_NOT_UTF8.to_owned()).and_then(|action| {
+            self.is_spoiled |= guard::changes_setting(&action);
+            self.foreign_keys_setting = guard::foreign_keys_setting(&action).or(self.foreign_keys_setting);
+            guard::authorise(&action, self.is_migration)
+        });
+        decision.unwrap_or_else(|reason| {
+            self.denial = Some(reason);
+            Decision::Deny
+        })
+    }
 }
 
 #[derive(Clone)]
@@ -94,6 +111,7 @@ impl Worker {
             is_migration: false,
             is_spoiled: false,
             denial: None,
+            foreign_keys_setting: None,
         }));
         // The file is empty until it is attached, so nothing here parses a schema.
         let mut connection = settings::restricted(vfs::connect(&file)?)?;
@@ -101,14 +119,7 @@ impl Worker {
         let shared = context.clone();
         guard::add_callbacks(&mut connection, move || lock(&shared).budget.is_spent())?;
         let shared = context.clone();
-        connection.authorizer(Some(move |action: AuthContext<'_>| {
-            let mut context = lock(&shared);
-            context.is_spoiled |= guard::changes_setting(&action);
-            guard::authorise(&action, context.is_migration).unwrap_or_else(|reason| {
-                context.denial = Some(reason);
-                Authorization::Deny
-            })
-        }))?;
+        authoriser::install(&connection, move |action| lock(&shared).authorise(action))?;
         for (name, is_total) in [("changes", false), ("total_changes", true)] {
             let (shared, flags) =
                 (context.clone(), FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS);
@@ -222,17 +233,19 @@ impl Worker {
         if matches!(Kind::of(sql), Kind::Begin | Kind::BeginDeferred | Kind::Commit | Kind::Rollback) {
             return Err(refusal(ffi::SQLITE_AUTH, guard::TRANSACTION_IN_MIGRATION.to_owned()));
         }
-        let disables = text::disables_foreign_keys(sql);
-        if let Some(is_disabled) = disables {
-            self.enforce_foreign_keys(!is_disabled)?;
-        }
+        lock(&self.context).foreign_keys_setting = None;
         lock(&self.context).is_spoiled = true;
         lock(&self.context).is_migration = true;
         // A cached statement would skip the authoriser.
         self.connection.flush_prepared_statement_cache();
         let result = self.execute(&Statement::new(sql, Vec::new()), counters);
         lock(&self.context).is_migration = false;
-        result.map(|_| disables == Some(true))
+        result?;
+        let setting = lock(&self.context).foreign_keys_setting;
+        if let Some(is_enforced) = setting {
+            self.enforce_foreign_keys(is_enforced)?;
+        }
+        Ok(setting == Some(false))
     }
 
     /// Unlike the pragma, this works inside a transaction.

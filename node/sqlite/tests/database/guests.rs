@@ -158,6 +158,33 @@ async fn migrations_run_once_in_order_and_all_or_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_migration_disables_foreign_keys_in_any_spelling_or_fails() {
+    for (pragma, is_valid) in [
+        ("main.foreign_keys = OFF", true),
+        ("foreign_keys =\t0", true),
+        ("foreign_keys =\n'No'", true),
+        ("`Foreign_Keys` /* a */ (false)", true),
+        ("foreign_keys = of", false),
+    ] {
+        let node = Node::start(&Memory::new(64 << 20, 0));
+        let sql = node.sql();
+        sql.ok("CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p ON DELETE CASCADE);
+            INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)")
+            .await;
+        let rebuild = format!(
+            "PRAGMA {pragma}; CREATE TABLE q (id INTEGER PRIMARY KEY);
+            INSERT INTO q SELECT id FROM p; DROP TABLE p; ALTER TABLE q RENAME TO p"
+        );
+        let result =
+            node.database.migrate(vec![Migration { name: "1.sql".into(), sql: rebuild }], TIMEOUT).await;
+        assert_eq!(sql.number("SELECT count(*) FROM c").await, 1, "{pragma}");
+        assert_eq!(result.is_ok(), is_valid, "{pragma}: {result:?}");
+        sql.ok("DELETE FROM p").await;
+        assert_eq!(sql.number("SELECT count(*) FROM c").await, 0, "{pragma}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mathematical_functions_have_the_results_of_sqlites_own() {
     let (_node, sql) = with_table().await;
     for (call, expected) in [
@@ -186,6 +213,7 @@ async fn a_denial_names_its_cause_and_a_remedy() {
         ("PRAGMA page_size = 512", "PRAGMA page_size can only be read"),
         ("VACUUM", "store export"),
         ("CREATE TEMP TABLE x (a)", "temporary tables"),
+        ("SELECT * FROM pragma_table_info(CAST(x'ff' AS TEXT))", "not UTF-8"),
         ("SELECT * FROM absent", "no such table"),
     ] {
         let error = sql.run(statement).await.unwrap_err().to_string();

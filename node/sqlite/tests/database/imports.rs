@@ -42,6 +42,38 @@ async fn the_schema_of_an_imported_file_runs_within_a_guests_limits() {
     node.database.import(file_with(&node, "large", &large), TIMEOUT).await.unwrap();
 }
 
+async fn export_and_import(node: &Node) -> Result<(), FileError> {
+    let path = node.directory.path().join("export");
+    node.database.export(path.clone(), TIMEOUT).await?;
+    node.database.import(path, TIMEOUT).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_can_be_imported_although_its_search_indexes_are_outdated() {
+    let node = Node::start(&Memory::new(64 << 20, 0));
+    let sql = node.sql();
+    sql.ok("CREATE TABLE d (id INTEGER PRIMARY KEY, t); CREATE TABLE gone (t);
+        CREATE VIRTUAL TABLE stale USING fts4(t, content='d'); INSERT INTO d VALUES (1, 'hello');
+        CREATE VIRTUAL TABLE orphan USING fts4(t, content='gone'); DROP TABLE gone;
+        CREATE VIRTUAL TABLE good USING fts5(t); INSERT INTO good VALUES ('a b');
+        CREATE VIRTUAL TABLE r USING rtree(id, low, high); INSERT INTO r VALUES (7, 1, 2)")
+        .await;
+    export_and_import(&node).await.unwrap();
+    assert_eq!(sql.number("SELECT r.id FROM d, r, good WHERE good MATCH 'b' AND low < 1.5").await, 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_export_of_a_full_database_can_be_imported() {
+    // The store has room for both versions, which a real one allows during an import.
+    let node = Node::with(&Memory::new(64 << 20, 0), |options| options.limits.database_bytes = 256 << 10);
+    let sql = node.sql();
+    sql.ok(TABLE).await;
+    while sql.run(&fill(1, 4000)).await.is_ok() {}
+    let rows = sql.number("SELECT count(*) FROM t").await;
+    export_and_import(&node).await.unwrap();
+    assert!(rows > 50 && sql.number("SELECT count(*) FROM t").await == rows);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
     let memory = Memory::new(64 << 20, 0);
