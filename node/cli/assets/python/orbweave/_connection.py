@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any, ClassVar, NamedTuple, Self
 
 from orbweave import _calls
-from orbweave._statement import READING, outline
+from orbweave._statement import ENDING, READING, outline
 from orbweave.dbapi import DataError, Error, InterfaceError, NotAppliedError, ProgrammingError
 
 Row = tuple[Any, ...]
@@ -114,9 +114,14 @@ class Connection(ABC):
     def _execute(self, sql: str, parameters: Parameters) -> Result:
         self._check_open()
         verb = outline(sql).verb
-        if verb in {"COMMIT", "END", "ROLLBACK", "ABORT"}:
+        if verb in ENDING:
             (self.commit if verb in {"COMMIT", "END"} else self.rollback)()
             return Result()
+        # These would start a transaction of which `commit` and `rollback` know nothing.
+        is_automatic = self.isolation_level == AUTOCOMMIT and not self.in_transaction
+        if verb == "AND CHAIN" or (verb == "SAVEPOINT" and is_automatic):
+            message = f"{verb} cannot start a transaction: use BEGIN"
+            raise ProgrammingError(message)
         is_begin = verb in {"BEGIN", "START"}
         if not self.in_transaction and (is_begin or self.isolation_level != AUTOCOMMIT):
             self._begin(verb, sql if is_begin else None)

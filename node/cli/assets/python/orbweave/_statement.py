@@ -12,12 +12,14 @@ TOKEN = re.compile(
 )
 READING = frozenset({"SELECT", "VALUES", "TABLE"})
 MODIFYING = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE", "MERGE"})
+ENDING = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT"})
 
 
 class Statement(NamedTuple):
     """The outline of a statement."""
 
-    # The main keyword in upper case, which follows any `WITH` clause. `ROLLBACK TO` counts as one keyword.
+    # The main keyword in upper case, which follows any `WITH` clause. `ROLLBACK TO`, `AND CHAIN`,
+    # `COMMIT PREPARED` and `ROLLBACK PREPARED` count as one keyword.
     verb: str
     has_returning: bool
     # The distinct parameters of the form `:name`, in order.
@@ -41,4 +43,8 @@ def outline(sql: str) -> Statement:
         verb = next((word for word in words if word in READING or word in MODIFYING), verb)
     elif verb == "ROLLBACK" and "TO" in words:
         verb = "ROLLBACK TO"
+    elif verb in ENDING and words[1:2] == ["PREPARED"]:
+        verb += " PREPARED"
+    elif verb in ENDING and words[-2:] == ["AND", "CHAIN"]:
+        verb = "AND CHAIN"
     return Statement(verb, "RETURNING" in words, tuple(dict.fromkeys(names)))

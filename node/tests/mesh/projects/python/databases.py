@@ -103,12 +103,15 @@ def check_module(kind: str) -> None:
     for error, sql, parameters in [
         (dbapi.IntegrityError, "INSERT INTO t (n) VALUES (1)", []),
         (dbapi.ProgrammingError, "SELECT 1", [1]),
+        (dbapi.ProgrammingError, "COMMIT AND CHAIN", []),
         (dbapi.ProgrammingError, f"SELECT {first}", [object()]),
         (dbapi.DataError, f"SELECT {first}", ["\ud800"]),
         (dbapi.DataError, f"SELECT n FROM t WHERE n = {first}", [2**63]),
     ]:
         with expect.assertRaises(error), db:
             db.execute(sql, parameters)
+    expect.assertRaises(dbapi.ProgrammingError, other.execute, "SAVEPOINT a")
+    expect.assertRaises(dbapi.DatabaseError, other.execute, "COMMIT PREPARED 'unknown'")
     expect.assertRaises(dbapi.OperationalError, MODULES[kind].connect, "undeclared")
     (check_sqlite if kind == "sqlite" else check_postgres)(db, other)
     db.close()
