@@ -3,7 +3,7 @@
 use crate::database::Database;
 use crate::driver::blocking;
 use crate::engine::Fault;
-use crate::files::FileError;
+use crate::files::{FileError, FileOrigin};
 use crate::protocol::{BlobId, Failure, HEAD_KEY, Head, Limits, STORE_BYTES_MAX, STORE_BYTES_MIN};
 use crate::store::BULK_TIMEOUT;
 use crate::transaction::{deadline_after, within};
@@ -40,7 +40,7 @@ impl Database {
 
     /// Imports a temporary file, even if the store has lost so much that the database cannot be written. Such a
     /// database is emptied first, once the file has proved intact.
-    pub async fn replace(&self, file: &Path, timeout: Duration) -> Result<(), FileError> {
+    pub async fn replace(&self, file: &Path, origin: FileOrigin, timeout: Duration) -> Result<(), FileError> {
         // SQLite leaves these beside a file that was written in WAL mode.
         let _removed = ["-wal", "-shm"].map(|suffix| {
             let mut path = file.as_os_str().to_owned();
@@ -48,7 +48,7 @@ impl Database {
             RemoveOnDrop(path.into())
         });
         let deadline = deadline_after(timeout);
-        let copy = self.checked_copy(file.to_owned(), deadline).await?;
+        let copy = self.checked_copy(file.to_owned(), origin, deadline).await?;
         match self.import_copy(copy.clone(), deadline).await {
             Err(FileError::Database(Error::NotApplied(_)))
                 if self.empty_if_damaged(timeout).await.is_some() =>

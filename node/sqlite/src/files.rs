@@ -2,7 +2,7 @@
 
 use crate::database::{Database, random_seed};
 use crate::driver::{CHUNKS_PER_REQUEST, Driver, blocking};
-use crate::engine::{Fault, with_untrusted_file, without_counters};
+use crate::engine::{Fault, is_expression_error, with_untrusted_file, without_counters};
 use crate::protocol::{
     BlobId, CHUNK_BYTES, CHUNK_PAGES, Checkpoint, Commit, Failure, Image, Import, PAGE_BYTES,
 };
@@ -36,6 +36,16 @@ pub enum FileError {
     Database(#[from] Error),
 }
 
+/// Where a file comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileOrigin {
+    /// Anywhere. SQLite's `integrity_check` must find no damage.
+    User,
+    /// A verified copy of a database of the mesh. It is taken as it is, because there may be no other, and because
+    /// ordinary statements can leave an index that differs from its table.
+    Restore,
+}
+
 impl Database {
     /// Writes one version, no older than this call, to a file. Writers continue meanwhile.
     ///
@@ -50,19 +60,20 @@ impl Database {
     /// The store needs space for both, and the cache's directory for a copy of the file.
     pub async fn import(&self, path: PathBuf, timeout: Duration) -> Result<(), FileError> {
         let deadline = deadline_after(timeout);
-        self.import_copy(self.checked_copy(path, deadline).await?, deadline).await
+        self.import_copy(self.checked_copy(path, FileOrigin::User, deadline).await?, deadline).await
     }
 
     pub(crate) async fn checked_copy(
         &self,
         path: PathBuf,
+        origin: FileOrigin,
         deadline: Instant,
     ) -> Result<Arc<NamedTempFile>, FileError> {
         let shared = self.0.clone();
         if shared.is_read_only {
             return Err(Fault::NeedsWrite.into());
         }
-        blocking(move || normalised_copy(&shared, &path, deadline)).await?.map(Arc::new)
+        blocking(move || normalised_copy(&shared, &path, origin, deadline)).await?.map(Arc::new)
     }
 
     pub(crate) async fn import_copy(
@@ -137,17 +148,22 @@ fn copy_chunks(
 }
 
 /// Checks a file, and copies it with our page size and without free pages or a write-ahead log.
-fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<NamedTempFile, FileError> {
+fn normalised_copy(
+    shared: &Shared,
+    path: &Path,
+    origin: FileOrigin,
+    deadline: Instant,
+) -> Result<NamedTempFile, FileError> {
     // This gives a clear error for a missing file, and keeps SQLite from reading the path as a URI.
     let path = path.canonicalize()?;
     let copy = NamedTempFile::new_in(shared.directory.canonicalize()?)?;
     let check_and_copy = |source: &Connection| {
-        let verdict: String = source.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
-        if verdict == "ok" {
+        let damage = if origin == FileOrigin::User { find_damage(source)? } else { None };
+        if damage.is_none() {
             source.pragma_update(None, "page_size", PAGE_BYTES as i64)?;
             source.execute("VACUUM INTO ?", [copy.path().to_string_lossy()])?;
         }
-        Ok(verdict)
+        Ok(damage)
     };
     // The export of a full database can include that margin.
     let bytes_max = shared.limits.database_bytes + DELETION_GROWTH_BYTES;
@@ -158,12 +174,23 @@ fn normalised_copy(shared: &Shared, path: &Path, deadline: Instant) -> Result<Na
         deadline,
         check_and_copy,
     ) {
-        Ok(problem) | Err(Fault::Refused(Error::Statement(_, problem))) if problem != "ok" => {
+        Ok(Some(problem)) | Err(Fault::Refused(Error::Statement(_, problem))) => {
             Err(FileError::Invalid(problem))
         }
         Err(fault) => Err(fault.into()),
         Ok(_) if copy.as_file().metadata()?.len() > bytes_max => Err(shared.full().into()),
         Ok(_) => Ok(copy),
+    }
+}
+
+/// Returns the first finding of `integrity_check`.
+fn find_damage(file: &Connection) -> rusqlite::Result<Option<String>> {
+    match file.prepare("PRAGMA integrity_check(1)")?.query_row([], |row| row.get::<_, String>(0)) {
+        Ok(verdict) => Ok(Some(verdict).filter(|verdict| verdict != "ok")),
+        // The pages are intact, which is checked first, but an expression fails for some row. A generated column can
+        // be added to a table that has such a row.
+        Err(error) if is_expression_error(&error) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

@@ -10,6 +10,9 @@ use rusqlite::types::{Assign, ToSql, Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
 use std::sync::{Arc, Mutex};
 
+/// The end of the error of a refused call.
+pub(super) const TOO_LONG: &str = "are too long";
+
 const JSON_SUBTYPE: u32 = b'J' as u32;
 
 /// Each function's name, its number of arguments, and the largest product, which takes about a second.
@@ -38,9 +41,7 @@ pub(super) fn limit(
         let sql = format!("SELECT {name}({})", vec!["?"; count].join(", "));
         connection.create_scalar_function(name, count as i32, flags, move |call: &mut Context<'_>| {
             if length(call.get_raw(0)) * length(call.get_raw(1)) > product_max || is_spent() {
-                return Err(Error::UserFunctionError(
-                    format!("the arguments of {name}() are too long").into(),
-                ));
+                return Err(Error::UserFunctionError(format!("the arguments of {name}() {TOO_LONG}").into()));
             }
             let mut originals = lock(&originals);
             let originals = match &mut *originals {

@@ -117,7 +117,7 @@ fn authorise_pragma(name: &str, value: Option<&str>, is_migration: bool) -> Resu
         Some(value) if name == "foreign_keys" => match parse_switch(value) {
             Some(is_on) if is_on || is_migration => Ok(Decision::Ignore),
             Some(_) => Err("PRAGMA foreign_keys can be turned off only in a migration; \
-                instead of a dump, load the SQLite file with `orbweave store import`"
+                to load a dump, run `sqlite3 new.db < DUMP`, and pass new.db to `orbweave store import`"
                 .to_owned()),
             None => Err(format!("PRAGMA foreign_keys cannot be {value:.64}; write ON or OFF")),
         },

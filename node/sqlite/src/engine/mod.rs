@@ -18,7 +18,7 @@ pub use script::split_statements;
 pub(crate) use script::{line_of, statements};
 pub(crate) use text::Kind;
 pub use text::counts_changes;
-pub(crate) use untrusted::with_untrusted_file;
+pub(crate) use untrusted::{is_expression_error, with_untrusted_file};
 pub(crate) use worker::{Budget, Counters, Statement, Worker};
 
 use crate::protocol::{Failure, StoreError};

@@ -1,7 +1,7 @@
 //! Opens a file from a user. Its schema is SQL that SQLite runs, and so needs the limits of a guest's statement.
 
 use super::heap::Heap;
-use super::{Fault, guard, settings};
+use super::{Fault, costly, guard, settings};
 use crate::capacity::Share;
 use orbweave_sql::sqlite::Error;
 use rusqlite::{Connection, OpenFlags, ffi};
@@ -42,6 +42,12 @@ pub(crate) fn with_untrusted_file<T>(
         result => return result,
     };
     Err(Fault::Fatal(Error::Statement(code, format!("the file {problem}; remove that, and import it again"))))
+}
+
+/// Returns whether a running statement failed on a value, and neither on damage nor at a limit.
+pub(crate) fn is_expression_error(error: &rusqlite::Error) -> bool {
+    error.sqlite_error().is_some_and(|error| error.extended_code.get() == ffi::SQLITE_ERROR)
+        && !error.to_string().ends_with(costly::TOO_LONG)
 }
 
 /// Leaves only the ordinary tables in which virtual tables keep their data. Otherwise `integrity_check` would report

@@ -2,7 +2,7 @@
 
 use crate::{Memory, Node, TABLE, TIMEOUT, fill, until};
 use orbweave_sql::sqlite::Error;
-use orbweave_sqlite::FileError;
+use orbweave_sqlite::{FileError, FileOrigin};
 use rusqlite::functions::FunctionFlags;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::SeqCst;
@@ -63,6 +63,36 @@ async fn an_export_can_be_imported_although_its_search_indexes_are_outdated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_can_be_imported_although_a_generated_column_fails_for_a_row() {
+    for expression in ["doc ->> 'k'", "strftime('%Y', '2020-01-01', 'localtime')"] {
+        let node = Node::start(&Memory::new(64 << 20, 0));
+        let sql = node.sql();
+        sql.ok(&format!(
+            "CREATE TABLE t (doc TEXT); INSERT INTO t VALUES ('{{}}'), (''); ALTER TABLE t ADD k TEXT AS ({expression})"
+        ))
+        .await;
+        export_and_import(&node).await.unwrap();
+        assert_eq!(sql.number("SELECT count(doc) FROM t").await, 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_restore_takes_a_file_whose_index_differs_from_its_table() {
+    let node = Node::start(&Memory::new(64 << 20, 0));
+    // The new column turns the quoted text into its name.
+    let script = r#"CREATE TABLE t (a); CREATE INDEX i ON t (a) WHERE a = "b"; INSERT INTO t VALUES ('b');
+        ALTER TABLE t ADD b"#;
+    let file = file_with(&node, "in", script);
+    let refused = node.database.replace(&file, FileOrigin::User, TIMEOUT).await;
+    assert!(
+        matches!(&refused, Err(FileError::Invalid(problem)) if problem.contains("index i")),
+        "{refused:?}"
+    );
+    node.database.replace(&file, FileOrigin::Restore, TIMEOUT).await.unwrap();
+    assert_eq!(node.sql().number("SELECT count(a) FROM t").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_export_of_a_full_database_can_be_imported() {
     // The store has room for both versions, which a real one allows during an import.
     let node = Node::with(&Memory::new(64 << 20, 0), |options| options.limits.database_bytes = 256 << 10);
@@ -99,9 +129,12 @@ async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
 
     let bad = node.directory.path().join("bad");
     std::fs::write(&bad, [1; 5000]).unwrap();
-    assert!(matches!(node.database.replace(&bad, TIMEOUT).await, Err(FileError::Invalid(_))));
+    assert!(matches!(
+        node.database.replace(&bad, FileOrigin::User, TIMEOUT).await,
+        Err(FileError::Invalid(_))
+    ));
     assert!(node.database.find_lost_key(TIMEOUT).await.unwrap().is_some());
-    node.database.replace(&file, TIMEOUT).await.unwrap();
+    node.database.replace(&file, FileOrigin::User, TIMEOUT).await.unwrap();
     assert_eq!(writer.sql().number("SELECT count(*) FROM t").await, 10);
     start().sql().assert_intact().await;
 }

@@ -23,7 +23,7 @@ use orbweave_model::NodeId;
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName};
 use orbweave_sql::sqlite::Error;
 use orbweave_sqlite::protocol::PAGE_BYTES;
-use orbweave_sqlite::{FileError, Limits, MigrationRecord};
+use orbweave_sqlite::{FileError, FileOrigin, Limits, MigrationRecord};
 use orbweave_trust::access::Role;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -288,7 +288,8 @@ async fn import(
                 .await
                 .map_err(file_error)??,
         };
-        database.replace(&path, timeout).await.map_err(file_error)?;
+        let origin = if target.restore { FileOrigin::Restore } else { FileOrigin::User };
+        database.replace(&path, origin, timeout).await.map_err(file_error)?;
         Ok(plan.finish(database).await)
     })
     .await

@@ -24,8 +24,10 @@ pub(super) fn all() -> Vec<Operation> {
         "migrations",
         "`run` or `record` the migrations that the file lacks, instead of refusing it.",
     );
-    let restore =
-        Parameter::new::<bool>("restore", "The file is part of a restore, so migrations do not refuse it.");
+    let restore = Parameter::new::<bool>(
+        "restore",
+        "The file is part of a restore, so neither migrations nor SQLite's integrity check refuse it.",
+    );
     let read_only = Parameter::new::<bool>("readOnly", "Refuse statements that write.");
     let (file, statements) =
         ("/v1/store-data/{workload}/database/file", "/v1/store-data/{workload}/database/statements");
