@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any, ClassVar, NamedTuple, Self
 
 from orbweave import _calls
-from orbweave._statement import ENDING, READING, outline
+from orbweave._statement import ENDING, ENDING_WITH_MORE, READING, outline
 from orbweave.dbapi import DataError, Error, InterfaceError, NotAppliedError, ProgrammingError
 
 Row = tuple[Any, ...]
@@ -117,10 +117,12 @@ class Connection(ABC):
         if verb in ENDING:
             (self.commit if verb in {"COMMIT", "END"} else self.rollback)()
             return Result()
-        # These would start a transaction of which `commit` and `rollback` know nothing.
-        is_automatic = self.isolation_level == AUTOCOMMIT and not self.in_transaction
-        if verb == "AND CHAIN" or (verb == "SAVEPOINT" and is_automatic):
-            message = f"{verb} cannot start a transaction: use BEGIN"
+        if verb == ENDING_WITH_MORE:
+            message = "nothing may follow COMMIT or ROLLBACK: run BEGIN, or the next statement, separately"
+            raise ProgrammingError(message)
+        # SQLite would start a transaction of which `commit` knows nothing.
+        if verb == "SAVEPOINT" and self.isolation_level == AUTOCOMMIT and not self.in_transaction:
+            message = "SAVEPOINT needs a transaction: run BEGIN first"
             raise ProgrammingError(message)
         is_begin = verb in {"BEGIN", "START"}
         if not self.in_transaction and (is_begin or self.isolation_level != AUTOCOMMIT):

@@ -13,13 +13,16 @@ TOKEN = re.compile(
 READING = frozenset({"SELECT", "VALUES", "TABLE"})
 MODIFYING = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE", "MERGE"})
 ENDING = frozenset({"COMMIT", "END", "ROLLBACK", "ABORT"})
+# The verb of a text that goes on after it has ended a transaction, as with `COMMIT AND CHAIN`.
+ENDING_WITH_MORE = "END AND MORE"
+PLAIN_ENDING = re.compile(r"\w+( TRANSACTION| WORK)?( AND NO CHAIN)?")
 
 
 class Statement(NamedTuple):
     """The outline of a statement."""
 
-    # The main keyword in upper case, which follows any `WITH` clause. `ROLLBACK TO`, `AND CHAIN`,
-    # `COMMIT PREPARED` and `ROLLBACK PREPARED` count as one keyword.
+    # The main keyword in upper case, which follows any `WITH` clause. `ROLLBACK TO`, `COMMIT PREPARED` and
+    # `ROLLBACK PREPARED` count as one keyword.
     verb: str
     has_returning: bool
     # The distinct parameters of the form `:name`, in order.
@@ -45,6 +48,6 @@ def outline(sql: str) -> Statement:
         verb = "ROLLBACK TO"
     elif verb in ENDING and words[1:2] == ["PREPARED"]:
         verb += " PREPARED"
-    elif verb in ENDING and words[-2:] == ["AND", "CHAIN"]:
-        verb = "AND CHAIN"
+    elif verb in ENDING and not PLAIN_ENDING.fullmatch(" ".join(words)):
+        verb = ENDING_WITH_MORE
     return Statement(verb, "RETURNING" in words, tuple(dict.fromkeys(names)))

@@ -104,6 +104,7 @@ def check_module(kind: str) -> None:
         (dbapi.IntegrityError, "INSERT INTO t (n) VALUES (1)", []),
         (dbapi.ProgrammingError, "SELECT 1", [1]),
         (dbapi.ProgrammingError, "COMMIT AND CHAIN", []),
+        (dbapi.ProgrammingError, "COMMIT; DELETE FROM t", []),
         (dbapi.ProgrammingError, f"SELECT {first}", [object()]),
         (dbapi.DataError, f"SELECT {first}", ["\ud800"]),
         (dbapi.DataError, f"SELECT n FROM t WHERE n = {first}", [2**63]),
