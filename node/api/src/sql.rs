@@ -82,6 +82,9 @@ pub struct ImportResult {
     /// The reason why the missing migrations could not be run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration_error: Option<String>,
+    /// The migrations that the former contents had, and that have not run because no deployed revision has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undeployed_migrations: Vec<String>,
     /// The workloads whose migrations the file may lack, because the node does not have their components.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchecked_workloads: Vec<String>,

@@ -198,7 +198,7 @@ impl Runner<'_> {
         let Settings { database, key, is_read_only, .. } = self.settings;
         match error.kind {
             SqlErrorKind::Refused if message.contains("near \".\"") => failure
-                .fix("the dot commands of sqlite3 do not exist here; try SELECT name, sql FROM sqlite_schema"),
+                .fix("only the shell has .tables and .schema; try SELECT name, sql FROM sqlite_schema"),
             SqlErrorKind::Refused => failure,
             SqlErrorKind::ReadOnly if database.is_mirror() => failure.fix("write at its home: omit @mirror"),
             SqlErrorKind::ReadOnly if !database.is_writable() => failure,

@@ -145,8 +145,9 @@ pub(crate) async fn read_scoped_credentials(
         && tokio::fs::symlink_metadata(dir.join(name)).await.is_err()
     {
         let value = secrets.wait(name).await?;
-        return parse_secret_value(&value, &servers)
-            .ok_or_else(|| format!("the secret {name} is for another server"));
+        return parse_secret_value(&value, &servers).ok_or_else(|| {
+            format!("the secret {name} is for another server: correct the host and the port in its URL")
+        });
     }
     let refused = format!("the secret {name} cannot be used on this node");
     let (dir, name) = (dir.clone(), name.clone());

@@ -55,7 +55,9 @@ impl Source {
     pub fn check_migrations(&self) -> Result<(), Failure> {
         for dir in &self.migrations {
             let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-            let last = files.filter(|file| file.extension().is_some_and(|end| end == "sql")).max();
+            let last = files
+                .filter(|file| file.extension().is_some_and(|end| end.eq_ignore_ascii_case("sql")))
+                .max();
             if let Some(last) =
                 last.filter(|file| fs::read(file).is_ok_and(|sql| sql.trim_ascii().is_empty()))
             {

@@ -37,20 +37,27 @@ fn list_migrations(dir: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
     for entry in fs::read_dir(dir).map_err(|error| unreadable(dir, error))? {
         let entry = entry.map_err(|error| unreadable(dir, error))?;
         let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
-        if name.starts_with('.') || !name.ends_with(".sql") {
+        if name.starts_with('.') {
             continue;
         }
-        if name == "down.sql" || name.ends_with(".down.sql") {
+        if !is_sql(&path) {
+            if fs::read_dir(&path).into_iter().flatten().flatten().any(|inner| is_sql(&inner.path())) {
+                return Err(Failure::new(format!("the .sql files in the subdirectory {name} would not run"))
+                    .fix(format!("move each migration into {}, and other files out of it", dir.display())));
+            }
+            continue;
+        }
+        if format!(".{}", name.to_ascii_lowercase()).ends_with(".down.sql") {
             return Err(Failure::new(format!(
                 "{name} looks like it undoes a migration, but every file would run"
             ))
-            .fix("move it to another directory"));
+            .fix("move it out of the directory"));
         }
         let metadata = fs::metadata(&path).map_err(|error| unreadable(&path, error))?;
         if !metadata.is_file() || metadata.len() > MIGRATION_BYTES_MAX {
             let max_mib = MIGRATION_BYTES_MAX >> 20;
             return Err(Failure::new(format!("{name} is not a file of at most {max_mib} MiB"))
-                .fix("split it, or move it to another directory"));
+                .fix("split it, or move it out of the directory"));
         }
         fs::read_to_string(&path).map_err(|error| unreadable(&path, error))?;
         files.insert(name, path);
@@ -71,6 +78,10 @@ fn list_migrations(dir: &Path) -> Result<BTreeMap<String, PathBuf>, Failure> {
     Ok(files)
 }
 
+fn is_sql(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end.eq_ignore_ascii_case("sql"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,7 +90,7 @@ mod tests {
 
     fn bundle(files: &[&str]) -> Result<Component, String> {
         let temp = tempfile::tempdir().unwrap();
-        fs::create_dir(temp.path().join("sql")).unwrap();
+        fs::create_dir_all(temp.path().join("sql/inner")).unwrap();
         files.iter().for_each(|name| fs::write(temp.path().join("sql").join(name), name).unwrap());
         let component = Component {
             bytes: b"\0asm\x0d\0\x01\0"[..].into(),
@@ -94,9 +105,9 @@ mod tests {
 
     #[test]
     fn the_sql_files_are_bundled_for_their_database() {
-        let component = bundle(&["02.sql", "01.sql", "README.md", ".#01.sql"]).unwrap();
+        let component = bundle(&["02.SQL", "01.sql", "README.md", ".#01.sql", "inner/notes.md"]).unwrap();
         let found = Vec::from_iter(bundled_migrations(&component.bytes, "a"));
-        assert_eq!(found, [("01.sql", &b"01.sql"[..]), ("02.sql", b"02.sql")]);
+        assert_eq!(found, [("01.sql", &b"01.sql"[..]), ("02.SQL", b"02.SQL")]);
         assert!(bundled_migrations(&component.bytes, "b").is_empty());
     }
 
@@ -106,6 +117,7 @@ mod tests {
             (&["README.md"][..], "has no .sql file"),
             (&["2-b.sql", "10-c.sql"], "10-c.sql would run before 2-b.sql"),
             (&["1.up.sql", "1.down.sql"], "undoes a migration"),
+            (&["1.sql", "inner/migration.sql"], "subdirectory inner would not run"),
         ] {
             let error = bundle(files).err().unwrap();
             assert!(error.contains("uses.sqlite.a.migrations") && error.contains(expected), "{error}");

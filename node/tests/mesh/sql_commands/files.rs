@@ -173,6 +173,14 @@ async fn an_import_runs_or_records_the_migrations_that_its_file_lacks() {
     assert_eq!(restored, json!({ "migrations": ["2.sql"] }));
     assert_eq!(rows(node, "shared:orders", "SELECT * FROM t").await, json!([["old", 2]]));
 
+    // As after a rollback, the database has a migration that the revision lacks.
+    node.run(&["sql", "shared:orders", "INSERT INTO _orbweave_migrations VALUES (3, '3.sql', '', '')"])
+        .await
+        .ok();
+    let imported = import("%old.db --migrations run").await;
+    assert_contains(&imported.stderr, &[": 2.sql\n", "no deployed revision has them: 3.sql."]);
+    imported.ok();
+
     assert_contains(&import("%plain.db").await.failed(), &["1.sql, 2.sql", "--migrations record"]);
     assert_contains(
         &import("%plain.db --migrations run").await.failed(),

@@ -197,7 +197,10 @@ pub async fn check_before_import(store: &StoreClient<'_>, bytes: u64, replace: b
         return Err(Failure::new(format!(
             "{store} can hold {limit}, but the database has {needed}, so nothing was imported"
         ))
-        .fix(format!("raise its size in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy")));
+        .fix(format!(
+            "raise its size in the manifest to at least `{{ mesh: {mib}Mi }}`, and deploy. If rows were deleted from \
+             an SQLite file, `sqlite3 FILE VACUUM` may shrink it enough"
+        )));
     }
     if !replace && !info.empty {
         return Err(Failure::new(format!("{store} is not empty, so nothing was imported"))
@@ -297,6 +300,13 @@ fn report_migrations(
     if !result.migrations.is_empty() {
         let verb = if action == Some(MigrationsAction::Record) { "Recorded" } else { "Ran" };
         output::note(&format!("{verb} these migrations in {store}: {}", format(&result.migrations)));
+    }
+    if !result.undeployed_migrations.is_empty() {
+        output::warn(&format!(
+            "these migrations did not run in {store}, because no deployed revision has them: {}. They run when you \
+             deploy one that does",
+            format(&result.undeployed_migrations)
+        ));
     }
     if !result.unchecked_workloads.is_empty() {
         output::warn(&format!(

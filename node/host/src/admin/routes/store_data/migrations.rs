@@ -150,6 +150,8 @@ impl ImportPlan {
                         .fix(format!("run this command on a node that has a replica of {workload}")),
                 ),
                 _ => {
+                    let undeployed = lacking.into_iter().skip(scripts.len().saturating_sub(kept));
+                    plan.result.undeployed_migrations = undeployed.map(|record| record.name).collect();
                     plan.to_run = scripts;
                     None
                 }
