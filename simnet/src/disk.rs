@@ -376,3 +376,33 @@ fn key_prefix(kind: RecordKind, key: Option<&str>) -> Vec<u8> {
     prefix.truncate(prefix.len() - 34 - usize::from(key.is_none()));
     prefix
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Cluster, Faults, check};
+
+    #[test]
+    fn nodes_converge_after_one_lost_the_node_record_but_not_the_claim_of_a_dead_peer() {
+        let (mut cluster, timeout) = (Cluster::of(3, 1, Faults::default()), Duration::from_secs(90));
+        cluster.expect(timeout, check::members_agree);
+        let spec = cluster.spec("app", 3);
+        cluster.submit(0, "app", &spec);
+        cluster.expect(timeout, |cluster| check::placed(cluster, "app", 3));
+        cluster.run(Duration::from_secs(5));
+        (0..3).for_each(|host| cluster.kill(host));
+
+        let dead = cluster.hosts[2].id.into();
+        let kind_if_dead = |bytes| {
+            cluster.read(bytes).filter(|record| record.id().author == dead).map(|record| record.id().kind)
+        };
+        let kinds: Vec<_> = cluster.hosts[0].disk.records().map(kind_if_dead).collect();
+        assert!(kinds.contains(&Some(RecordKind::CLAIM)));
+        let mut kinds = kinds.into_iter();
+        cluster.hosts[0].disk.lose_rows(|| kinds.next() == Some(Some(RecordKind::NODE)));
+        cluster.hosts[1].disk = Disk::default();
+        cluster.start(0);
+        cluster.boot(1);
+        cluster.expect(timeout, check::converged);
+    }
+}

@@ -8,7 +8,7 @@ use crate::scope::{has_revoked_grant, is_author_trusted};
 use crate::workload::WorkloadSpec;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::{NodeId, PublicKey, WorkloadName};
-use orbweave_state::record::{Record, RecordKind, Scope};
+use orbweave_state::record::{Record, RecordId, RecordKind, Scope};
 use orbweave_trust::SecretKey;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,6 +34,17 @@ impl Node {
             })
             .map(|r| r.id().author)
             .collect();
+        // A damaged disk can lose the record that makes an author known. Peers without it refuse the author's others.
+        let authors_of = |kind| -> BTreeSet<PublicKey> {
+            let ids = others.iter().map(Record::id).filter(|id| id.kind == kind);
+            ids.map(|id| id.author).chain([self.ctx.me.into()]).collect()
+        };
+        let (members, gateways) = (authors_of(RecordKind::NODE), authors_of(RecordKind::SUMMARY));
+        let has_unknown_author = |id: &RecordId| match id.kind {
+            RecordKind::CLAIM | RecordKind::VOTE => !members.contains(&id.author),
+            RecordKind::ALLOTMENT | RecordKind::ATTACHMENT => !gateways.contains(&id.author),
+            _ => false,
+        };
         // Before other records of the same workloads, so that an older generation never wins in between.
         let mut orphaned = Vec::new();
         for record in workloads.iter().filter(|r| !is_author_trusted(&self.authority, r)) {
@@ -44,7 +55,9 @@ impl Node {
         }
         let mut restored_workloads = Vec::new();
         for record in others.into_iter().chain(workloads) {
-            if moved.contains(&record.id().author) && record.id().kind.scope() == Scope::Zone {
+            let is_of_former_zone =
+                moved.contains(&record.id().author) && record.id().kind.scope() == Scope::Zone;
+            if is_of_former_zone || has_unknown_author(record.id()) {
                 self.ctx.drop_record(record.id());
                 continue;
             }
