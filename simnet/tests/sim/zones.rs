@@ -357,8 +357,8 @@ fn record_reaches_all_zones_within_seconds() {
 
 #[test]
 fn waves_update_leaves_while_sites_are_offline_and_a_cloud_is_lost() {
-    // In the last two, the first record on a leaf's link is lost, in either direction.
-    for seed in [1, 529_914_023, 663_015_003] {
+    // In the later ones, records on a leaf's link are lost: the first in either direction, and several in a row.
+    for seed in [1, 529_914_023, 663_015_003, 13_220_014] {
         let outcome = orbweave_simnet::sites::rollouts::run(seed);
         assert_eq!((outcome.failure, outcome.counts["deploy"]), (None, 5), "seed {seed}");
     }

@@ -188,10 +188,6 @@ impl Node {
             let (mut due_at, mut number) =
                 before.remove(&peer).unwrap_or((now + UNNEEDED_LINK_BACKOFF.initial_delay, 1));
             if due_at <= now {
-                if number > 1 {
-                    // A peer that has missed the record does not know that the link leaves its zone.
-                    self.send_node_record(peer);
-                }
                 self.ctx.send(peer, PeerMessage::Uplink(UplinkMessage::Unneeded));
                 due_at = now + UNNEEDED_LINK_BACKOFF.delay_after_failures(number);
                 number = number.saturating_add(1);
@@ -256,8 +252,10 @@ impl Node {
                 }
             }
             UplinkMessage::Wants(component) if is_attached => self.prefetch_component_for_leaf(component),
+            // The sender's zone is unknown if the datagram with its node record was lost.
             UplinkMessage::Unneeded
-                if self.links.is_in_other_zone(from) && !self.links.is_needed_across_zones(from) =>
+                if (self.links.is_in_other_zone(from) || !self.nodes.contains_key(&from))
+                    && !self.links.is_needed_across_zones(from) =>
             {
                 self.links.set_leaf(from, true);
                 self.ctx.emit(Output::Disconnect { peer: from });
