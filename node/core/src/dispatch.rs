@@ -70,7 +70,7 @@ impl Node {
             PeerMessage::Copy(..)
             | PeerMessage::SignedRecord(_)
             | PeerMessage::Ping
-            | PeerMessage::Pong
+            | PeerMessage::Pong(_)
             | PeerMessage::StoreDigest(..)
             | PeerMessage::Progress(_)
             | PeerMessage::SeenProgress(_)

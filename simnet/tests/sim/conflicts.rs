@@ -137,6 +137,20 @@ fn part_of_a_split_zone_does_not_make_a_majority_for_exclusive_work() {
 }
 
 #[test]
+fn nodes_of_a_zone_that_restarts_while_it_is_cut_off_refuse_new_exclusive_work() {
+    let mut cluster = mesh(&["a", "a", "a", "a", "b", "b", "b", "b", "b"], 1);
+    (0..4).for_each(|host| cluster.kill(host));
+    cluster.partition(&[0, 1, 2, 3]);
+    cluster.run(secs(15));
+    (0..4).for_each(|host| cluster.start(host));
+    cluster.run(secs(3));
+    for host in 0..4 {
+        let refusal = deploy_exclusive(&mut cluster, host).unwrap_err();
+        assert!(refusal.contains("reaches only 4 of the 9 nodes"), "{host}: {refusal}");
+    }
+}
+
+#[test]
 fn exclusive_name_is_not_reused_while_its_voters_in_another_zone_are_cut_off() {
     let mut cluster = mesh(&["a", "a", "a", "a", "b"], 4);
     deploy_exclusive(&mut cluster, 4).unwrap();

@@ -26,6 +26,8 @@ pub(super) struct ExclusiveAdmission {
     pending_submissions: Vec<PendingSubmission>,
     /// The nodes that were probed for these submissions. They must respond even if their links have closed since.
     probed_nodes: BTreeSet<NodeId>,
+    /// Those among them that have no link to another zone, according to their last response.
+    nodes_without_remote_link: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -55,7 +57,11 @@ impl Node {
 
     /// Returns whether a node has responded through which this one hears of zones that it has no link to.
     fn hears_of_other_zones(&self, has_responded: &impl Fn(NodeId) -> bool) -> bool {
-        let local = self.links.linked_local_peers().filter(|_| !self.zones.is_gateway());
+        let unlinked = &self.exclusive_admission.nodes_without_remote_link;
+        let local = self
+            .links
+            .linked_local_peers()
+            .filter(|node| !self.zones.is_gateway() && !unlinked.contains(node));
         local.chain(self.links.linked_remote_peers()).any(|node| self.is_confirmed(node, has_responded))
     }
 
@@ -216,9 +222,19 @@ impl Node {
         }
     }
 
+    pub(super) fn respond_to_probe(&mut self, from: NodeId) {
+        let has_no_remote_link = self.links.linked_remote_peers().next().is_none();
+        self.ctx.send_unreliably(from, PeerMessage::Pong(has_no_remote_link.then_some(true)));
+    }
+
     /// Handles the response to a probe. Returns whether a submission was waiting for it.
-    pub(super) fn on_probe_response(&mut self, from: NodeId) -> bool {
-        let pending = &mut self.exclusive_admission.pending_submissions;
+    pub(super) fn on_probe_response(&mut self, from: NodeId, has_no_remote_link: bool) -> bool {
+        let ExclusiveAdmission { pending_submissions: pending, nodes_without_remote_link, .. } =
+            &mut self.exclusive_admission;
+        match has_no_remote_link {
+            true => nodes_without_remote_link.insert(from),
+            false => nodes_without_remote_link.remove(&from),
+        };
         pending.iter_mut().for_each(|submission| submission.responders.extend([from]));
         let was_awaited = !pending.is_empty();
         self.decide_pending_submissions();
@@ -242,7 +258,7 @@ impl Node {
             }
         }
         if self.exclusive_admission.pending_submissions.is_empty() {
-            self.exclusive_admission.probed_nodes.clear();
+            self.exclusive_admission = ExclusiveAdmission::default();
         }
     }
 }

@@ -181,8 +181,10 @@ impl Node {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            PeerMessage::Ping => self.ctx.send_unreliably(from, PeerMessage::Pong),
-            PeerMessage::Pong => return self.on_probe_response(from),
+            PeerMessage::Ping => self.respond_to_probe(from),
+            PeerMessage::Pong(has_no_remote_link) => {
+                return self.on_probe_response(from, has_no_remote_link == Some(true));
+            }
             PeerMessage::StoreDigest(name, change, sum, contents, mark) => {
                 mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {

@@ -45,9 +45,9 @@ pub enum PeerMessage {
     /// A liveness probe for a voter in another zone, which the membership protocol does not monitor.
     #[n(18)]
     Ping,
-    /// The response to `Ping`.
+    /// The response to `Ping`. Holds `true` if the sender has no link to another zone.
     #[n(19)]
-    Pong,
+    Pong(#[n(0)] Option<bool>),
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
     /// the workload, the voter set, the sum of the registers' ballots, the sum of the checksums of their
     /// contents, and the sender's progress mark.

@@ -68,7 +68,8 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("slot-fetch", repair(SlotRepairBody::Fetch(2))),
         ("slot-data", repair(SlotRepairBody::Data(2, slot_data))),
         ("ping", PeerMessage::Ping),
-        ("pong", PeerMessage::Pong),
+        ("pong", PeerMessage::Pong(None)),
+        ("pong-without-remote-links", PeerMessage::Pong(Some(true))),
     ] {
         let bytes = orbweave_golden::pinned!(&format!("extension-{name}"), &wire::encode(&message));
         assert_eq!(PeerMessage::decode(&bytes), Ok(message));
