@@ -74,22 +74,30 @@ impl Allotments {
             let mut others = cluster.hosts.iter().enumerate().filter(|(i, _)| *i != host);
             others.any(|(_, other)| other.disk.newest(key) == Some(value))
         };
-        for write in writes {
-            if let Write::PutRecord { key, value } = write
-                && let Some(record) = cluster.read(value)
-                && record.id().kind == RecordKind::ALLOTMENT
-                && cluster.is_author(host, &record)
-                && !is_known(key, value)
-                && let Ok(allotment) = Allotment::decode(record.body())
-            {
-                let name = &record.id().key;
-                // The zone's earlier assignments, from any of its leaders.
-                let before = cluster.claims_assigned_to_zone(host, &allotment.zone, name);
-                let slots =
-                    allotment.claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
-                let taken = slots.filter(|slot| before.iter().all(|claim| claim.at(*slot).is_none()));
-                self.newly_assigned_slots.extend(taken.map(|slot| (name.clone(), slot)));
+        let assignments = || {
+            writes.iter().filter_map(|write| {
+                let Write::PutRecord { key, value } = write else { return None };
+                let record =
+                    cluster.read(value).filter(|record| record.id().kind == RecordKind::ALLOTMENT)?;
+                let allotment = Allotment::decode(record.body()).ok()?;
+                Some((key, value, record, allotment))
+            })
+        };
+        for (key, value, record, allotment) in assignments() {
+            if !cluster.is_author(host, &record) || is_known(key, value) {
+                continue;
             }
+            let name = &record.id().key;
+            // The zone's earlier assignments, from any of its leaders. A predecessor's can arrive in the same input
+            // that makes this node take them over, and is then among these writes.
+            let mut before = cluster.claims_assigned_to_zone(host, &allotment.zone, name);
+            before.extend(assignments().filter_map(|(_, _, other, theirs)| {
+                let is_related = other.id().key == *name && theirs.zone == allotment.zone;
+                (is_related && !cluster.is_author(host, &other)).then_some(theirs.claim)
+            }));
+            let slots = allotment.claim.ranges.iter().flat_map(|range| range.slots.start..range.slots.end);
+            let taken = slots.filter(|slot| before.iter().all(|claim| claim.at(*slot).is_none()));
+            self.newly_assigned_slots.extend(taken.map(|slot| (name.clone(), slot)));
         }
     }
 }
