@@ -37,8 +37,9 @@ use std::collections::BTreeSet;
 /// Checks that a running slot is released only for a valid reason. See the [module](self).
 #[derive(Debug, Default)]
 pub struct WorkKept {
-    /// Slots that the node released while handling its current input, each with its previous claim.
-    released_slots: Vec<(String, u32, ClaimRange)>,
+    /// Slots that the node released while handling its current input, each with its previous claim and
+    /// whether that claim requested its move. The release replaces the request with that for another slot.
+    released_slots: Vec<(String, u32, ClaimRange, bool)>,
     leaving_hosts: BTreeSet<usize>,
 }
 
@@ -55,9 +56,9 @@ impl Checker for WorkKept {
                 self.record_released_slots(cluster, host, writes)
             }
             Observed::Settled if !self.released_slots.is_empty() => {
-                for (name, slot, claim) in std::mem::take(&mut self.released_slots) {
+                for (name, slot, claim, was_moving) in std::mem::take(&mut self.released_slots) {
                     if !cluster.is_controlled(host) && !self.leaving_hosts.contains(&host) {
-                        self.check_slot_release(cluster, host, &name, slot, &claim)?;
+                        self.check_slot_release(cluster, host, &name, (slot, &claim), was_moving)?;
                     }
                 }
             }
@@ -83,10 +84,14 @@ impl WorkKept {
                     Some((workload, claim)) if workload == name => claim,
                     _ => cluster.latest_own_claim(host, &name).unwrap_or_default(),
                 };
+                let me = cluster.hosts[host].id;
+                let fields = cluster.claim_fields_on_host(host, RecordScope::DurableAndPending, &name, me);
+                let was_moving = |slot| fields.move_request.is_some_and(|request| request.covers(slot));
                 for range in before.ranges.iter().filter(|range| range.phase == Phase::Running) {
                     let lost = |slot: &u32| claim.at(*slot).is_none_or(|now| now.phase == Phase::Draining);
                     let lost = (range.slots.start..range.slots.end).filter(lost);
-                    self.released_slots.extend(lost.map(|slot| (name.clone(), slot, *range)));
+                    self.released_slots
+                        .extend(lost.map(|slot| (name.clone(), slot, *range, was_moving(slot))));
                 }
                 last = Some((name, claim));
             }
@@ -98,10 +103,12 @@ impl WorkKept {
         cluster: &Cluster,
         host: usize,
         name: &str,
-        slot: u32,
-        mine: &ClaimRange,
+        (slot, mine): (u32, &ClaimRange),
+        was_moving: bool,
     ) -> Result<(), String> {
-        let any = |record_set| has_reason_to_release(cluster, host, record_set, name, (slot, mine));
+        let has_reason =
+            |scope, moves| has_reason_to_release(cluster, host, scope, name, (slot, mine), moves);
+        let any = |scope| has_reason(scope, false) || (was_moving && has_reason(scope, true));
         let is_cloned = cluster.other_host_with_same_key(host).is_some();
         if any(RecordScope::DurableAndPending)
             || any(RecordScope::Durable)
@@ -137,6 +144,7 @@ fn has_reason_to_release(
     record_set: RecordScope,
     name: &str,
     (slot, mine): (u32, &ClaimRange),
+    requests_move: bool,
 ) -> bool {
     let me = cluster.hosts[host].id;
     let Some(authority) = cluster.authority_on_host(host, record_set) else { return true };
@@ -157,7 +165,7 @@ fn has_reason_to_release(
     }
     let rule = spec.reconcile.unwrap_or_default();
     let view = HostView { cluster, host_index: host, record_scope: record_set, authority: &authority };
-    let yields = view.should_yield(name, slot, me, &spec);
+    let yields = requests_move || view.should_yield(name, slot, me, &spec);
     if spec.is_on_each_node() {
         let own = cluster.latest_own_claim(host, name).unwrap_or_default();
         let has_another = own.ranges.iter().any(|r| r.slots.start < slot && r.phase != Phase::Draining);
