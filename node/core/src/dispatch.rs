@@ -69,7 +69,7 @@ impl Node {
             PeerMessage::Mirror(name, id, message) => self.on_mirror_message(from, (name, id), message),
             PeerMessage::Copy(..)
             | PeerMessage::SignedRecord(_)
-            | PeerMessage::Ping
+            | PeerMessage::Ping(_)
             | PeerMessage::Pong(_)
             | PeerMessage::StoreDigest(..)
             | PeerMessage::Progress(_)

@@ -6,8 +6,9 @@ use orbweave_core::exclusive::Exclusive;
 use orbweave_core::interface::Input;
 use orbweave_core::lineage::ChangeIntent;
 use orbweave_core::register::StoreVoters;
+use orbweave_core::sites::UPLINK_LABEL;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
-use orbweave_model::{Wall, WorkloadName};
+use orbweave_model::{Label, Wall, WorkloadName};
 use orbweave_simnet::check::members_agree;
 use orbweave_simnet::{Cluster, Disk, Faults, HostOptions};
 use orbweave_state::membership::MemberState;
@@ -147,6 +148,58 @@ fn nodes_of_a_zone_that_restarts_while_it_is_cut_off_refuse_new_exclusive_work()
     for host in 0..4 {
         let refusal = deploy_exclusive(&mut cluster, host).unwrap_err();
         assert!(refusal.contains("reaches only 4 of the 9 nodes"), "{host}: {refusal}");
+    }
+}
+
+/// Returns a mesh in which the zone `a` is a leaf if `has_leaf` is set. Hosts join through the first one.
+fn mesh_with_leaf(zones: &[&str], has_leaf: bool) -> Cluster {
+    let options = |zone: &&str| {
+        let uplink = Label { key: UPLINK_LABEL.into(), value: "leaf".into() };
+        let labels = (has_leaf && *zone == "a").then_some(uplink).into_iter().collect();
+        HostOptions { zone: (*zone).to_owned(), labels, ..HostOptions::default() }
+    };
+    let mut cluster = Cluster::with(zones.iter().map(options).collect(), 1, Faults::default());
+    cluster.run(secs(180));
+    cluster
+}
+
+/// Submits new exclusive work on all of `hosts` at the same time.
+fn deploy_on_each(cluster: &mut Cluster, hosts: &[usize], prefix: &str) -> Vec<Result<(), String>> {
+    let submit = |&host: &usize| {
+        let name = format!("{prefix}-{host}");
+        let spec = WorkloadSpec { exclusive: Some(sole_voter(cluster, host)), ..cluster.spec(&name, 1) };
+        let version = (&spec, &WorkloadOptions::default());
+        (host, cluster.submit_change(host, &name.parse().unwrap(), version, ChangeIntent::default()))
+    };
+    let commands: Vec<_> = hosts.iter().map(submit).collect();
+    commands.into_iter().map(|(host, command)| reply(cluster, host, command)).collect()
+}
+
+#[test]
+fn every_node_of_a_minority_refuses_new_exclusive_work_as_soon_as_it_is_cut_off() {
+    // With five nodes cut off, the zone `a` still reaches the zone `b`.
+    for (cut_off, has_leaf) in [(4, false), (5, false), (4, true), (5, true)] {
+        let mut cluster = mesh_with_leaf(&["c", "c", "c", "c", "c", "c", "b", "a", "a", "a", "a"], has_leaf);
+        let minority: Vec<usize> = (11 - cut_off..11).collect();
+        assert_eq!(deploy_on_each(&mut cluster, &minority, "before"), vec![Ok(()); cut_off], "{has_leaf}");
+        cluster.run(secs(10));
+        cluster.partition(&minority);
+        for outcome in deploy_on_each(&mut cluster, &minority, "during") {
+            let is_refused = outcome.as_ref().is_err_and(|why| why.contains("reaches only"));
+            assert!(is_refused, "{cut_off} cut off, leaf: {has_leaf}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn every_node_of_a_healthy_mesh_accepts_new_exclusive_work() {
+    for (hub_size, has_leaf) in (1..=5).flat_map(|size| [(size, false), (size, true)]) {
+        let zones = [vec!["b"; hub_size], vec!["a"; 4]].concat();
+        let mut cluster = mesh_with_leaf(&zones, has_leaf);
+        for host in 0..zones.len() {
+            let outcome = deploy_on_each(&mut cluster, &[host], "shop");
+            assert_eq!(outcome, [Ok(())], "host {host}, hub of {hub_size}, leaf: {has_leaf}");
+        }
     }
 }
 

@@ -167,7 +167,7 @@ impl Node {
     ) -> Result<Vec<u8>, SpecError> {
         let submitter = Submitter {
             incarnation: self.identity_tracker.own_incarnation.map_or(0, |life| life.number),
-            reachable_nodes: self.count_nodes(|_| true).reachable,
+            reachable_nodes: self.count_nodes().reachable,
             now: self.ctx.wall_time(),
         };
         let next = WorkloadRecordBody::decode(body)?;

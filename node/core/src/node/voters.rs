@@ -155,7 +155,7 @@ impl Node {
         self.links.retain_pinned_peers(&wanted);
         for node in self.remote_voters.take_due_probes(self.ctx.now.mono, &(&wanted & &probed)) {
             if self.links.is_linked(node) {
-                self.ctx.send_unreliably(node, PeerMessage::Ping);
+                self.ctx.send_unreliably(node, PeerMessage::Ping(None));
             }
         }
         self.with_links(crate::links::Links::dial_unlinked_peers);
@@ -181,10 +181,8 @@ impl Node {
                 self.ingest_records(vec![bytes.into()], self.record_source(from));
                 return true;
             }
-            PeerMessage::Ping => self.respond_to_probe(from),
-            PeerMessage::Pong(has_no_remote_link) => {
-                return self.on_probe_response(from, has_no_remote_link == Some(true));
-            }
+            PeerMessage::Ping(should_relay) => self.respond_to_probe(from, should_relay == Some(true)),
+            PeerMessage::Pong(responder) => return self.on_probe_response(from, responder),
             PeerMessage::StoreDigest(name, change, sum, contents, mark) => {
                 mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {

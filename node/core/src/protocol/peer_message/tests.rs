@@ -8,7 +8,7 @@ use crate::protocol::store_copy::{CopySourceVoterState, KeyListingPage};
 use crate::register::{Ballot, Content, RegisterBody, RegisterEntry};
 use crate::vault::message::Copy;
 use orbweave_golden::pinned;
-use orbweave_model::Wall;
+use orbweave_model::{NodeId, Wall};
 
 #[test]
 fn message_encodings_are_stable_and_older_nodes_ignore_them() {
@@ -67,9 +67,10 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("slot-versions", repair(SlotRepairBody::Versions(vec![(2, slot_data.version)]))),
         ("slot-fetch", repair(SlotRepairBody::Fetch(2))),
         ("slot-data", repair(SlotRepairBody::Data(2, slot_data))),
-        ("ping", PeerMessage::Ping),
+        ("ping", PeerMessage::Ping(None)),
+        ("ping-to-relay", PeerMessage::Ping(Some(true))),
         ("pong", PeerMessage::Pong(None)),
-        ("pong-without-remote-links", PeerMessage::Pong(Some(true))),
+        ("pong-relayed", PeerMessage::Pong(Some(NodeId([7; 32])))),
     ] {
         let bytes = orbweave_golden::pinned!(&format!("extension-{name}"), &wire::encode(&message));
         assert_eq!(PeerMessage::decode(&bytes), Ok(message));
