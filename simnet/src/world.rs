@@ -236,7 +236,8 @@ impl World {
     }
 
     /// Returns a record, signed by the operator, that requests specific voters for a workload.
-    pub(crate) fn sign_voter_change_request(
+    #[doc(hidden)]
+    pub fn sign_voter_change_request(
         &self,
         workload: &WorkloadName,
         order: &VoterChangeRequest,

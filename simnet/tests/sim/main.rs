@@ -28,6 +28,7 @@ mod schedules;
 mod sites;
 mod trust;
 mod versions;
+mod voter_requests;
 mod zones;
 
 use orbweave_simnet::{Cluster, Faults};

@@ -269,9 +269,7 @@ impl VoterManager {
             peers.extend(group.voters.lenders().iter().chain(group.previous_voters()).copied());
             peers.extend(group.proposed_voters());
             // A dead node of another zone would count as alive again once nobody probes it.
-            let request = group.operator_voter_request.iter();
-            let open = request.filter(|request| request.replaced_voter_set == group.voters.change());
-            peers.extend(open.flat_map(|request| &request.voters));
+            peers.extend(group.requested_voters());
         }
         let mut missing = if is_voter { self.track_unreachable_voters(now, group) } else { Vec::new() };
         let invitation = self.propose_voters(ctx, group);
@@ -289,7 +287,9 @@ impl VoterManager {
         {
             state.next_catch_up_at = now + CATCH_UP_DELAY;
         }
-        let is_published = is_involved || !local.set_aside_stores.is_empty();
+        // Voters in other zones learn the zone and addresses of a requested node only from its roster.
+        let is_requested = group.requested_voters().contains(&ctx.me);
+        let is_published = is_involved || is_requested || !local.set_aside_stores.is_empty();
         if !is_published && state.own_roster.is_none() {
             return;
         }

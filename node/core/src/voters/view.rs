@@ -174,6 +174,12 @@ impl VoterGroup<'_> {
         self.voters.lenders().iter().filter_map(|voter| self.voter_set_proposed_by(*voter)).flatten().copied()
     }
 
+    /// Returns the nodes that an operator has requested as the successors of the current voters.
+    pub(super) fn requested_voters(&self) -> &[NodeId] {
+        let request = self.operator_voter_request.as_ref();
+        request.filter(|of| of.replaced_voter_set == self.voters.change()).map_or(&[], |of| &of.voters)
+    }
+
     /// Returns whether `node` is a learner: it is invited to the next voter set, but is not yet a voter.
     pub fn is_learner(&self, node: NodeId) -> bool {
         !self.voters.lenders().contains(&node) && self.proposed_voters().any(|invited| invited == node)
