@@ -70,7 +70,7 @@ impl Node {
             PeerMessage::Copy(..)
             | PeerMessage::SignedRecord(_)
             | PeerMessage::Ping(_)
-            | PeerMessage::Pong(_)
+            | PeerMessage::Pong(..)
             | PeerMessage::StoreDigest(..)
             | PeerMessage::Progress(_)
             | PeerMessage::SeenProgress(_)

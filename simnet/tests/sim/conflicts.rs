@@ -192,6 +192,40 @@ fn every_node_of_a_minority_refuses_new_exclusive_work_as_soon_as_it_is_cut_off(
 }
 
 #[test]
+fn a_minority_that_reaches_only_the_gateways_of_another_zone_refuses_new_exclusive_work() {
+    for has_leaf in [false, true] {
+        let mut cluster = mesh_with_leaf(&[["b"; 12].as_slice(), &["a"; 4]].concat(), has_leaf);
+        let zones = cluster.hosts[12].up().unwrap().zones();
+        let is_gateway =
+            |host: usize| zones.iter().any(|zone| zone.gateways.contains(&cluster.hosts[host].id));
+        let (minority, majority): (Vec<_>, Vec<_>) =
+            (0..16).partition(|&host| host >= 12 || is_gateway(host));
+        assert_eq!(minority.len(), 7);
+        cluster.partition(&minority);
+        for outcome in deploy_on_each(&mut cluster, &minority, "shop") {
+            assert!(
+                outcome.as_ref().is_err_and(|why| why.contains("reaches only")),
+                "{has_leaf}: {outcome:?}"
+            );
+        }
+        assert_eq!(deploy_on_each(&mut cluster, &majority, "shop"), vec![Ok(()); 9], "{has_leaf}");
+    }
+}
+
+#[test]
+fn a_small_zone_accepts_new_exclusive_work_just_after_a_node_of_a_large_zone_has_died() {
+    for has_leaf in [false, true] {
+        let mut cluster = mesh_with_leaf(&[["b"; 12].as_slice(), &["a"; 4]].concat(), has_leaf);
+        let zones = cluster.hosts[12].up().unwrap().zones();
+        let is_gateway =
+            |host: usize| zones.iter().any(|zone| zone.gateways.contains(&cluster.hosts[host].id));
+        let dead = (0..12).find(|&host| !is_gateway(host)).unwrap();
+        cluster.partition(&[dead]);
+        assert_eq!(deploy_on_each(&mut cluster, &[12, 13, 14, 15], "shop"), vec![Ok(()); 4], "{has_leaf}");
+    }
+}
+
+#[test]
 fn every_node_of_a_healthy_mesh_accepts_new_exclusive_work() {
     for (hub_size, has_leaf) in (1..=5).flat_map(|size| [(size, false), (size, true)]) {
         let zones = [vec!["b"; hub_size], vec!["a"; 4]].concat();

@@ -2,8 +2,12 @@
 //! work of the same name, with other voters, and it would run twice.
 //!
 //! Membership takes seconds to notice a partition, so linked nodes are probed before the work is accepted. The
-//! gateways of the zone relay the probe to other zones, and those of a leaf ask its hub to relay it further.
+//! gateways of the zone relay the probe to other zones, and those of a leaf ask its hub to relay it further. A
+//! partition may also have split another zone, so its gateways [probe it](zone_probes).
 
+mod zone_probes;
+
+use self::zone_probes::ZoneProbes;
 use super::Node;
 use super::submissions::SubmitError;
 use crate::context::AfterCommitAction;
@@ -31,6 +35,7 @@ pub(super) struct ExclusiveAdmission {
     relayed_for: BTreeMap<NodeId, Mono>,
     /// The nodes that were probed for them since the last tick, and have not responded yet.
     awaited_for_others: BTreeSet<NodeId>,
+    zone_probes: ZoneProbes,
 }
 
 #[derive(Debug)]
@@ -45,8 +50,10 @@ struct PendingSubmission {
 #[derive(Debug, Default)]
 struct Responses {
     responders: BTreeSet<NodeId>,
-    /// The responders that did not pass the probe on. Earlier releases never do.
+    /// The responders of earlier releases, which do not pass the probe on.
     not_relaying: BTreeSet<NodeId>,
+    /// The most nodes of its own zone that each responder has reported. Earlier releases report none.
+    counts_by_responder: BTreeMap<NodeId, u32>,
 }
 
 /// The size of the mesh, without satellites and without nodes that were stopped or revoked.
@@ -54,6 +61,10 @@ struct Responses {
 pub(super) struct NodeCount {
     pub reachable: u32,
     pub known: u32,
+}
+
+fn is_counted(info: &NodeInfo) -> bool {
+    !info.is_scheduled() && info.left != Some(true)
 }
 
 impl Node {
@@ -107,7 +118,6 @@ impl Node {
         is_included: impl Fn(NodeId) -> bool,
         responses: Option<&Responses>,
     ) -> NodeCount {
-        let counts = |info: &NodeInfo| !info.is_scheduled() && info.left != Some(true);
         let remote = self.count_nodes_of_other_zones(responses);
         // Hubs do not count the nodes of leaves, so a leaf must not count its own.
         if self.zones.is_own_zone_leaf() && remote.known > 0 {
@@ -117,7 +127,7 @@ impl Node {
         for (node, _) in self
             .nodes
             .iter()
-            .filter(|(node, info)| **node != self.ctx.me && counts(info) && is_included(**node))
+            .filter(|(node, info)| **node != self.ctx.me && is_counted(info) && is_included(**node))
         {
             count.known += 1;
             count.reachable += u32::from(self.is_member_reachable(*node, responses));
@@ -127,7 +137,7 @@ impl Node {
             .retained_expired()
             .filter(|record| is_included(record.id().author.into()))
             .filter_map(|record| NodeRecordBody::from_record(record).ok());
-        count.known += expired.filter(|body| counts(&body.info)).count() as u32;
+        count.known += expired.filter(|body| is_counted(&body.info)).count() as u32;
         count
     }
 
@@ -163,8 +173,11 @@ impl Node {
                 .zones
                 .summaries()
                 .filter(|(node, of)| of.zone == zone && of.office != Office::None && is_silent(*node));
-            let reachable =
-                known.reachable_count.min(known.node_count.saturating_sub(silent.count() as u32).max(1));
+            let reported =
+                alive.iter().filter_map(|node| responses?.counts_by_responder.get(node).copied()).max();
+            let reachable_max =
+                reported.unwrap_or_else(|| known.node_count.saturating_sub(silent.count() as u32));
+            let reachable = known.reachable_count.min(reachable_max.max(1));
             if alive.iter().any(|node| self.can_probe(*node)) || !relies_on_summaries {
                 alive.retain(|node| self.can_probe(*node) || has_responded(*node));
             }
@@ -234,6 +247,7 @@ impl Node {
     pub(super) fn tick_exclusive_admission(&mut self) {
         self.exclusive_admission.relayed_for.retain(|_, until| self.ctx.now.mono < *until);
         self.exclusive_admission.awaited_for_others.clear();
+        self.tick_zone_probes();
         self.probe_for_pending_submissions();
     }
 
@@ -253,9 +267,9 @@ impl Node {
         }
     }
 
-    /// Returns whether a peer may be on this node's way to other zones.
+    /// Returns whether a peer may be on the way to other nodes that are counted.
     fn asks_to_relay(&self, peer: NodeId) -> bool {
-        self.zones.is_own_zone_leaf() || !self.links.is_in_other_zone(peer)
+        self.zones.is_own_zone_leaf() || !self.links.is_leaf(peer)
     }
 
     /// Returns whether a peer is in another zone whose nodes are counted.
@@ -264,9 +278,18 @@ impl Node {
     }
 
     pub(super) fn respond_to_probe(&mut self, from: NodeId, should_relay: bool) {
-        self.ctx.send_unreliably(from, PeerMessage::Pong(should_relay.then_some(self.ctx.me)));
-        if should_relay && self.zones.is_gateway() && !self.is_in_other_hub(from) {
+        // Without a count, the requester would rely on the one in this zone's summary.
+        self.ctx.send_unreliably(from, PeerMessage::Pong(should_relay.then_some(self.ctx.me), Some(1)));
+        if !should_relay || !self.zones.is_gateway() {
+            return;
+        }
+        // A node that has moved to another zone stays in `nodes` until its record expires.
+        let is_local = self.nodes.contains_key(&from) && !self.links.is_in_other_zone(from);
+        if is_local || self.links.is_leaf(from) {
             self.relay_probe(from);
+        }
+        if !is_local && !self.zones.is_own_zone_leaf() {
+            self.request_zone_probe(from);
         }
     }
 
@@ -284,33 +307,45 @@ impl Node {
             if self.zones.is_peer_seen_indirectly(gateway)
                 || (is_linked && self.nodes_without_roster_support.contains(&gateway))
             {
-                self.ctx.send_unreliably(requester, PeerMessage::Pong(Some(gateway)));
+                self.ctx.send_unreliably(requester, PeerMessage::Pong(Some(gateway), None));
             } else if is_linked && self.exclusive_admission.awaited_for_others.insert(gateway) {
-                let asks_to_relay = self.zones.is_own_zone_leaf();
+                let asks_to_relay = self.is_in_other_hub(gateway);
                 self.ctx.send_unreliably(gateway, PeerMessage::Ping(asks_to_relay.then_some(true)));
             }
         }
     }
 
     /// Handles the response to a probe. Returns whether a submission was waiting for it.
-    pub(super) fn on_probe_response(&mut self, from: NodeId, relayed_responder: Option<NodeId>) -> bool {
+    pub(super) fn on_probe_response(
+        &mut self,
+        from: NodeId,
+        relayed_responder: Option<NodeId>,
+        count: Option<u32>,
+    ) -> bool {
+        self.on_zone_probe_response(from);
         let responder = relayed_responder.unwrap_or(from);
         if responder != from && self.zones.zone_of(responder).is_none_or(|of| of == self.own_node_info.zone) {
             return false;
         }
+        // A gateway first responds for itself alone, and later with the count of its zone.
+        let is_zone_count = count.is_some_and(|count| count > 1) && self.is_in_other_hub(from);
         let is_forwarded = match responder == from {
-            true => self.exclusive_admission.awaited_for_others.remove(&from),
+            true => self.exclusive_admission.awaited_for_others.remove(&from) || is_zone_count,
             false => self.zones.is_own_zone_leaf() && self.is_in_other_hub(from),
         };
         if is_forwarded {
             for requester in self.exclusive_admission.relayed_for.keys() {
-                self.ctx.send_unreliably(*requester, PeerMessage::Pong(Some(responder)));
+                self.ctx.send_unreliably(*requester, PeerMessage::Pong(Some(responder), count));
             }
         }
         let pending = &mut self.exclusive_admission.pending_submissions;
         for PendingSubmission { responses, .. } in pending.iter_mut() {
             responses.responders.insert(responder);
-            responses.not_relaying.extend(relayed_responder.is_none().then_some(from));
+            responses.not_relaying.extend((relayed_responder.is_none() && count.is_none()).then_some(from));
+            if let Some(count) = count {
+                let most = responses.counts_by_responder.entry(responder).or_default();
+                *most = count.max(*most);
+            }
         }
         let was_awaited = !pending.is_empty();
         self.decide_pending_submissions();

@@ -182,7 +182,7 @@ impl Node {
                 return true;
             }
             PeerMessage::Ping(should_relay) => self.respond_to_probe(from, should_relay == Some(true)),
-            PeerMessage::Pong(responder) => return self.on_probe_response(from, responder),
+            PeerMessage::Pong(responder, count) => return self.on_probe_response(from, responder, count),
             PeerMessage::StoreDigest(name, change, sum, contents, mark) => {
                 mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {

@@ -42,14 +42,15 @@ pub enum PeerMessage {
     /// A signed record, sent directly to the peer so that it arrives sooner than by gossip.
     #[n(17)]
     SignedRecord(#[n(0)] ByteVec),
-    /// A liveness probe for a voter in another zone, which the membership protocol does not monitor. Holds `true`
-    /// if a gateway is to probe other zones for the sender, and to forward their responses.
+    /// A liveness probe, for a voter in another zone or before new exclusive work is accepted. Holds `true` if a
+    /// gateway is to relay it to the nodes that the sender has no link to.
     #[n(18)]
     Ping(#[n(0)] Option<bool>),
     /// The response to `Ping`. If that asked for relaying, holds the node that has responded: the sender, or a node
-    /// of another zone.
+    /// of another zone. Also holds how many nodes of its zone the responder reaches, including itself. A later
+    /// response may raise that number.
     #[n(19)]
-    Pong(#[n(0)] Option<NodeId>),
+    Pong(#[n(0)] Option<NodeId>, #[n(1)] Option<u32>),
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
     /// the workload, the voter set, the sum of the registers' ballots, the sum of the checksums of their
     /// contents, and the sender's progress mark.

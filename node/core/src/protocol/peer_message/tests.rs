@@ -11,6 +11,20 @@ use orbweave_golden::pinned;
 use orbweave_model::{NodeId, Wall};
 
 #[test]
+fn earlier_releases_ignore_the_fields_of_probes() {
+    #[derive(Debug, PartialEq, minicbor::Decode)]
+    enum Released {
+        #[n(18)]
+        Ping,
+        #[n(19)]
+        Pong,
+    }
+    let decode = |message: PeerMessage| minicbor::decode::<Released>(&wire::encode(&message)).unwrap();
+    assert_eq!(decode(PeerMessage::Ping(Some(true))), Released::Ping);
+    assert_eq!(decode(PeerMessage::Pong(Some(NodeId([7; 32])), Some(12))), Released::Pong);
+}
+
+#[test]
 fn message_encodings_are_stable_and_older_nodes_ignore_them() {
     let (workload, key) = ("shop".parse::<WorkloadName>().unwrap(), ("default@5".to_owned(), "a".to_owned()));
     let content = Content { value: Some(vec![7].into()), ..Content::default() };
@@ -69,8 +83,9 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("slot-data", repair(SlotRepairBody::Data(2, slot_data))),
         ("ping", PeerMessage::Ping(None)),
         ("ping-to-relay", PeerMessage::Ping(Some(true))),
-        ("pong", PeerMessage::Pong(None)),
-        ("pong-relayed", PeerMessage::Pong(Some(NodeId([7; 32])))),
+        ("pong", PeerMessage::Pong(None, None)),
+        ("pong-relayed", PeerMessage::Pong(Some(NodeId([7; 32])), None)),
+        ("pong-with-count", PeerMessage::Pong(None, Some(12))),
     ] {
         let bytes = orbweave_golden::pinned!(&format!("extension-{name}"), &wire::encode(&message));
         assert_eq!(PeerMessage::decode(&bytes), Ok(message));
