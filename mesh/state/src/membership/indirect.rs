@@ -80,6 +80,12 @@ impl Membership {
         self.liveness_proof_expiries.get(&node).is_some_and(Option::is_none)
     }
 
+    /// Restarts the validity of all proofs. This node may have to find new paths before it can get the next ones.
+    pub(super) fn renew_liveness_proofs_after_freeze(&mut self) {
+        let expiry = self.now + self.timing.thaw_grace + LIVENESS_PROOF_TTL;
+        self.liveness_proof_expiries.values_mut().flatten().for_each(|until| *until = expiry);
+    }
+
     pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
         self.liveness_proof_expiries.values().flatten().min().copied()
     }

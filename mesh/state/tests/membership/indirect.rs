@@ -31,6 +31,20 @@ fn a_peer_is_declared_down_when_its_last_proof_expires() {
 }
 
 #[test]
+fn a_node_that_was_frozen_has_time_to_get_a_new_proof() {
+    for timers_first in [false, true] {
+        let mut sim = Sim::converged(5, LAN, 2);
+        sim.cut(|n| n == 0);
+        sim.run_with_proofs(secs(20));
+        sim.freeze(1);
+        sim.run_with_proofs(secs(60));
+        sim.thaw(1, timers_first);
+        let elapsed = sim.run_until(secs(10), |sim| !sim.members[1].is_alive(id(0)));
+        assert!(elapsed.is_some_and(|elapsed| elapsed > secs(6)), "{elapsed:?}");
+    }
+}
+
+#[test]
 fn a_proof_revives_a_peer_that_is_down_or_was_never_linked() {
     let mut unlinked = Sim::new(3, LAN, 3);
     unlinked.cut(|n| n == 0);
