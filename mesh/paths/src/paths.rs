@@ -144,7 +144,7 @@ pub struct Paths {
     leaf_by_node: BTreeMap<ShortId, usize>,
     pub(crate) own_addresses: Vec<SocketAddr>,
     pub(crate) relay_search_rate_limiter: TokenBucket,
-    next_lost_relay_redial_at: Mono,
+    lost_relay_redials: Option<rejoin::LostRelayRedials>,
     /// The number of peers without a working UDP path at the end of the last probe round.
     pub(crate) probed_peer_count: u16,
     pub(crate) counters: PathCounters,
@@ -169,7 +169,7 @@ impl Paths {
             leaf_by_node: BTreeMap::new(),
             own_addresses: Vec::new(),
             relay_search_rate_limiter: TokenBucket::new(RELAY_SEARCH_PROBES_PER_S, RELAY_SEARCH_PROBES_PER_S),
-            next_lost_relay_redial_at: Mono(0),
+            lost_relay_redials: None,
             probed_peer_count: 0,
             counters: PathCounters::default(),
             peer_timers: BTreeSet::new(),
@@ -431,7 +431,8 @@ impl Paths {
 
     /// Returns the time at which to call [`Paths::handle_timeout`].
     pub fn next_timeout(&self) -> Option<Mono> {
-        self.peer_timers.first().map(|(at, _)| *at)
+        let redial_at = self.lost_relay_redials.as_ref().map(|redials| redials.next_at);
+        self.peer_timers.first().map(|(at, _)| *at).into_iter().chain(redial_at).min()
     }
 
     pub(crate) fn record_sent_packets(&mut self, now: Mono, id: ShortId, packets: usize) -> Option<&Link> {

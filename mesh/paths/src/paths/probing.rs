@@ -46,6 +46,7 @@ const TUNNEL_OPEN_BACKOFF: Backoff =
 impl Paths {
     /// Runs all timers that are due at `now`.
     pub fn handle_timeout(&mut self, now: Mono) {
+        self.redial_lost_relays_if_due(now);
         while let Some(&(at, id)) = self.peer_timers.first()
             && at <= now
         {

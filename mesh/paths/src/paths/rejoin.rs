@@ -15,7 +15,16 @@ const LOST_NEIGHBOUR_REDIALS_MAX: usize = 8;
 const LOST_NEIGHBOUR_REDIAL_DURATION: Duration = Duration::from_secs(15 * 60);
 const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(15) };
-const LOST_RELAY_REDIAL_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const LOST_RELAY_REDIAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOST_RELAY_REDIAL_DURATION: Duration = Duration::from_secs(2);
+
+/// A period in which lost relays are dialled repeatedly, because the driver ignores a request while an earlier dial
+/// is in progress.
+#[derive(Debug)]
+pub(super) struct LostRelayRedials {
+    pub next_at: Mono,
+    until: Mono,
+}
 
 impl Paths {
     /// Handles the loss of the link to a peer that is still a member, after a close, restart or timeout.
@@ -63,10 +72,17 @@ impl Paths {
     /// Redials lost relays without waiting for their backoff. Called when a relayed path has failed and no other
     /// relay has responded: one of them may have returned without being able to tell this node.
     pub(crate) fn redial_lost_relays(&mut self, now: Mono) {
-        if now < self.next_lost_relay_redial_at {
+        let next_at = self.lost_relay_redials.as_ref().map_or(now, |redials| redials.next_at);
+        self.lost_relay_redials = Some(LostRelayRedials { next_at, until: now + LOST_RELAY_REDIAL_DURATION });
+        self.redial_lost_relays_if_due(now);
+    }
+
+    pub(super) fn redial_lost_relays_if_due(&mut self, now: Mono) {
+        self.lost_relay_redials.take_if(|redials| redials.until <= now);
+        let Some(redials) = self.lost_relay_redials.as_mut().filter(|redials| redials.next_at <= now) else {
             return;
-        }
-        self.next_lost_relay_redial_at = now + LOST_RELAY_REDIAL_INTERVAL_MIN;
+        };
+        redials.next_at = now + LOST_RELAY_REDIAL_INTERVAL;
         let is_lost = |peer: &&Peer| match &peer.link {
             Some(link) => {
                 link.peer_is_relay && link.health == PathHealth::Lost && matches!(link.path, Path::Direct(_))

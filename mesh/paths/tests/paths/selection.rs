@@ -207,6 +207,23 @@ fn a_silent_or_restarted_peer_is_redialled_with_backoff() {
     assert!(net.run_until(2, |net| !net.nodes[1].dials.is_empty()));
 }
 
+/// The driver ignores a request while an earlier dial is in progress.
+#[test]
+fn a_lost_relay_is_dialled_repeatedly_for_a_short_time_when_the_last_one_fails() {
+    let mut net = linked_network(&[Public, Public, Symmetric, Symmetric]);
+    let dials_to_first =
+        |net: &Network| net.nodes[2].dials.iter().filter(|id| **id == net.nodes[0].id).count();
+    net.nodes[0].is_up = false;
+    assert!(!net.exchange_heartbeats_within(100, &[(2, 0), (2, 3), (3, 2)]));
+    assert!(net.exchange_heartbeats_within(1, &[(2, 3), (3, 2)]));
+    net.nodes[1].is_up = false;
+    net.nodes[2].dials.clear();
+    assert!(!net.exchange_heartbeats_within(2, &[(2, 3), (3, 2)]));
+    assert!(dials_to_first(&net) >= 3, "{}", dials_to_first(&net));
+    assert!(!net.exchange_heartbeats_within(60, &[(2, 3), (3, 2)]));
+    assert!(dials_to_first(&net) < 12, "{}", dials_to_first(&net));
+}
+
 #[test]
 fn only_a_node_behind_nat_keeps_dialling_a_neighbour_that_left() {
     let private = ["192.168.1.2:8081".parse().unwrap()];
