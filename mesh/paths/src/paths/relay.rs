@@ -81,6 +81,10 @@ impl LearnedRoute {
     pub fn is_recent(&self, now: Mono) -> bool {
         now.since(self.updated_at) < RECENT_ROUTE_AGE_MAX
     }
+
+    pub fn is_proven_for_data(&self) -> bool {
+        self.has_signed_response && !self.is_probe_only
+    }
 }
 
 #[derive(Debug, Default)]

@@ -153,7 +153,7 @@ impl Paths {
     /// that the peer is alive.
     fn handle_probe_only_response(&mut self, now: Mono, id: ShortId, relay: ShortId) {
         let Some(by) = self.peers.get(&relay).map(|relay| relay.id) else { return };
-        let has_route = self.relay_routes.get(now, id).is_some_and(|route| !route.is_probe_only);
+        let has_route = self.relay_routes.get(now, id).is_some_and(|route| route.is_proven_for_data());
         let Some(peer) = self.peers.get_mut(&id) else { return };
         // Other paths get two bursts to respond before the peer counts as unreachable.
         let is_early = peer.current_probe_round.as_ref().is_some_and(|round| round.bursts_sent <= 2);

@@ -175,6 +175,23 @@ fn a_member_that_opted_out_leaves_all_nodes_reachable_while_another_relays() {
 }
 
 #[test]
+fn frames_that_came_through_a_relay_before_it_failed_do_not_delay_a_liveness_proof() {
+    let mut net = Network::new(1, &[Public, Public, Symmetric, Symmetric]);
+    net.disable_relaying(0);
+    net.dial_all();
+    assert!(net.exchange_heartbeats_within(3, &net.live_pairs()));
+    // The node restarts, and its peer still sends packets of their old connection.
+    net.nodes[2].paths = new_paths(2, 2, None);
+    net.nodes[2].homes.clear();
+    (0..2).for_each(|relay| net.dial(2, relay));
+    let peer = net.nodes[3].id;
+    assert!(net.run_until(1, |net| net.nodes[2].paths.has_relay_route(net.now, peer)));
+    net.nodes[1].is_up = false;
+    net.dial(2, 3);
+    assert!(net.run_until(1, |net| net.nodes[2].alive_without_path.contains_key(&peer)));
+}
+
+#[test]
 fn a_node_with_many_relayed_peers_moves_them_all_and_probes_them_rarely() {
     let mut net = Network::new(1, &[[Public; 2].as_slice(), &[Symmetric; 150]].concat());
     (2..152).for_each(|node| net.dial(node, 0));
