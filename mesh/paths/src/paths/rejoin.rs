@@ -16,7 +16,8 @@ const LOST_NEIGHBOUR_REDIAL_DURATION: Duration = Duration::from_secs(15 * 60);
 const LOST_NEIGHBOUR_REDIAL_BACKOFF: Backoff =
     Backoff { initial_delay: Duration::from_millis(500), max_delay: Duration::from_secs(15) };
 const LOST_RELAY_REDIAL_INTERVAL: Duration = Duration::from_millis(500);
-const LOST_RELAY_REDIAL_DURATION: Duration = Duration::from_secs(2);
+/// Longer than a dial takes to fail.
+const LOST_RELAY_REDIAL_DURATION: Duration = Duration::from_secs(5);
 
 /// A period in which lost relays are dialled repeatedly, because the driver ignores a request while an earlier dial
 /// is in progress.

@@ -238,7 +238,7 @@ fn a_lost_relay_is_dialled_repeatedly_for_a_short_time_when_the_last_one_fails()
     assert!(!net.exchange_heartbeats_within(2, &[(2, 3), (3, 2)]));
     assert!(dials_to_first(&net) >= 3, "{}", dials_to_first(&net));
     assert!(!net.exchange_heartbeats_within(60, &[(2, 3), (3, 2)]));
-    assert!(dials_to_first(&net) < 12, "{}", dials_to_first(&net));
+    assert!(dials_to_first(&net) < 20, "{}", dials_to_first(&net));
 }
 
 #[test]

@@ -24,6 +24,7 @@ impl Membership {
         self.advance_time(now);
         let (now, me, window) = (self.now, self.local_id, self.timing.verdict_window);
         let before = self.liveness_proof_expiries.insert(node, Some(now + LIVENESS_PROOF_TTL));
+        self.peers_with_renewed_proofs.remove(&node);
         self.must_reevaluate_suspected_peers |= before.flatten().is_none();
         let Some(peer) = self.peers.get_mut(&node) else { return };
         let (generation, is_member) = (peer.generation, peer.is_alive());
@@ -80,10 +81,15 @@ impl Membership {
         self.liveness_proof_expiries.get(&node).is_some_and(Option::is_none)
     }
 
-    /// Restarts the validity of all proofs. This node may have to find new paths before it can get the next ones.
-    pub(super) fn renew_liveness_proofs_after_freeze(&mut self) {
-        let expiry = self.now + self.timing.thaw_grace + LIVENESS_PROOF_TTL;
-        self.liveness_proof_expiries.values_mut().flatten().for_each(|until| *until = expiry);
+    /// Restarts the validity of proofs, because this node may have to find new paths before it can get the next
+    /// ones. Each proof is renewed only once, or a node that freezes often would never declare its peer down.
+    pub(super) fn renew_liveness_proofs_after_freeze(&mut self, gap: Duration) {
+        let renewed_expiry = self.now + self.timing.thaw_grace + LIVENESS_PROOF_TTL;
+        let renewed_before = std::mem::take(&mut self.peers_with_renewed_proofs);
+        for (node, until) in &mut self.liveness_proof_expiries {
+            *until = until.map(|at| if renewed_before.contains(node) { at + gap } else { renewed_expiry });
+            self.peers_with_renewed_proofs.insert(*node);
+        }
     }
 
     pub(super) fn next_proof_expiry(&self) -> Option<Mono> {

@@ -196,6 +196,8 @@ pub struct Membership {
     /// Expiry times of the [liveness proofs](indirect) of peers without a usable link. A proof is a signed
     /// probe response relayed by other members. The value is `None` once the proof has expired.
     liveness_proof_expiries: BTreeMap<NodeId, Option<Mono>>,
+    /// The peers whose last proof was already renewed after a freeze.
+    peers_with_renewed_proofs: BTreeSet<NodeId>,
     watcher_ring: WatcherRing,
     /// Peers whose heartbeats this node monitors.
     watched_peers: BTreeSet<NodeId>,
@@ -241,6 +243,7 @@ impl Membership {
             peers: BTreeMap::new(),
             down_peers: BTreeSet::new(),
             liveness_proof_expiries: BTreeMap::new(),
+            peers_with_renewed_proofs: BTreeSet::new(),
             watcher_ring: ring,
             watched_peers: BTreeSet::new(),
             watchers: Vec::new(),

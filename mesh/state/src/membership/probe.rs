@@ -70,7 +70,7 @@ impl Membership {
         // Move overdue timers forward, so that a datagram handled before they fire does not count the gap
         // again.
         self.watchers.iter_mut().for_each(|(_, due)| *due = now.max(*due));
-        self.renew_liveness_proofs_after_freeze();
+        self.renew_liveness_proofs_after_freeze(gap);
         self.swim_timers = std::mem::take(&mut self.swim_timers)
             .into_iter()
             .map(|((at, n), timer)| ((at + gap, n), timer))

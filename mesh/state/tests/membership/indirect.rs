@@ -45,6 +45,21 @@ fn a_node_that_was_frozen_has_time_to_get_a_new_proof() {
 }
 
 #[test]
+fn a_proof_expires_on_a_node_that_freezes_repeatedly() {
+    let mut sim = Sim::converged(5, LAN, 2);
+    sim.cut(|n| n == 0);
+    sim.run_with_proofs(secs(20));
+    sim.kill(0);
+    for _ in 0..5 {
+        sim.freeze(1);
+        sim.run(secs(2));
+        sim.thaw(1, true);
+        sim.run(secs(4));
+    }
+    assert!(!sim.members[1].is_seen_indirectly(id(0)));
+}
+
+#[test]
 fn a_proof_revives_a_peer_that_is_down_or_was_never_linked() {
     let mut unlinked = Sim::new(3, LAN, 3);
     unlinked.cut(|n| n == 0);

@@ -56,6 +56,15 @@ struct Responses {
     counts_by_responder: BTreeMap<NodeId, u32>,
 }
 
+impl Responses {
+    /// Returns the most nodes that any of a zone's gateways has reported, or `None` if one responded without a count.
+    /// The others may then be former gateways, which count only themselves.
+    fn highest_count(&self, gateways: &[NodeId]) -> Option<u32> {
+        let mut responders = gateways.iter().filter(|node| self.responders.contains(node));
+        responders.try_fold(None, |most, node| Some(most.max(Some(*self.counts_by_responder.get(node)?))))?
+    }
+}
+
 /// The size of the mesh, without satellites and without nodes that were stopped or revoked.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct NodeCount {
@@ -173,8 +182,7 @@ impl Node {
                 .zones
                 .summaries()
                 .filter(|(node, of)| of.zone == zone && of.office != Office::None && is_silent(*node));
-            let reported =
-                alive.iter().filter_map(|node| responses?.counts_by_responder.get(node).copied()).max();
+            let reported = responses.and_then(|of| of.highest_count(&alive));
             let reachable_max =
                 reported.unwrap_or_else(|| known.node_count.saturating_sub(silent.count() as u32));
             let reachable = known.reachable_count.min(reachable_max.max(1));

@@ -47,8 +47,8 @@ pub enum PeerMessage {
     #[n(18)]
     Ping(#[n(0)] Option<bool>),
     /// The response to `Ping`. If that asked for relaying, holds the node that has responded: the sender, or a node
-    /// of another zone. Also holds how many nodes of its zone the responder reaches, including itself. A later
-    /// response may raise that number.
+    /// of another zone. Also holds how many nodes of its zone the responder reaches, including itself: 1 at
+    /// first, and then the full number if a gateway has probed its zone for another one.
     #[n(19)]
     Pong(#[n(0)] Option<NodeId>, #[n(1)] Option<u32>),
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
