@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::network::paths::should_check_surplus_replicas;
 use crate::hooks::{Checker, Observed};
 use orbweave_core::Node;
-use orbweave_core::interface::{EventKind, Output};
+use orbweave_core::interface::{Event, EventKind, Output};
 use orbweave_model::{Mono, NodeId, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub(crate) struct SurplusReplicaChecker {
     leaving_hosts: BTreeSet<usize>,
     /// The slots that each host has claimed since it last started.
     claimed_since_start: BTreeMap<usize, BTreeSet<(WorkloadName, u32)>>,
+    /// The nodes that the placer counted as alive when it last offered a slot to a host.
+    alive_at_last_offer: BTreeMap<(usize, WorkloadName, u32), BTreeSet<NodeId>>,
     /// The time at which each slot was first seen running on two hosts.
     duplicate_first_seen_at: BTreeMap<DuplicateReplica, Mono>,
     next_check_at: Mono,
@@ -52,12 +54,16 @@ impl Checker for SurplusReplicaChecker {
             Observed::Started => {
                 self.leaving_hosts.remove(&host);
                 self.claimed_since_start.remove(&host);
+                self.alive_at_last_offer.retain(|(recipient, ..), _| *recipient != host);
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::Claim => {
                 self.claimed_since_start
                     .entry(host)
                     .or_default()
                     .extend(event.workload.clone().zip(event.slot));
+            }
+            Observed::Output(Output::Notify(event)) if event.kind == EventKind::OfferSent => {
+                self.record_offer(cluster, host, event);
             }
             _ if !should_check_surplus_replicas(cluster) => self.duplicate_first_seen_at.clear(),
             _ if self.leaving_hosts.contains(&host) => {}
@@ -92,6 +98,20 @@ impl SurplusReplicaChecker {
         is_settled && !self.leaving_hosts.contains(&host)
     }
 
+    /// Records an offer to a host that has just started, and so may not have met the slot's holder.
+    fn record_offer(&mut self, cluster: &Cluster, placer: usize, offer: &Event) {
+        let recipient = offer.about.and_then(|id| cluster.host_of(&id));
+        let (Some(placer), Some(recipient), Some(name), Some(slot)) =
+            (cluster.hosts[placer].up(), recipient, &offer.workload, offer.slot)
+        else {
+            return;
+        };
+        if cluster.uptime(recipient) < RESTART_GRACE_PERIOD {
+            let alive = cluster.hosts.iter().map(|host| host.id).filter(|id| placer.counts(*id));
+            self.alive_at_last_offer.insert((recipient, name.clone(), slot), alive.collect());
+        }
+    }
+
     fn check_no_live_holder_replaced(
         &self,
         cluster: &Cluster,
@@ -109,11 +129,18 @@ impl SurplusReplicaChecker {
             let claims = cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name.as_str());
             claims.iter().any(|(author, claim)| *author == holder && claim.at(slot).is_some())
         };
+        // A placer that counts the holder as alive is moving the slot, for example off a drained node.
+        let alive_at_offer = self.alive_at_last_offer.get(&(host, name.clone(), slot));
+        let is_moved_from = |holder: NodeId| {
+            cluster.uptime(host) < RESTART_GRACE_PERIOD
+                && alive_at_offer.is_some_and(|alive| alive.contains(&holder))
+        };
         let replaced = cluster.on_land_of(0, &starter.options.zone).find(|(i, holder)| {
             holder.instances.values().any(|x| x.running && (&x.workload, x.slot) == (name, slot))
                 && self.is_stable_member(cluster, *i)
                 && !node.counts(holder.id)
                 && has_claim_of(holder.id)
+                && !is_moved_from(holder.id)
         });
         match replaced.filter(|_| !is_resumed) {
             Some((_, holder)) => Err(format!(
