@@ -5,7 +5,7 @@
 //! probes.
 
 use super::leaves::LEAF_PROBE_ROUND_PAUSE;
-use super::{Hop, Output, Paths};
+use super::{Hop, Output, Paths, RELAY_SEARCH_DURATION};
 use crate::address::{ShortId, is_tunnel};
 use crate::frame::Kind;
 use crate::message::{Message, Ping};
@@ -36,6 +36,8 @@ const PROBE_ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
 /// short because each response proves the peer alive for only five seconds.
 const PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH: Duration = Duration::from_millis(1_500);
 pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
+/// A timer that fires this late shows that the process was not running.
+const FREEZE_DURATION_MIN: Duration = Duration::from_secs(1);
 const PENDING_PROBE_TTL: Duration = Duration::from_secs(6);
 const PENDING_PROBES_PER_PEER_MAX: usize = 192;
 const REDIAL_BACKOFF: Backoff =
@@ -53,6 +55,9 @@ impl Paths {
             self.peer_timers.pop_first();
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             peer.timer_due_at = None;
+            if now.since(at) >= FREEZE_DURATION_MIN {
+                extend_search_after_freeze(peer, now, now.since(at));
+            }
             if peer.next_timeout().is_some_and(|due| due <= now) {
                 let is_silent =
                     peer.link.as_ref().and_then(|link| link.becomes_suspect_at).is_some_and(|at| at <= now);
@@ -358,5 +363,14 @@ impl Paths {
         if !frame.is_empty() {
             self.outputs.push_back(Output::Send { to: hop.to, frame });
         }
+    }
+}
+
+/// Discounts the time in which this node did not run. Otherwise it would stop probing a live peer if the first probe
+/// after a long freeze failed.
+fn extend_search_after_freeze(peer: &mut Peer, now: Mono, gap: Duration) {
+    peer.relay_search_until = (peer.relay_search_until + gap).min(now + RELAY_SEARCH_DURATION);
+    if let Some((_, at)) = &mut peer.last_probe_only_response {
+        *at = (*at + gap).min(now);
     }
 }

@@ -192,6 +192,22 @@ fn frames_that_came_through_a_relay_before_it_failed_do_not_delay_a_liveness_pro
 }
 
 #[test]
+fn liveness_proofs_resume_after_a_long_freeze_although_the_first_probe_is_lost() {
+    let mut net = Network::new(1, &[Public, Symmetric, Symmetric]);
+    net.disable_relaying(0);
+    net.dial_all();
+    net.run(Duration::from_secs(10));
+    // No node runs during this time.
+    net.now = net.now + Duration::from_secs(90);
+    net.loss_percent = 100;
+    net.run(Duration::from_millis(300));
+    net.loss_percent = 0;
+    net.nodes[1].alive_without_path.clear();
+    let peer = net.nodes[2].id;
+    assert!(net.run_until(3, |net| net.nodes[1].alive_without_path.contains_key(&peer)));
+}
+
+#[test]
 fn a_node_with_many_relayed_peers_moves_them_all_and_probes_them_rarely() {
     let mut net = Network::new(1, &[[Public; 2].as_slice(), &[Symmetric; 150]].concat());
     (2..152).for_each(|node| net.dial(node, 0));
