@@ -146,6 +146,7 @@ pub struct Node {
     known_zones: known_zones::KnownZones,
     pub(crate) replica_agent: Agent,
     scaler: crate::scaling::Scaler,
+    surplus_replicas: crate::handover::SurplusReplicas,
     pub(crate) record_sync: RecordSync,
     pub(crate) jobs: Jobs,
     pub(crate) leases: Leases,
@@ -457,6 +458,7 @@ impl Node {
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.reconcile_queue.enqueue_many(self.replica_agent.workloads_with_pending_moves().cloned());
+        self.reconcile_queue.enqueue_many(self.surplus_replicas.workloads().cloned());
         self.with_agent(Agent::prune);
         self.tick_scaling();
         self.tick_jobs();

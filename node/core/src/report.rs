@@ -399,8 +399,8 @@ impl Node {
     }
 
     /// Returns reports on surplus slots: those that other nodes still hold beyond the range reported by
-    /// [`slots`](Self::slots). Their holders are draining them, or have not yet received the reduced replica
-    /// count. At most [`REPORTED_SURPLUS_SLOTS_MAX`] slots are reported.
+    /// [`slots`](Self::slots). Their holders are draining them, wait for a remaining slot to run, or have not
+    /// yet received the reduced replica count. At most [`REPORTED_SURPLUS_SLOTS_MAX`] slots are reported.
     pub fn surplus(&self, name: &WorkloadName) -> Vec<SlotReport> {
         let reported = self.reported_slot_count(name);
         let claims = self.catalogue.claims().get(name).into_iter().flatten();

@@ -286,10 +286,11 @@ impl Node {
             let _ = write!(text, "; {why}, so the replica is finishing its pending requests");
         } else if slot >= desired.replica_count() {
             let wanted = desired.replica_count();
-            let _ = write!(
-                text,
-                "; the replica count is {wanted}, so this replica is finishing its pending requests"
-            );
+            let state = match keeper.phase {
+                Phase::Running => "stops once a remaining slot runs",
+                _ => "is finishing its pending requests",
+            };
+            let _ = write!(text, "; the replica count is {wanted}, so this replica {state}");
         }
         text
     }

@@ -23,6 +23,7 @@ mod quotas;
 mod rebalancing;
 mod rollouts;
 mod satellite_jobs;
+mod scale_down;
 mod scaling;
 mod schedules;
 mod sites;

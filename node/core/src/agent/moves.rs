@@ -45,6 +45,7 @@ impl Agent {
         view: &'a AgentView<'_>,
     ) -> impl Iterator<Item = (&'a WorkloadName, PendingHandover)> {
         let running = self.slots.iter().filter(|(_, slot)| slot.running_instance_id().is_some());
+        let running = running.filter(|(key, _)| !view.is_surplus(key));
         let pending = running.filter(|((name, _), _)| view.catalogue.is_handed_over_at_stop(name));
         pending.map(|((name, slot), _)| (name, self.handover_of(view, name, *slot)))
     }

@@ -20,6 +20,8 @@ pub(crate) struct SlotReview {
     pub slots: Vec<u32>,
     /// Whether another node claims any of these slots.
     has_conflicting_claims: bool,
+    /// Whether the replicas that a scale-down removed keep serving for now.
+    pub keeps_surplus: bool,
 }
 
 /// The action to take on a slot that is assigned to this node.
@@ -36,6 +38,11 @@ pub(crate) enum SlotAction {
 }
 
 impl AgentView<'_> {
+    /// Returns whether a scale-down has removed a slot.
+    pub(super) fn is_surplus(&self, (name, slot): &SlotKey) -> bool {
+        self.catalogue.workloads().get(name).is_some_and(|desired| *slot >= desired.replica_count())
+    }
+
     /// Returns the first label requirement of a workload that this node does not satisfy.
     fn first_unmet_local_label_requirement(&self, name: &WorkloadName) -> Option<Verdict> {
         self.first_unmet_label_requirement(&self.catalogue.workloads().get(name)?.spec, self.me)
@@ -60,18 +67,19 @@ impl Agent {
         let reviewed =
             self.slots_of_workload(name).filter(|(_, s)| !s.is_claim_pending && s.phase != Phase::Draining);
         let slots: Vec<u32> = reviewed.map(|(number, _)| number).collect();
-        let has_conflicts = !slots.is_empty() && self.has_conflicting_claims(view, name);
-        SlotReview { slots, has_conflicting_claims: has_conflicts }
+        let has_conflicting_claims = !slots.is_empty() && self.has_conflicting_claims(view, name);
+        SlotReview { slots, has_conflicting_claims, keeps_surplus: false }
     }
 
     /// Decides the action for one slot of a review. The result depends on the actions applied to the
     /// preceding slots.
     pub fn decide_slot_action(&self, view: &AgentView<'_>, key: &SlotKey, review: &SlotReview) -> SlotAction {
-        if let Some(why) = self.reason_to_release_slot(view, key, review.has_conflicting_claims) {
+        if let Some(why) = self.release_reason(view, key, review) {
             SlotAction::Release(why)
         } else if view.is_leaving || view.members.is_cut_off_too_long_for(&key.0) {
             SlotAction::Suspend(REASON_CUT_OFF)
         } else if view.first_unmet_local_label_requirement(&key.0).is_some()
+            || view.is_surplus(key)
             || self.slots.get(key).is_some_and(|slot| self.lacks_capacity(view, &key.0, key.1, slot))
         {
             SlotAction::KeepUntilReplaced
@@ -92,15 +100,9 @@ impl Agent {
 
     /// Returns the reason why this node must release a slot, if any.
     ///
-    /// After a scale-down, surplus slots are released immediately, even if a lower slot has no instance yet.
     /// A node that sees the losing holder release a slot before it sees the winning claim reschedules the
     /// slot.
-    fn reason_to_release_slot(
-        &self,
-        view: &AgentView<'_>,
-        key: &SlotKey,
-        has_conflicts: bool,
-    ) -> Option<String> {
+    fn release_reason(&self, view: &AgentView<'_>, key: &SlotKey, review: &SlotReview) -> Option<String> {
         let (name, slot) = (&key.0, key.1);
         let Some(desired) = view.catalogue.workloads().get(name) else {
             return Some("the workload's specification was removed".to_owned());
@@ -108,11 +110,10 @@ impl Agent {
         if desired.spec.deleted {
             return Some("the workload is deleted".to_owned());
         }
-        if slot >= desired.replica_count() {
-            if let Some(key) = desired.revoked_key {
-                return Some(format!("the key {} was revoked", key.short()));
-            }
-            return Some("the workload was scaled down".to_owned());
+        let is_kept = review.keeps_surplus && self.slots.get(key)?.running_instance_id().is_some();
+        if view.is_surplus(key) && !is_kept {
+            let revoked = desired.revoked_key.map(|key| format!("the key {} was revoked", key.short()));
+            return Some(revoked.unwrap_or_else(|| "the workload was scaled down".to_owned()));
         }
         if let Some(why) = view.catalogue.quota_refusal_reason(name, slot)
             && !plant::on(Plant::QuotaAtPlacerOnly)
@@ -150,7 +151,7 @@ impl Agent {
         if let Some(why) = view.zones.describe_remote_holder(name, slot) {
             return Some(why);
         }
-        if has_conflicts { self.reason_to_cede_slot(view, key) } else { None }
+        if review.has_conflicting_claims { self.reason_to_cede_slot(view, key) } else { None }
     }
 
     /// Returns the reason why this node must cede a slot to another node that claims it, if any.

@@ -1,4 +1,9 @@
-//! Decides where the replicas of a stopping node go, and how long the node waits for them.
+//! Decides where the replicas of a stopping node go, and how long the node waits for them. [`surplus`] covers
+//! the replicas that a scale-down removes.
+
+mod surplus;
+
+pub(crate) use surplus::{RemainingSlots, SurplusReplicas};
 
 use std::time::Duration;
 

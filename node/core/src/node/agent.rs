@@ -6,6 +6,7 @@ use crate::catalogue::Catalogue;
 use crate::claim::Claim;
 use crate::claim_fields::{AllotmentFields, MoveReason};
 use crate::context::Context;
+use crate::handover::RemainingSlots;
 use crate::interface::Output;
 use crate::io::ExecutorEvent;
 use crate::leases::REASON_NO_LEASE;
@@ -110,7 +111,9 @@ impl Node {
         }
         let is_rolled_back = self.replica_agent.is_rolled_back(&self.catalogue, name);
         self.catalogue.set_rolled_back(name, is_rolled_back);
-        let review = self.replica_agent.start_slot_review(&self.agent_view(), name);
+        let mut review = self.replica_agent.start_slot_review(&self.agent_view(), name);
+        review.keeps_surplus =
+            self.surplus_replicas.review(self.ctx.now.mono, name, self.remaining_slots(name));
         for slot in &review.slots {
             let key = (name.clone(), *slot);
             let decision = match self.replica_agent.decide_slot_action(&self.agent_view(), &key, &review) {
@@ -123,6 +126,41 @@ impl Node {
         }
         let moves = self.replica_agent.decide_moves(self.ctx.now.mono, &self.agent_view(), name);
         self.replica_agent.apply_moves(&self.ctx, name, moves);
+    }
+
+    /// Returns the progress of the slots that a scale-down leaves, if this node runs a surplus replica that could
+    /// serve in their place. The slots of exclusive work are not interchangeable.
+    fn remaining_slots(&self, name: &WorkloadName) -> Option<RemainingSlots> {
+        let desired = self.catalogue.workloads().get(name)?;
+        let count = desired.slot_count();
+        let own = self.replica_agent.slots_of_workload(name).rev();
+        let mut surplus = own.take_while(|(number, _)| *number >= desired.replica_count());
+        if count == 0
+            || desired.spec.exclusive.is_some()
+            || !surplus.any(|(_, slot)| slot.running_instance_id().is_some())
+        {
+            return None;
+        }
+        let has_slot_in = |phase: Phase| {
+            let mut local = self.claimed_slots(name, move |claimed| claimed == phase);
+            let mut remote =
+                self.zones.remote_assignment_records(name).flat_map(|(_, record)| &record.claim.ranges);
+            local.any(|(holder, slots)| slots.start < count && MemberQueries::is_healthy(self, holder))
+                || remote.any(|range| range.slots.start < count && range.phase == phase)
+        };
+        Some(if has_slot_in(Phase::Running) {
+            RemainingSlots::Running
+        } else if has_slot_in(Phase::Preparing) {
+            RemainingSlots::Starting
+        } else if self.evaluate_fit(name, 0) == Verdict::Fits
+            || self.has_other_candidate(name, 0)
+            || (self.slot_zone_assignment(name, 0) != SlotZoneAssignment::ThisZone
+                && self.can_move_to_other_zone(name, 0))
+        {
+            RemainingSlots::Placeable
+        } else {
+            RemainingSlots::Unplaceable
+        })
     }
 
     /// Starts to hand over this node's replicas, and leaves afterwards.

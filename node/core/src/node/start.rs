@@ -182,6 +182,7 @@ impl Node {
             satellite_demand_until: BTreeMap::new(),
             site_duties: Default::default(),
             scaler: Default::default(),
+            surplus_replicas: Default::default(),
             renewal_requests: Default::default(),
             voter_manager: Default::default(),
             remote_voters: Default::default(),
