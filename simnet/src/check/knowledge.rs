@@ -252,11 +252,16 @@ impl Cluster {
     /// - its own leader;
     /// - leaders of other parts of its zone;
     /// - leaders of other zones, unless its own leader lists them as gone.
+    ///
+    /// A revoked node leads nothing. Its records stay on the disk of a host that crashed between storing the
+    /// revocation and deleting them, but the node does not load them.
     pub(super) fn leaders_recognized_by_host(&self, i: usize, record_set: RecordScope) -> BTreeSet<NodeId> {
         let node = self.hosts[i].node.as_ref();
         let followed = node.and_then(|node| node.followed_leader());
         let records = self.effective_records_on_host(i, record_set, RecordKind::SUMMARY, None).into_iter();
+        let authority = self.authority_on_host(i, record_set);
         let summaries: BTreeMap<NodeId, Summary> = records
+            .filter(|record| !authority.as_ref().is_some_and(|a| a.is_revoked(&record.id().author)))
             .filter_map(|record| {
                 Some((NodeId::from(record.id().author), Summary::decode(record.body()).ok()?))
             })
