@@ -16,7 +16,7 @@ use orbweave_core::object::CONTAINER_BYTES_MAX;
 use orbweave_core::register::StoreVoters;
 use orbweave_model::uses::{ContainerUse, MESH, StoreUse, Uses};
 use orbweave_model::{NodeId, WorkloadName};
-use orbweave_state::record::RecordKind;
+use orbweave_state::record::{RecordId, RecordKind};
 use std::time::Duration;
 
 /// Interval at which the simulated operator checks whether a pending action can be performed.
@@ -200,6 +200,7 @@ impl ActiveRun {
                     self.cluster.send_input(i, Input::Leave);
                 }
                 self.destroy_host(i);
+                self.repeat_unfinished_joins();
                 Some("retired")
             }
             DataAction::DamageDisk { node, fault } => self.try_disk_fault(self.find_host(node)?, *fault),
@@ -256,6 +257,19 @@ impl ActiveRun {
     fn destroy_host(&mut self, i: usize) {
         self.cluster.destroy(i);
         self.operator_log.lost_hosts.insert(i);
+    }
+
+    /// Gives new addresses to each host that knows no other node yet. A real operator would issue a new ticket,
+    /// because the old one may name only a machine that was removed.
+    fn repeat_unfinished_joins(&mut self) {
+        let is_alone = |(_, host): &(usize, &Host)| {
+            let describes_peer = |id: &RecordId| {
+                [RecordKind::NODE, RecordKind::SUMMARY].contains(&id.kind) && id.author != host.id.into()
+            };
+            host.up().is_some_and(|node| !node.records().any(|record| describes_peer(record.id())))
+        };
+        let alone: Vec<usize> = self.cluster.up().filter(is_alone).map(|(i, _)| i).collect();
+        alone.into_iter().for_each(|i| self.cluster.discover(i));
     }
 
     /// Returns whether host `i` can be destroyed without losing data. This requires that all data that could
