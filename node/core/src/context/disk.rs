@@ -1,6 +1,7 @@
 //! Tracks whether this node's disk is writable. A node that cannot write keeps its running work but makes no
 //! new commitments, because a commitment holds only once it is durable.
 
+use crate::io::BatchId;
 use orbweave_model::Mono;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ const DISK_UNWRITABLE_REASON: &str = "this node's disk is not writable";
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskState {
     unwritable_since: Option<Mono>,
+    /// The batch that last replaced a damaged database.
+    rebuild_batch: Option<BatchId>,
 }
 
 /// A change in the disk's writability.
@@ -31,6 +34,16 @@ impl DiskState {
     /// Returns an error with the reason if the disk is not writable.
     pub fn check_writable(&self) -> Result<(), String> {
         if self.is_writable() { Ok(()) } else { Err(DISK_UNWRITABLE_REASON.to_owned()) }
+    }
+
+    /// Records that `batch` replaces a damaged database.
+    pub fn start_rebuild(&mut self, batch: BatchId) {
+        self.rebuild_batch = Some(batch);
+    }
+
+    /// Returns whether a damaged database is being replaced. Until that ends, it is unknown which values were lost.
+    pub fn is_rebuilding(&self, durable_batch: BatchId) -> bool {
+        self.rebuild_batch.is_some_and(|batch| durable_batch < batch)
     }
 
     /// Records whether the disk is writable. Returns `None` if the state is unchanged.

@@ -218,15 +218,17 @@ impl Node {
     fn unchecked_stores_shared_with(&self, node: NodeId) -> Option<Vec<WorkloadName>> {
         let (me, damage) = (self.ctx.me, self.value_damage());
         let has_just_started = self.ctx.now.mono < self.ctx.started_at + FIRST_COMPARISON_WAIT;
+        let is_rebuilding = self.ctx.disk.is_rebuilding(self.ctx.value_reads.durable_batch);
         let is_unchecked = |name: &&WorkloadName| {
             let is_shared =
                 |of: &Exclusive| node != me && [me, node].iter().all(|n| of.lenders().contains(n));
             if let Some(voters) = self.exclusive(name) {
-                return is_shared(voters) && self.leases.has_missed_writes(name);
+                return is_shared(voters) && (is_rebuilding || self.leases.has_missed_writes(name));
             }
             self.store_voters(name).is_some_and(is_shared)
                 && self.catalogue.workloads().get(*name).is_some_and(|desired| desired.has_data())
-                && ((has_just_started && !self.voter_manager.has_compared_copies(name))
+                && (is_rebuilding
+                    || (has_just_started && !self.voter_manager.has_compared_copies(name))
                     || damage.iter().any(|of| of.workload == **name && !of.disputed_keys.is_empty()))
         };
         let names = self.leases.voter_groups().map(|(name, _)| name);

@@ -86,7 +86,9 @@ impl Node {
     pub(super) fn rewrite_persisted_state(&mut self) {
         let (kept_values, kept_revisions) = (self.values_only_on_disk(), self.kept_revision_writes());
         let ctx = &mut self.ctx;
-        ctx.emit(Output::FullState { batch: ctx.next_batch_id(), kept_values });
+        let batch = ctx.next_batch_id();
+        ctx.disk.start_rebuild(batch);
+        ctx.emit(Output::FullState { batch, kept_values });
         self.records.rewrite(ctx, self.catalogue.records_of_revoked_authors());
         self.catalogue.rewrite_displaced_records(ctx);
         self.catalogue.rollback_guard().entries().for_each(|entry| ctx.queue_write(entry.into()));
