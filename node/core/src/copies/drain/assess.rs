@@ -79,13 +79,20 @@ impl DrainFacts {
         }
         for (witness, reply) in &self.other_node_replies {
             view.blockers.extend(self.check_drain_record_received(witness, reply));
-            if let (Reply::Report(report), Reply::Report(_)) = (reply, &self.drained_node_reply)
+            if let Reply::Report(report) = reply
                 && let Some(names) = &report.unchecked_stores
             {
                 let names: Vec<String> =
                     names.iter().map(SharedStoreName::format_workload_or_store_name).collect();
+                // If the other two copies differ, only the drained node's disk can tell which is right.
+                let advice = match self.drained_node_reply {
+                    Reply::NotRunning => format!(
+                        "; if that lasts, start {name} again or, if it is lost for good, run `orbweave doctor` on {witness}"
+                    ),
+                    _ => String::new(),
+                };
                 view.blockers.push(Blocker::new_self_resolving(format!(
-                    "{witness} is still checking its copy of {} against the others",
+                    "{witness} is still checking its copy of {} against the others{advice}",
                     format_name_list(&names)
                 )));
             }

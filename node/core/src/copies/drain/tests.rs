@@ -61,14 +61,18 @@ fn drained_node_blocks_if_it_reports_that_its_copy_is_needed() {
 }
 
 #[test]
-fn a_voter_with_an_unchecked_copy_blocks_the_drain_of_a_running_node() {
+fn a_voter_with_an_unchecked_copy_blocks_the_drain() {
     let seen = DrainReport { cordon_generation: 2, ..DrainReport::default() };
     let unchecked = DrainReport { unchecked_stores: Some(vec!["shop".parse().unwrap()]), ..seen.clone() };
     let mut facts = facts(seen);
     facts.other_node_replies = vec![("b".to_owned(), Reply::Report(unchecked.into()))];
     assert_eq!(blockers(&facts), ["b is still checking its copy of shop against the others"]);
     facts.drained_node_reply = Reply::NotRunning;
-    assert!(blockers(&facts).is_empty(), "a stopped node cannot help with a repair");
+    let advice = "if that lasts, start a again or, if it is lost for good, run `orbweave doctor` on b";
+    assert_eq!(
+        blockers(&facts),
+        [format!("b is still checking its copy of shop against the others; {advice}")]
+    );
 }
 
 #[test]
