@@ -66,6 +66,8 @@ pub struct Disk {
     is_rolled_back: bool,
     /// The new database that replaces this one once the given batch is durable.
     replacement: Option<(BatchId, Box<Disk>)>,
+    /// The values that were missing when this database replaced another, until the node is notified.
+    lost_values: Vec<StoredValue>,
 }
 
 /// Prefix of the keys of concurrent versions of a workload, which are stored beside their author's latest record.
@@ -113,23 +115,24 @@ impl Disk {
         if let Some((_, new)) = self.replacement.take_if(|(last, _)| *last == batch) {
             (self.records, self.own_state) = (new.records, new.own_state);
             (self.releases, self.key_value_entries) = (new.releases, new.key_value_entries);
+            self.lost_values = new.lost_values;
         }
         Some((batch, put))
     }
 
-    /// Makes the `kept` values, the queues and the pending batches, up to `last`, replace all other contents. Returns the values
-    /// that the disk has lost.
-    pub(crate) fn replace_with_batches_until(
-        &mut self,
-        last: BatchId,
-        kept: Vec<StoredValue>,
-    ) -> Vec<StoredValue> {
-        let (mut new, mut lost) = (Box::<Self>::default(), Vec::new());
+    /// Returns the values that a finished replacement of the database has lost.
+    pub(crate) fn take_lost_values(&mut self) -> Vec<StoredValue> {
+        std::mem::take(&mut self.lost_values)
+    }
+
+    /// Makes the `kept` values, the queues and the pending batches, up to `last`, replace all other contents.
+    pub(crate) fn replace_with_batches_until(&mut self, last: BatchId, kept: Vec<StoredValue>) {
+        let mut new = Box::<Self>::default();
         for value in kept {
             let key = value.disk_key();
             match self.entry(&key).filter(|entry| value.parse(entry).is_some()) {
                 Some(entry) => new.overwrite_entry(&key, entry),
-                None => lost.push(value),
+                None => new.lost_values.push(value),
             }
         }
         for (key, entry) in
@@ -137,11 +140,10 @@ impl Disk {
         {
             new.overwrite_entry(key, entry);
         }
-        if !lost.is_empty() {
+        if !new.lost_values.is_empty() {
             new.mark_damaged();
         }
         self.replacement = Some((last, new));
-        lost
     }
 
     /// Drops the entries of stores for which `is_lost` returns `true`, as damage to an open database does.
@@ -240,6 +242,7 @@ impl Disk {
     /// Simulates a power loss, which discards all writes that are not durable.
     pub(crate) fn simulate_power_loss(&mut self) {
         self.pending_batches.clear();
+        self.lost_values.clear();
         (self.is_rolled_back, self.replacement) = (false, None);
         (self.batches_in_transaction, self.is_full) = (0, false);
     }

@@ -23,8 +23,6 @@ pub(crate) enum HostEvent {
     EntryReadDue(u64, Vec<Vec<u8>>, usize),
     /// Its result reaches the node.
     EntriesRead(u64, Option<Vec<Option<Vec<u8>>>>),
-    /// The replacement of the database lacks these values.
-    ValuesLost(Vec<StoredValue>),
     BlobFetched(Hash, Result<(), String>),
     /// A step of a resumable transfer to the host has ended.
     TransferStep(Box<ActiveTransfer>),

@@ -84,10 +84,7 @@ impl Cluster {
             Output::FetchObject(fetch) => self.fetch_object(i, &fetch),
             Output::Transfer(transfer) => self.start_contact_transfer(i, transfer),
             Output::FullState { batch, kept_values } => {
-                let lost = self.hosts[i].disk.replace_with_batches_until(batch, kept_values);
-                if !lost.is_empty() {
-                    self.schedule_host_event(i, Duration::ZERO, HostEvent::ValuesLost(lost));
-                }
+                self.hosts[i].disk.replace_with_batches_until(batch, kept_values);
             }
             Output::ReadValues { id, values } => {
                 let took = self.hosts[i].rng.duration((Duration::ZERO, self.faults.disk.latency.1));

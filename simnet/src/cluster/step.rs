@@ -104,6 +104,11 @@ impl Cluster {
                 // A disk keeps working while its process is frozen.
                 for _ in 0..self.hosts[i].disk.batches_in_transaction() {
                     if let Some(batch) = self.sync_disk(i) {
+                        // As in production, the node learns of a loss only when the rebuild ends.
+                        let values = self.hosts[i].disk.take_lost_values();
+                        if !values.is_empty() {
+                            self.send_input(i, Input::ValuesLost { values });
+                        }
                         self.send_input(i, Input::Persisted { batch });
                     }
                 }
@@ -127,7 +132,6 @@ impl Cluster {
                 self.schedule_host_event(i, took, HostEvent::EntriesRead(id, entries));
             }
             HostEvent::EntriesRead(id, entries) => self.send_input(i, Input::EntriesRead { id, entries }),
-            HostEvent::ValuesLost(values) => self.send_input(i, Input::ValuesLost { values }),
             HostEvent::BlobFetched(hash, outcome) => {
                 if outcome.is_ok() {
                     self.hosts[i].stored_blobs.insert(hash);

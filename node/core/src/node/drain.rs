@@ -222,12 +222,16 @@ impl Node {
         let is_unchecked = |name: &&WorkloadName| {
             let is_shared =
                 |of: &Exclusive| node != me && [me, node].iter().all(|n| of.lenders().contains(n));
+            // The other voters learn of a loss only once this node's roster is on disk and has reached them.
+            let has_lost_data = self
+                .with_voter_group(name, |group| group.own_status.has_lost_state && !group.is_data_deleted);
+            let is_incomplete = is_rebuilding || has_lost_data == Some(true);
             if let Some(voters) = self.exclusive(name) {
-                return is_shared(voters) && (is_rebuilding || self.leases.has_missed_writes(name));
+                return is_shared(voters) && (is_incomplete || self.leases.has_missed_writes(name));
             }
             self.store_voters(name).is_some_and(is_shared)
                 && self.catalogue.workloads().get(*name).is_some_and(|desired| desired.has_data())
-                && (is_rebuilding
+                && (is_incomplete
                     || (has_just_started && !self.voter_manager.has_compared_copies(name))
                     || damage.iter().any(|of| of.workload == **name && !of.disputed_keys.is_empty()))
         };
