@@ -2,8 +2,8 @@
 //! that runs it and through another node. The sources are in `components/toolchains`.
 
 use crate::support::{
-    Mesh, ROUTES, acquire_permit, component_bytes, http_post_form, http_put, http_request, http_with_method,
-    secs, wait_for,
+    Mesh, ROUTES, acquire_all_permits, acquire_permit, component_bytes, http_post_form, http_put,
+    http_request, http_with_method, secs, wait_for,
 };
 use orbweave_requires::requires;
 use std::path::{Path, PathBuf};
@@ -145,7 +145,8 @@ async fn rust_c_and_preview_1_programs_run_as_services() {
 #[ignore = "compiles an interpreter, which takes minutes: .ci/night projects"]
 async fn python_and_javascript_programs_run_as_services() {
     let dir = built_dir();
-    let _permit = acquire_permit().await;
+    // The wait includes compilation, which takes several times as long beside other interpreters.
+    let _permit = acquire_all_permits().await;
     check_programs_as_services(&dir, &[("python", "python"), ("javascript", "javascript")]).await;
 }
 
