@@ -17,6 +17,7 @@ use crate::protocol::spares::{FinishedJob, Item, Ledger, SpareFetch, SpareMessag
 use orbweave_model::{Hash, Mono, NodeId, Wall, WorkloadName};
 use orbweave_state::record::Record;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,8 @@ struct Peer {
 pub(crate) struct Spares {
     /// Each duty, with the time since which one of its copies has been missing.
     duties: BTreeMap<Item, (Duty, Option<Mono>)>,
+    /// The items that the last tick found missing here or on another holder. `None` makes the next tick check all.
+    incomplete_items: Option<Vec<Item>>,
     /// The components that workloads refer to.
     component_sizes: BTreeMap<Hash, u64>,
     peers: BTreeMap<NodeId, Peer>,
@@ -88,6 +91,7 @@ impl Spares {
     /// Forgets what a peer has confirmed, because it may have restarted with another disk.
     pub fn on_link_changed(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
+        self.incomplete_items = None;
         self.ledgers.forget_peer(peer);
         self.blobs.retry_now();
         self.invalidate_plan();
@@ -101,15 +105,27 @@ impl Spares {
         self.ledgers.version(ledger)
     }
 
-    /// Prepares a tick, and returns whether it needs a new plan. After a change, `pause` separates two plans.
-    pub fn needs_plan(&mut self, ctx: &Context, is_retiring: bool, pause: Duration) -> bool {
+    /// Prepares a tick, and returns whether it needs a new plan. `pause` grows with the cost of a plan. It exceeds
+    /// [`PLAN_INTERVAL`] only while nothing has changed and no job or schedule depends on the plan.
+    pub fn needs_plan(
+        &mut self,
+        ctx: &Context,
+        is_retiring: bool,
+        pause: Duration,
+        has_jobs_or_schedules: bool,
+    ) -> bool {
         if std::mem::replace(&mut self.is_retiring, is_retiring) != is_retiring && is_retiring {
             self.peers.clear();
+            self.incomplete_items = None;
             self.blobs.forget_failures();
             self.ledgers.on_changed(Ledger::Audit);
         }
         self.is_plan_outdated |= self.ledgers.advance_versions(ctx, is_retiring);
-        let interval = if self.is_plan_outdated { pause } else { PLAN_INTERVAL };
+        let interval = match (self.is_plan_outdated, has_jobs_or_schedules) {
+            (true, _) => pause.min(PLAN_INTERVAL),
+            (false, true) => PLAN_INTERVAL,
+            (false, false) => pause.max(PLAN_INTERVAL),
+        };
         is_retiring || self.planned_at.is_none_or(|at| ctx.now.mono >= at + interval)
     }
 
@@ -140,13 +156,16 @@ impl Spares {
         self.blobs.retain(|hash| component_sizes.contains_key(hash) || outputs.contains(hash));
         self.offerers.retain(|hash, _| component_sizes.contains_key(hash));
         self.component_sizes = component_sizes;
+        self.incomplete_items = None;
         (self.is_plan_outdated, self.planned_at) = (false, Some(now));
     }
 
     /// Starts the fetches and sends the offers that are due. Called once a second.
     pub fn tick(&mut self, ctx: &mut Context) {
         let (now, mut recipients) = (ctx.now.mono, BTreeSet::new());
-        for (item, (duty, missing_since)) in &mut self.duties {
+        let mut items = self.incomplete_items.take().unwrap_or_else(|| self.duties.keys().cloned().collect());
+        items.retain(|item| {
+            let Some((duty, missing_since)) = self.duties.get_mut(item) else { return false };
             if let (Item::Component(hash), Some((size, providers))) = (item, &duty.search) {
                 self.blobs.search(now, Pack { hash: *hash, size: *size }, providers);
             }
@@ -154,7 +173,9 @@ impl Spares {
             let mut lacking = lacking_holders(&self.peers, item, duty).filter(|_| is_held).peekable();
             *missing_since = lacking.peek().map(|_| missing_since.unwrap_or(now));
             recipients.extend(lacking);
-        }
+            !is_held || missing_since.is_some()
+        });
+        self.incomplete_items = Some(items);
         self.blobs.start_fetches(ctx);
         for peer in recipients {
             if self.peers.get(&peer).is_none_or(|peer| now >= peer.next_offer_at) {
@@ -170,10 +191,11 @@ impl Spares {
                 && !peer.confirmed.contains(item)
                 && holds(&self.blobs, item) == Some(true)
         };
-        let mut items: Vec<&Item> = self.duties.iter().filter(is_pending).map(|(item, _)| item).collect();
-        let offered = items.partition_point(|item| Some(*item) <= peer.last_offered.as_ref());
-        items.rotate_left(offered);
-        let items: Vec<Item> = items.into_iter().take(OFFERED_ITEMS_MAX).cloned().collect();
+        let last = peer.last_offered.as_ref();
+        let later = self.duties.range((last.map_or(Unbounded, Excluded), Unbounded));
+        let earlier = self.duties.iter().take_while(|(item, _)| Some(*item) <= last);
+        let pending = later.chain(earlier).filter(is_pending).map(|(item, _)| item.clone());
+        let items: Vec<Item> = pending.take(OFFERED_ITEMS_MAX).collect();
         let failures = if self.is_retiring { 0 } else { peer.unanswered_offers };
         peer.next_offer_at = ctx.now.mono + OFFER_BACKOFF.delay_after_failures(failures);
         peer.unanswered_offers = peer.unanswered_offers.saturating_add(1);
@@ -210,6 +232,10 @@ impl Spares {
                 peer.confirmed.extend(items.into_iter().filter(|item| self.duties.contains_key(item)));
                 if peer.confirmed.len() > before {
                     (peer.unanswered_offers, peer.next_offer_at) = (0, ctx.now.mono);
+                }
+                // The peer had nothing to fetch, as after a reconnection, so the next offer need not wait for a tick.
+                if peer.confirmed.len() - before >= OFFERED_ITEMS_MAX {
+                    self.send_offer(ctx, from);
                 }
             }
             SpareMessage::RequestJob(name, identity) => {

@@ -73,6 +73,59 @@ fn a_holder_offers_until_the_copy_is_confirmed_and_again_after_the_link_has_chan
 }
 
 #[test]
+fn a_complete_item_is_offered_to_a_holder_that_a_new_plan_adds() {
+    let (mut ctx, mut spares) = (TestMesh::new().context(1), Spares::default());
+    let item = Item::Ledger(Ledger::Audit, 1);
+    let mut offers_for = |other_holders: Vec<NodeId>| {
+        let duty = Duty { name: String::new(), other_holders, search: None };
+        spares.set_plan(ctx.now.mono, vec![(item.clone(), duty)], [].into());
+        spares.tick(&mut ctx);
+        settle(&mut spares, &mut ctx, true)
+    };
+    assert_eq!(offers_for(Vec::new()), []);
+    assert_eq!(offers_for(vec![NodeId([2; 32])]), [SpareMessage::Offer(vec![item.clone()])]);
+}
+
+#[test]
+fn an_offer_that_is_confirmed_whole_is_followed_by_the_next_at_once() {
+    let (mut ctx, mut spares, peer) = (TestMesh::new().context(1), Spares::default(), NodeId([2; 32]));
+    let hashes = (0..200).map(|n| Hash([n; 32]));
+    let duty = || Duty { name: "shop".into(), other_holders: vec![peer], search: Some((1, [].into())) };
+    let duties = hashes.clone().map(|hash| (Item::Component(hash), duty())).collect();
+    spares.set_plan(ctx.now.mono, duties, hashes.map(|hash| (hash, 1)).collect());
+    spares.tick(&mut ctx);
+    assert_eq!(settle(&mut spares, &mut ctx, true), [], "the disk is checked first");
+    spares.tick(&mut ctx);
+    let mut sizes = Vec::new();
+    while let Some(SpareMessage::Offer(items)) = settle(&mut spares, &mut ctx, true).pop() {
+        sizes.push(items.len());
+        spares.handle_message(&mut ctx, &Sources { is_retiring: false }, peer, SpareMessage::Held(items));
+    }
+    assert_eq!(sizes, [64, 64, 64, 8]);
+    assert_eq!(spares.reports(ctx.now.mono).filter(|report| report.held == 2).count(), 200);
+}
+
+#[test]
+fn a_costly_plan_waits_over_30_seconds_only_without_changes_jobs_and_schedules() {
+    let seconds_until_plan = |pause, is_changed, has_jobs| {
+        let (mut ctx, mut spares) = (TestMesh::new().context(1), Spares::default());
+        spares.set_plan(ctx.now.mono, Vec::new(), [].into());
+        if is_changed {
+            spares.invalidate_plan();
+        }
+        (1..1000).find(|_| {
+            ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
+            spares.needs_plan(&ctx, false, Duration::from_secs(pause), has_jobs)
+        })
+    };
+    assert_eq!(seconds_until_plan(1, true, false), Some(1));
+    assert_eq!(seconds_until_plan(1, false, false), Some(30));
+    assert_eq!(seconds_until_plan(100, true, false), Some(30));
+    assert_eq!(seconds_until_plan(100, false, true), Some(30));
+    assert_eq!(seconds_until_plan(100, false, false), Some(100));
+}
+
+#[test]
 fn only_a_stored_copy_on_a_node_that_stays_is_confirmed() {
     let confirms = |item: Item, is_retiring, is_stored| {
         let (mut ctx, mut spares) = (TestMesh::new().context(1), Spares::default());

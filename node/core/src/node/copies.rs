@@ -49,7 +49,9 @@ impl Node {
             return;
         }
         let pause = PLAN_PAUSE_PER_WORKLOAD.saturating_mul(self.catalogue.workloads().len() as u32);
-        if self.spares.needs_plan(&self.ctx, self.is_retiring(self.ctx.me), pause) {
+        let has_jobs_or_schedules = self.finished_jobs().next().is_some()
+            || self.schedules.coordinated_by(self.ctx.me).next().is_some();
+        if self.spares.needs_plan(&self.ctx, self.is_retiring(self.ctx.me), pause, has_jobs_or_schedules) {
             self.plan_copies();
         }
         self.spares.tick(&mut self.ctx);
