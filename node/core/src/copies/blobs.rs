@@ -30,6 +30,11 @@ impl Blobs {
         if self.stored.contains(hash) { Some(true) } else { self.missing.get(hash).map(|_| false) }
     }
 
+    /// Returns the time of the next search for a blob whose last fetch failed.
+    pub fn retry_at(&self, hash: &Hash) -> Option<Mono> {
+        self.missing.get(hash).map(|(retry_at, _)| *retry_at)
+    }
+
     /// Queues a fetch from a node that has the blob.
     pub fn request_from(&mut self, blob: Pack, holder: NodeId) {
         if !self.stored.contains(&blob.hash) {
@@ -39,7 +44,7 @@ impl Blobs {
 
     /// Queues a fetch from nodes that may have the blob, unless one has failed recently.
     pub fn search(&mut self, now: Mono, blob: Pack, providers: &Arc<[NodeId]>) {
-        let is_due = self.missing.get(&blob.hash).is_none_or(|(retry_at, _)| *retry_at <= now);
+        let is_due = self.retry_at(&blob.hash).is_none_or(|retry_at| retry_at <= now);
         if is_due && !self.stored.contains(&blob.hash) && !self.in_flight.contains(&blob.hash) {
             self.queued.entry(blob.hash).or_insert_with(|| (blob.size, Arc::clone(providers)));
         }

@@ -66,8 +66,9 @@ struct Peer {
 pub(crate) struct Spares {
     /// Each duty, with the time since which one of its copies has been missing.
     duties: BTreeMap<Item, (Duty, Option<Mono>)>,
-    /// The items that the last tick found missing here or on another holder. `None` makes the next tick check all.
-    incomplete_items: Option<Vec<Item>>,
+    /// The items that are missing here or on another holder, each with the time of its next check. `None` makes the
+    /// next tick check all duties.
+    incomplete_items: Option<BTreeMap<Item, Mono>>,
     /// The components that workloads refer to.
     component_sizes: BTreeMap<Hash, u64>,
     peers: BTreeMap<NodeId, Peer>,
@@ -163,11 +164,15 @@ impl Spares {
     /// Starts the fetches and sends the offers that are due. Called once a second.
     pub fn tick(&mut self, ctx: &mut Context) {
         let (now, mut recipients) = (ctx.now.mono, BTreeSet::new());
-        let mut items = self.incomplete_items.take().unwrap_or_else(|| self.duties.keys().cloned().collect());
-        items.retain(|item| {
+        let all_items = || self.duties.keys().map(|item| (item.clone(), now)).collect();
+        self.incomplete_items.get_or_insert_with(all_items).retain(|item, check_at| {
+            if now < *check_at {
+                return true;
+            }
             let Some((duty, missing_since)) = self.duties.get_mut(item) else { return false };
             if let (Item::Component(hash), Some((size, providers))) = (item, &duty.search) {
                 self.blobs.search(now, Pack { hash: *hash, size: *size }, providers);
+                *check_at = self.blobs.retry_at(hash).unwrap_or(now);
             }
             let is_held = holds(&self.blobs, item) == Some(true);
             let mut lacking = lacking_holders(&self.peers, item, duty).filter(|_| is_held).peekable();
@@ -175,7 +180,6 @@ impl Spares {
             recipients.extend(lacking);
             !is_held || missing_since.is_some()
         });
-        self.incomplete_items = Some(items);
         self.blobs.start_fetches(ctx);
         for peer in recipients {
             if self.peers.get(&peer).is_none_or(|peer| now >= peer.next_offer_at) {
@@ -289,6 +293,9 @@ impl Spares {
             }
             SpareFetch::Blob { blob: Pack { hash, .. }, .. } => {
                 self.blobs.on_fetched(ctx.now.mono, hash, is_stored);
+                if let Some(items) = &mut self.incomplete_items {
+                    items.entry(Item::Component(hash)).and_modify(|check_at| *check_at = ctx.now.mono);
+                }
                 if !is_stored || is_retiring {
                     self.jobs.on_fetch_failed(hash);
                 }

@@ -87,6 +87,23 @@ fn a_complete_item_is_offered_to_a_holder_that_a_new_plan_adds() {
 }
 
 #[test]
+fn a_missing_component_that_arrives_is_offered_before_its_next_search() {
+    let (mut ctx, mut spares) = (TestMesh::new().context(1), Spares::default());
+    let duty =
+        Duty { name: "shop".into(), other_holders: vec![NodeId([2; 32])], search: Some((1, [].into())) };
+    let offer = || SpareMessage::Offer(vec![Item::Component(COMPONENT)]);
+    spares.set_plan(ctx.now.mono, vec![(Item::Component(COMPONENT), duty)], [(COMPONENT, 1)].into());
+    for _ in 0..2 {
+        spares.tick(&mut ctx);
+        assert_eq!(settle(&mut spares, &mut ctx, false), []);
+    }
+    spares.handle_message(&mut ctx, &Sources { is_retiring: false }, NodeId([3; 32]), offer());
+    settle(&mut spares, &mut ctx, true);
+    spares.tick(&mut ctx);
+    assert_eq!(settle(&mut spares, &mut ctx, true), [offer()]);
+}
+
+#[test]
 fn an_offer_that_is_confirmed_whole_is_followed_by_the_next_at_once() {
     let (mut ctx, mut spares, peer) = (TestMesh::new().context(1), Spares::default(), NodeId([2; 32]));
     let hashes = (0..200).map(|n| Hash([n; 32]));
