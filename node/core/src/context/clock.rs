@@ -145,9 +145,10 @@ impl Clock {
                 self.correction_offset_ms = self.correction_offset_ms.saturating_sub(step);
             }
             // If the system clock was behind the floor, trust its new time, provided that time does not go
-            // backwards.
+            // backwards and the peers do not outvote it.
             if self.is_system_time_before_floor && self.correction_offset_ms <= CLOCK_TOLERANCE_MS {
                 (self.correction_offset_ms, self.is_system_time_before_floor) = (0, false);
+                self.update_offset(now.wall);
             }
             // A clock stepped to before the floor would otherwise stand still until real time caught up.
             self.resume_from_floor_if_behind(now.wall);
@@ -361,6 +362,21 @@ mod tests {
         // The system clock is behind the floor, so one peer suffices.
         clock.on_peer_time(NodeId([1; 32]), at(60_000, 65_000), WALL + Duration::from_secs(600));
         assert_eq!(clock.corrected_time(Wall(65_000)), WALL + Duration::from_secs(600));
+    }
+
+    #[test]
+    fn peers_outvote_the_step_of_a_clock_that_was_behind_the_floor() {
+        const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+        let time_after_step = |peers: u8, to: u64| {
+            let (mut clock, before) = (Clock::new(WALL), at(0, WALL.0 - 3_600_000));
+            clock.resume_from_floor_if_behind(before.wall);
+            (0..peers).for_each(|n| clock.on_peer_time(NodeId([n; 32]), before, WALL));
+            clock.on_time_advanced(before, at(0, to));
+            clock.corrected_time(Wall(to)).0
+        };
+        assert_eq!(time_after_step(2, WALL.0 + YEAR_MS), WALL.0);
+        assert_eq!(time_after_step(2, WALL.0 + 3_000), WALL.0 + 3_000, "the peers agree");
+        assert_eq!(time_after_step(0, WALL.0 + YEAR_MS), WALL.0 + YEAR_MS, "there is no other source");
     }
 
     #[test]
