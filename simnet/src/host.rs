@@ -142,6 +142,8 @@ pub struct Host {
     /// The peers to which the host has a link, with their incarnations.
     pub(crate) links: PeerLinks,
     pub(crate) stored_blobs: BTreeSet<Hash>,
+    /// The number of spare copies that were made, on any host, of the blobs that this host holds.
+    pub(crate) spare_copies_made: u64,
     /// The length of the stored prefix of each incomplete blob. Like complete blobs, these survive restarts.
     pub(crate) partial_blobs: BTreeMap<Hash, u64>,
     /// The blobs that a resumable transfer is fetching.
@@ -192,6 +194,7 @@ impl Host {
             clock_set_at: Mono(0),
             links: PeerLinks::default(),
             stored_blobs: BTreeSet::new(),
+            spare_copies_made: 0,
             partial_blobs: BTreeMap::new(),
             transferring_blobs: BTreeSet::new(),
             link_capacity: None,

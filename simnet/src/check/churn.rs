@@ -8,6 +8,7 @@
 //! - A node's tables stay within the limits that it reports.
 //! - In a stable mesh without adversaries, a node sends at most [`GROUND_NODE_BYTES_PER_S_MAX`], excluding
 //!   workload messages. A dead voter is replaced minutes after the fault; that repair is not stable operation.
+//!   Copying components can also outlast a fault, so each new copy allows its holders a few more messages.
 
 use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
@@ -30,6 +31,8 @@ pub const EXTRA_SLOT_MOVES_MAX: u32 = 2;
 /// refreshed every fifteen minutes and spread by reconciliation, so a node's traffic varies from minute to
 /// minute.
 pub const GROUND_NODE_BYTES_PER_S_MAX: u64 = 2_000;
+/// What each holder of a component may send in addition, to offer and confirm one new spare copy.
+const BYTES_PER_SPARE_COPY_MAX: u64 = 500;
 /// How long the cluster must have been free of faults before the limits on slot moves are checked.
 const STABLE_TIME_MIN: Duration = Duration::from_secs(60);
 /// Time after a node's departure during which slot moves are attributed to that departure.
@@ -80,11 +83,11 @@ struct Departure {
     slot_move_count: u32,
 }
 
-/// A traffic measurement window: its start, and the bytes that each host had sent by then.
+/// A traffic measurement window: its start, and each host's bytes sent and spare copies made by then.
 #[derive(Debug)]
 struct TrafficWindow {
     started_at: Mono,
-    bytes_sent_at_start: Vec<u64>,
+    counts_at_start: Vec<(u64, u64)>,
 }
 
 impl Checker for Churn {
@@ -261,6 +264,7 @@ impl Churn {
         }
         let sent =
             |i: usize| cluster.bytes_sent_on_ground_links(i) - cluster.message_log.workload_bytes_sent(i);
+        let copies = |i: usize| cluster.hosts[i].spare_copies_made;
         // Each node refreshes its record every fifteen minutes and forwards those of all others, so
         // per-minute traffic is uneven in a large zone.
         let period = TRAFFIC_WINDOW_MIN.max(Duration::from_secs(cluster.hosts.len() as u64));
@@ -269,15 +273,16 @@ impl Churn {
         if self.traffic_window.is_none() {
             self.traffic_window = Some(TrafficWindow {
                 started_at: now,
-                bytes_sent_at_start: (0..cluster.hosts.len()).map(sent).collect(),
+                counts_at_start: (0..cluster.hosts.len()).map(|i| (sent(i), copies(i))).collect(),
             });
         }
-        let Some(TrafficWindow { started_at: since, bytes_sent_at_start: before }) = last else {
+        let Some(TrafficWindow { started_at: since, counts_at_start: before }) = last else {
             return Ok(());
         };
         let millis = now.since(since).as_millis().max(1) as u64;
-        for (i, before) in before.into_iter().enumerate() {
-            let rate = sent(i).saturating_sub(before) * 1_000 / millis;
+        for (i, (sent_before, copies_before)) in before.into_iter().enumerate() {
+            let for_copies = (copies(i) - copies_before) * BYTES_PER_SPARE_COPY_MAX;
+            let rate = sent(i).saturating_sub(sent_before + for_copies) * 1_000 / millis;
             if rate > GROUND_NODE_BYTES_PER_S_MAX {
                 return Err(format!(
                     "{} exceeds its traffic budget: {rate} bytes per second",

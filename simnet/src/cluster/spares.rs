@@ -66,7 +66,12 @@ impl Cluster {
         let source = source.filter(has_sent).map(|(source, _)| source);
         match (&fetch, source) {
             (_, None) => {}
-            (SpareFetch::Blob { blob, .. }, Some(_)) => drop(self.hosts[i].stored_blobs.insert(blob.hash)),
+            (SpareFetch::Blob { blob, .. }, Some(_)) => {
+                if self.hosts[i].stored_blobs.insert(blob.hash) {
+                    let holders = self.hosts.iter_mut().filter(|host| host.stored_blobs.contains(&blob.hash));
+                    holders.for_each(|host| host.spare_copies_made += 1);
+                }
+            }
             (SpareFetch::Ledger { ledger, .. }, Some(source)) => {
                 let theirs =
                     self.hosts[source].disk.ledger_entries.difference(&self.hosts[i].disk.ledger_entries);
