@@ -58,6 +58,12 @@ struct PeerClockReading {
     measured_at: Mono,
 }
 
+impl PeerClockReading {
+    fn is_recent(&self, now: Mono) -> bool {
+        self.measured_at + DISAGREEING_PEER_READING_TTL > now
+    }
+}
+
 /// The node's corrected wall clock.
 #[derive(Debug, Default)]
 pub struct Clock {
@@ -145,10 +151,12 @@ impl Clock {
                 self.correction_offset_ms = self.correction_offset_ms.saturating_sub(step);
             }
             // If the system clock was behind the floor, trust its new time, provided that time does not go
-            // backwards and the peers do not outvote it.
+            // backwards and the peers do not outvote it. A node that is cut off has no better source.
             if self.is_system_time_before_floor && self.correction_offset_ms <= CLOCK_TOLERANCE_MS {
                 (self.correction_offset_ms, self.is_system_time_before_floor) = (0, false);
-                self.update_offset(now.wall);
+                if self.readings_by_peer.values().any(|reading| reading.is_recent(now.mono)) {
+                    self.update_offset(now.wall);
+                }
             }
             // A clock stepped to before the floor would otherwise stand still until real time caught up.
             self.resume_from_floor_if_behind(now.wall);
@@ -267,8 +275,7 @@ impl Clock {
             && !self.is_system_time_before_floor
             && (self.correction_offset_ms == 0 || !self.agrees_with_corrected_time(reading.peer_ahead_ms))
         {
-            let is_far = reading.peer_ahead_ms.abs() > tolerated
-                && reading.measured_at + DISAGREEING_PEER_READING_TTL > now;
+            let is_far = reading.peer_ahead_ms.abs() > tolerated && reading.is_recent(now);
             return if is_far { Verdict::Disputed(*peer, -reading.peer_ahead_ms) } else { Verdict::Fine };
         }
         if self.readings_by_peer.is_empty() || self.correction_offset_ms.abs() <= tolerated {
@@ -367,16 +374,25 @@ mod tests {
     #[test]
     fn peers_outvote_the_step_of_a_clock_that_was_behind_the_floor() {
         const YEAR_MS: u64 = 365 * 24 * 3_600_000;
-        let time_after_step = |peers: u8, to: u64| {
+        let time_after_step = |peers: u8, after_ms: u64, to: u64| {
             let (mut clock, before) = (Clock::new(WALL), at(0, WALL.0 - 3_600_000));
             clock.resume_from_floor_if_behind(before.wall);
             (0..peers).for_each(|n| clock.on_peer_time(NodeId([n; 32]), before, WALL));
-            clock.on_time_advanced(before, at(0, to));
+            clock.on_time_advanced(before, at(after_ms, to));
             clock.corrected_time(Wall(to)).0
         };
-        assert_eq!(time_after_step(2, WALL.0 + YEAR_MS), WALL.0);
-        assert_eq!(time_after_step(2, WALL.0 + 3_000), WALL.0 + 3_000, "the peers agree");
-        assert_eq!(time_after_step(0, WALL.0 + YEAR_MS), WALL.0 + YEAR_MS, "there is no other source");
+        assert_eq!(time_after_step(2, 0, WALL.0 + YEAR_MS), WALL.0);
+        assert_eq!(time_after_step(2, 0, WALL.0 + 3_000), WALL.0 + 3_000, "the peers agree");
+        assert_eq!(time_after_step(0, 0, WALL.0 + YEAR_MS), WALL.0 + YEAR_MS, "there is no other source");
+        assert_eq!(time_after_step(2, 200_000, WALL.0 + YEAR_MS), WALL.0 + YEAR_MS, "the peers are gone");
+    }
+
+    #[test]
+    fn a_clock_without_peers_can_step_to_before_the_node_joined() {
+        let mut clock = Clock::new(Wall(0));
+        clock.set_joined_at(WALL);
+        clock.on_time_advanced(at(0, WALL.0 - 30_000), at(0, WALL.0 - 27_000));
+        assert_eq!(clock.corrected_time(Wall(WALL.0 - 27_000)).0, WALL.0 - 27_000);
     }
 
     #[test]
