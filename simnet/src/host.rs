@@ -144,6 +144,8 @@ pub struct Host {
     pub(crate) stored_blobs: BTreeSet<Hash>,
     /// The number of spare copies that were made, on any host, of the blobs that this host holds.
     pub(crate) spare_copies_made: u64,
+    /// The bytes that the host sent over ground links to offer and confirm spare copies.
+    pub(crate) spare_bytes_sent: u64,
     /// The length of the stored prefix of each incomplete blob. Like complete blobs, these survive restarts.
     pub(crate) partial_blobs: BTreeMap<Hash, u64>,
     /// The blobs that a resumable transfer is fetching.
@@ -195,6 +197,7 @@ impl Host {
             links: PeerLinks::default(),
             stored_blobs: BTreeSet::new(),
             spare_copies_made: 0,
+            spare_bytes_sent: 0,
             partial_blobs: BTreeMap::new(),
             transferring_blobs: BTreeSet::new(),
             link_capacity: None,

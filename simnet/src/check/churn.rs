@@ -8,7 +8,7 @@
 //! - A node's tables stay within the limits that it reports.
 //! - In a stable mesh without adversaries, a node sends at most [`GROUND_NODE_BYTES_PER_S_MAX`], excluding
 //!   workload messages. A dead voter is replaced minutes after the fault; that repair is not stable operation.
-//!   Copying components can also outlast a fault, so each new copy allows its holders a few more messages.
+//!   Copying components can also outlast a fault, so each new copy allows its holders a few more offers.
 
 use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
@@ -83,11 +83,35 @@ struct Departure {
     slot_move_count: u32,
 }
 
-/// A traffic measurement window: its start, and each host's bytes sent and spare copies made by then.
+/// A traffic measurement window: its start, and each host's counts at that time.
 #[derive(Debug)]
 struct TrafficWindow {
     started_at: Mono,
-    counts_at_start: Vec<(u64, u64)>,
+    counts_at_start: Vec<TrafficCounts>,
+}
+
+/// A host's totals since the start of the run.
+#[derive(Debug)]
+struct TrafficCounts {
+    bytes: u64,
+    spare_bytes: u64,
+    spare_copies: u64,
+}
+
+impl TrafficCounts {
+    fn of(cluster: &Cluster, i: usize) -> Self {
+        Self {
+            bytes: cluster.bytes_sent_on_ground_links(i) - cluster.message_log.workload_bytes_sent(i),
+            spare_bytes: cluster.hosts[i].spare_bytes_sent,
+            spare_copies: cluster.hosts[i].spare_copies_made,
+        }
+    }
+
+    /// Returns the bytes sent since `before` that count against the budget.
+    fn charged_since(&self, before: &Self) -> u64 {
+        let allowance = (self.spare_copies - before.spare_copies) * BYTES_PER_SPARE_COPY_MAX;
+        self.bytes.saturating_sub(before.bytes + allowance.min(self.spare_bytes - before.spare_bytes))
+    }
 }
 
 impl Checker for Churn {
@@ -262,9 +286,6 @@ impl Churn {
             self.traffic_window = None;
             return Ok(());
         }
-        let sent =
-            |i: usize| cluster.bytes_sent_on_ground_links(i) - cluster.message_log.workload_bytes_sent(i);
-        let copies = |i: usize| cluster.hosts[i].spare_copies_made;
         // Each node refreshes its record every fifteen minutes and forwards those of all others, so
         // per-minute traffic is uneven in a large zone.
         let period = TRAFFIC_WINDOW_MIN.max(Duration::from_secs(cluster.hosts.len() as u64));
@@ -273,16 +294,15 @@ impl Churn {
         if self.traffic_window.is_none() {
             self.traffic_window = Some(TrafficWindow {
                 started_at: now,
-                counts_at_start: (0..cluster.hosts.len()).map(|i| (sent(i), copies(i))).collect(),
+                counts_at_start: (0..cluster.hosts.len()).map(|i| TrafficCounts::of(cluster, i)).collect(),
             });
         }
         let Some(TrafficWindow { started_at: since, counts_at_start: before }) = last else {
             return Ok(());
         };
         let millis = now.since(since).as_millis().max(1) as u64;
-        for (i, (sent_before, copies_before)) in before.into_iter().enumerate() {
-            let for_copies = (copies(i) - copies_before) * BYTES_PER_SPARE_COPY_MAX;
-            let rate = sent(i).saturating_sub(sent_before + for_copies) * 1_000 / millis;
+        for (i, before) in before.into_iter().enumerate() {
+            let rate = TrafficCounts::of(cluster, i).charged_since(&before) * 1_000 / millis;
             if rate > GROUND_NODE_BYTES_PER_S_MAX {
                 return Err(format!(
                     "{} exceeds its traffic budget: {rate} bytes per second",

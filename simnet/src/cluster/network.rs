@@ -102,7 +102,9 @@ impl Cluster {
 
     pub(crate) fn send_stream_message(&mut self, from: usize, to: NodeId, bytes: Vec<u8>) {
         let Some(to) = self.linked_peer(from, &to) else { return };
-        let is_workload_traffic = match PeerMessage::decode(&bytes) {
+        let message = PeerMessage::decode(&bytes);
+        let is_about_spares = matches!(message, Ok(PeerMessage::Spares(_)));
+        let is_workload_traffic = match message {
             Ok(
                 PeerMessage::Custody(..)
                 | PeerMessage::Queue(_)
@@ -113,6 +115,7 @@ impl Cluster {
             Ok(PeerMessage::SlotStore(..) | PeerMessage::SlotRepair(_)) => self.storage_clients.is_some(),
             _ => false,
         };
+        let before = [from, to as usize].map(|end| (end, self.bytes_sent_on_ground_links(end)));
         self.send_and_record_traffic(
             is_workload_traffic,
             from,
@@ -120,6 +123,11 @@ impl Cluster {
             Care::Ordered,
             Packet::StreamMessage(bytes),
         );
+        if is_about_spares {
+            for (end, before) in before {
+                self.hosts[end].spare_bytes_sent += self.bytes_sent_on_ground_links(end) - before;
+            }
+        }
     }
 
     /// Sends a packet. Workload traffic is recorded separately, because it does not count against the limit
