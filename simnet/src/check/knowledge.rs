@@ -25,7 +25,7 @@ pub(super) enum RecordScope {
     Durable,
     DurableAndPending,
     /// Like `DurableAndPending`, but pending records with the host's own key are in effect too, because they may
-    /// have come from its clone.
+    /// have come from its clone, or from its own past if its disk was restored from a backup.
     PendingFromClone,
 }
 

@@ -109,10 +109,11 @@ impl WorkKept {
         let has_reason =
             |scope, moves| has_reason_to_release(cluster, host, scope, name, (slot, mine), moves);
         let any = |scope| has_reason(scope, false) || (was_moving && has_reason(scope, true));
-        let is_cloned = cluster.other_host_with_same_key(host).is_some();
+        let receives_own_records =
+            cluster.other_host_with_same_key(host).is_some() || cluster.hosts[host].disk.is_rolled_back();
         if any(RecordScope::DurableAndPending)
             || any(RecordScope::Durable)
-            || (is_cloned && any(RecordScope::PendingFromClone))
+            || (receives_own_records && any(RecordScope::PendingFromClone))
             || is_deleted_until_a_submission_is_durable(cluster, host, name)
         {
             return Ok(());
