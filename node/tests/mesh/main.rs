@@ -66,6 +66,7 @@ mod projects;
 mod python;
 mod quotas;
 mod reclaim;
+mod reconciliation;
 mod registries;
 mod rejections;
 mod released;

@@ -1,7 +1,7 @@
 //! Tests of several teams in one mesh: namespaces, roles, remote users, policies, trusted labels and the audit log.
 
 mod labels;
-mod member;
+pub mod member;
 mod permissions;
 mod policies;
 mod records;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 /// Maximum number of frames queued for sending on one stream.
 const SEND_QUEUE_CAPACITY: usize = 256;
@@ -73,7 +74,7 @@ impl ReconciliationStreams {
     }
 }
 
-/// Transfers frames in both directions until both sides have finished or the stream is idle for too long.
+/// Transfers frames in both directions until the peer ends the session, or the stream is idle for too long.
 async fn transfer_frames(
     id: SyncId,
     mut send: SendStream,
@@ -82,8 +83,14 @@ async fn transfer_frames(
     inbox: &Inbox,
 ) {
     let (progress, sent_bytes) = (send.progress(), AtomicUsize::new(0));
+    let timed_out = CancellationToken::new();
     let outgoing = async {
-        while let Some(frame) = frames.recv().await {
+        // The node may have no session to close. After a timeout, only the queued frames are sent.
+        while let Some(frame) = tokio::select! {
+            biased;
+            frame = frames.recv() => frame,
+            () = timed_out.cancelled() => None,
+        } {
             let length = (frame.len() as u32).to_be_bytes();
             sent_bytes.fetch_add(frame.len(), Ordering::Relaxed);
             send.write_unless_stalled([&length[..], &frame].concat().into(), IDLE_TIMEOUT).await?;
@@ -103,10 +110,12 @@ async fn transfer_frames(
                     read => read,
                 }
             };
-            // The stream ended or timed out.
-            if !matches!(read, Ok(Ok(()))) {
+            let Ok(read) = read else {
+                timed_out.cancel();
                 return Ok(());
-            }
+            };
+            // The peer ends the stream with its session. That ends both directions, so the node learns of it at once.
+            read?;
             let length = u32::from_be_bytes(length) as usize;
             if length > limit::SYNC_FRAME_BYTES_MAX {
                 return Err(std::io::Error::other("a reconciliation frame exceeds the size limit"));

@@ -2,20 +2,21 @@
 
 use crate::support::{Mesh, Node, now_ms, secs, wait_for};
 use orbweave_model::{MeshId, NodeId, Wall};
-use orbweave_net::{BoxFuture, Gate, Net, NetConfig, PeerAddress};
+use orbweave_net::{BoxFuture, Gate, Net, NetConfig, NetEvent, PeerAddress};
 use orbweave_node::api::event::NodeEventKind;
 use orbweave_node::api::handshake::Hello;
 use orbweave_node::api::types::Status;
 use orbweave_node::state_dir::KeyFile;
 use orbweave_trust::{Certificate, SecretKey};
 use std::sync::Arc;
+use tokio::sync::mpsc::Receiver;
 
 pub struct Member {
     pub mesh: MeshId,
     pub key: SecretKey,
     pub certificate: Vec<u8>,
-    net: Net,
-    peer: NodeId,
+    pub net: Net,
+    pub peer: NodeId,
 }
 
 struct Greeting(Vec<u8>);
@@ -41,6 +42,13 @@ impl Gate for Greeting {
 impl Member {
     /// Links to the founder.
     pub async fn start(of: &Mesh) -> Self {
+        let (member, mut events) = Self::start_with_events(of).await;
+        tokio::spawn(async move { while events.recv().await.is_some() {} });
+        member
+    }
+
+    /// Like [`Self::start`], but leaves what the founder sends to the caller.
+    pub async fn start_with_events(of: &Mesh) -> (Self, Receiver<NetEvent>) {
         let Status { mesh, node: peer, ports, .. } = of.nodes[0].get("/v1/status").await;
         let (key, admission) =
             (SecretKey::from_bytes([77; 32]), of.nodes[0].dir.read_key(KeyFile::Admission).unwrap());
@@ -61,11 +69,10 @@ impl Member {
                 Hello { protocol: 1, mesh, certificate: certificate.clone(), now: None }.encode(),
             )),
         };
-        let (net, mut events) = Net::start(config).await.unwrap();
-        tokio::spawn(async move { while events.recv().await.is_some() {} });
+        let (net, events) = Net::start(config).await.unwrap();
         net.dial(PeerAddress { node: peer, addresses: vec![ports.mesh] });
         wait_for("a link", secs(30), async || net.is_up(peer).then_some(())).await;
-        Self { mesh, key, certificate, net, peer }
+        (Self { mesh, key, certificate, net, peer }, events)
     }
 
     pub fn send(&self, record: &[u8]) {
