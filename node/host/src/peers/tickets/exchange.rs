@@ -76,6 +76,17 @@ pub struct Pending {
     new_links: BTreeMap<NodeId, Instant>,
 }
 
+impl Pending {
+    /// Forgets the links that were probed at `now`, if they responded or have had enough time. A leaf that awaits its
+    /// uplink keeps the others, because it may know no route to the hubs yet, and its next probe is hours away.
+    fn finish_link_probes(&mut self, now: Instant, responding: &[NodeId], awaits_uplink: bool) {
+        self.new_links.retain(|peer, due_at| {
+            let has_time = awaits_uplink || now < *due_at + EXCHANGE_INTERVAL_MAX;
+            *due_at > now || (has_time && !responding.contains(peer))
+        });
+    }
+}
+
 impl TicketService {
     /// Schedules a probe, because the new link may lead to an admitting node that has missed changes.
     pub fn handle_new_link(&self, peer: NodeId) {
@@ -137,7 +148,6 @@ impl TicketService {
         let now = Instant::now();
         let (tickets, peers) = {
             let mut pending = self.lock_pending();
-            pending.new_links.retain(|_, due_at| now < *due_at + EXCHANGE_INTERVAL_MAX);
             let due = pending.new_links.iter().filter(|(_, due_at)| **due_at <= now);
             let peers: Vec<NodeId> = due.map(|(peer, _)| *peer).collect();
             (std::mem::take(&mut pending.changed_tickets), peers)
@@ -146,11 +156,18 @@ impl TicketService {
             let offered = self.send_and_merge(Offering::Ticket(ticket), Recipients::All).await?;
             self.send_ledger_where_different(offered).await?;
         }
-        if !peers.is_empty() {
-            let responding = self.reconcile(Recipients::Via(peers)).await?.responding_hops;
-            self.lock_pending().new_links.retain(|peer, due_at| *due_at > now || !responding.contains(peer));
+        if peers.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let awaits_uplink = |node: &Node| {
+            let report = node.uplink_report();
+            report.is_some_and(|of| of.gateway.is_none() && of.holder.is_none_or(|id| id == node.id()))
+        };
+        let awaits_uplink = self.actor.query_node(awaits_uplink).await == Some(true);
+        let probed = self.reconcile(Recipients::Via(peers)).await;
+        let responding = probed.as_ref().map_or(&[][..], |exchange| &exchange.responding_hops);
+        self.lock_pending().finish_link_probes(now, responding, awaits_uplink);
+        probed.map(drop)
     }
 
     /// Exchanges one ticket with all other admitting nodes. Concurrent callers share an exchange of the whole ledger.
@@ -324,5 +341,25 @@ impl Recipients {
             routes.retain(|route| route.next_hops.iter().any(|hop| peers.contains(hop)));
         }
         routes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_link_is_probed_for_a_minute_or_until_a_leaf_has_its_uplink() {
+        let (start, [silent, responding, later]) = (Instant::now(), [1, 2, 3].map(|id| NodeId([id; 32])));
+        let late = start + 10 * EXCHANGE_INTERVAL_MAX;
+        let new_links = [(silent, start), (responding, start), (later, late + NEWCOMER_HEAD_START)].into();
+        let mut pending = Pending { new_links, ..Pending::default() };
+        let mut remaining = |now, awaits_uplink| {
+            pending.finish_link_probes(now, &[responding, later], awaits_uplink);
+            pending.new_links.keys().copied().collect::<Vec<_>>()
+        };
+        assert_eq!(remaining(start, false), [silent, later]);
+        assert_eq!(remaining(late, true), [silent, later]);
+        assert_eq!(remaining(late, false), [later]);
     }
 }
