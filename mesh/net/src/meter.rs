@@ -67,11 +67,15 @@ impl LinkMeter {
         self.distribute(stats.udp_tx.bytes + stats.udp_rx.bytes + packets * header_bytes, totals);
     }
 
-    /// Payload counts only as far as packets have carried it, because a link can fail with full buffers.
+    /// Payload counts only as far as packets have carried it, because a link can fail with full buffers. The
+    /// smallest backlog is matched first: one that is buffered, or read after its packets were counted, can take an
+    /// idle link hours to match.
     fn distribute(&self, wire_bytes: u64, totals: &mut BytesByPurpose) {
         let before = self.collected_wire_bytes.fetch_max(wire_bytes, Ordering::Relaxed);
         let mut rest = wire_bytes.saturating_sub(before);
-        for (unmatched, total) in self.unmatched_payload_bytes.iter().zip(totals.iter_mut()) {
+        let mut backlogs: Vec<_> = self.unmatched_payload_bytes.iter().zip(totals.iter_mut()).collect();
+        backlogs.sort_by_cached_key(|(unmatched, _)| unmatched.load(Ordering::Relaxed));
+        for (unmatched, total) in backlogs {
             let matched = unmatched.load(Ordering::Relaxed).min(rest);
             unmatched.fetch_sub(matched, Ordering::Relaxed);
             (*total, rest) = (*total + matched, rest - matched);
@@ -105,5 +109,15 @@ mod tests {
         assert_eq!(totals, [0, 0, 400, 0, 0, 0, 0]);
         meter.distribute(1_100, &mut totals);
         assert_eq!(totals, [0, 0, 1_000, 0, 0, 0, 100]);
+    }
+
+    #[test]
+    fn a_large_payload_that_is_read_late_does_not_hide_later_ones() {
+        let (meter, mut totals) = (LinkMeter::default(), BytesByPurpose::default());
+        meter.distribute(10_000, &mut totals);
+        meter.add_payload(Purpose::Components, 9_000);
+        meter.add_payload(Purpose::Stores, 600);
+        meter.distribute(10_700, &mut totals);
+        assert_eq!(totals, [100, 0, 0, 0, 600, 0, 10_000]);
     }
 }
