@@ -74,16 +74,19 @@ pub struct Pending {
     changed_tickets: BTreeSet<Hash>,
     /// When the probe of each new link is due.
     new_links: BTreeMap<NodeId, Instant>,
+    /// The gateway that carried this leaf at the last check.
+    carrier: Option<NodeId>,
 }
 
 impl Pending {
-    /// Forgets the links that were probed at `now`, if they responded or have had enough time. A leaf that awaits its
-    /// uplink keeps the others, because it may know no route to the hubs yet, and its next probe is hours away.
-    fn finish_link_probes(&mut self, now: Instant, responding: &[NodeId], awaits_uplink: bool) {
-        self.new_links.retain(|peer, due_at| {
-            let has_time = awaits_uplink || now < *due_at + EXCHANGE_INTERVAL_MAX;
-            *due_at > now || (has_time && !responding.contains(peer))
-        });
+    /// Returns the peers to probe. A leaf's new uplink counts as a new link: the leaf may have known no route to the
+    /// hubs until then, and its next periodic exchange is hours away.
+    fn due_links(&mut self, now: Instant, carrier: Option<NodeId>) -> Vec<NodeId> {
+        if std::mem::replace(&mut self.carrier, carrier) != carrier {
+            self.new_links.extend(carrier.map(|gateway| (gateway, now)));
+        }
+        self.new_links.retain(|_, due_at| now < *due_at + EXCHANGE_INTERVAL_MAX);
+        self.new_links.iter().filter(|(_, due_at)| **due_at <= now).map(|(peer, _)| *peer).collect()
     }
 }
 
@@ -145,29 +148,21 @@ impl TicketService {
     }
 
     async fn exchange_pending(self: &Arc<Self>) -> Result<(), LedgerError> {
+        let carrier = self.actor.query_node(|node| node.uplink_report()?.gateway).await.flatten();
         let now = Instant::now();
         let (tickets, peers) = {
             let mut pending = self.lock_pending();
-            let due = pending.new_links.iter().filter(|(_, due_at)| **due_at <= now);
-            let peers: Vec<NodeId> = due.map(|(peer, _)| *peer).collect();
-            (std::mem::take(&mut pending.changed_tickets), peers)
+            (std::mem::take(&mut pending.changed_tickets), pending.due_links(now, carrier))
         };
         for ticket in tickets {
             let offered = self.send_and_merge(Offering::Ticket(ticket), Recipients::All).await?;
             self.send_ledger_where_different(offered).await?;
         }
-        if peers.is_empty() {
-            return Ok(());
+        if !peers.is_empty() {
+            let responding = self.reconcile(Recipients::Via(peers)).await?.responding_hops;
+            self.lock_pending().new_links.retain(|peer, due_at| *due_at > now || !responding.contains(peer));
         }
-        let awaits_uplink = |node: &Node| {
-            let report = node.uplink_report();
-            report.is_some_and(|of| of.gateway.is_none() && of.holder.is_none_or(|id| id == node.id()))
-        };
-        let awaits_uplink = self.actor.query_node(awaits_uplink).await == Some(true);
-        let probed = self.reconcile(Recipients::Via(peers)).await;
-        let responding = probed.as_ref().map_or(&[][..], |exchange| &exchange.responding_hops);
-        self.lock_pending().finish_link_probes(now, responding, awaits_uplink);
-        probed.map(drop)
+        Ok(())
     }
 
     /// Exchanges one ticket with all other admitting nodes. Concurrent callers share an exchange of the whole ledger.
@@ -349,17 +344,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_link_is_probed_for_a_minute_or_until_a_leaf_has_its_uplink() {
-        let (start, [silent, responding, later]) = (Instant::now(), [1, 2, 3].map(|id| NodeId([id; 32])));
-        let late = start + 10 * EXCHANGE_INTERVAL_MAX;
-        let new_links = [(silent, start), (responding, start), (later, late + NEWCOMER_HEAD_START)].into();
-        let mut pending = Pending { new_links, ..Pending::default() };
-        let mut remaining = |now, awaits_uplink| {
-            pending.finish_link_probes(now, &[responding, later], awaits_uplink);
-            pending.new_links.keys().copied().collect::<Vec<_>>()
-        };
-        assert_eq!(remaining(start, false), [silent, later]);
-        assert_eq!(remaining(late, true), [silent, later]);
-        assert_eq!(remaining(late, false), [later]);
+    fn a_link_is_probed_for_a_minute_and_for_another_once_it_is_the_uplink() {
+        let (start, gateway) = (Instant::now(), NodeId([1; 32]));
+        let mut pending = Pending { new_links: [(gateway, start)].into(), ..Pending::default() };
+        let mut due = |seconds, carrier| pending.due_links(start + Duration::from_secs(seconds), carrier);
+        assert_eq!(due(60, None), [gateway]);
+        assert_eq!(due(70, None), []);
+        assert_eq!(due(600, Some(gateway)), [gateway]);
+        assert_eq!(due(660, Some(gateway)), [gateway]);
+        assert_eq!(due(670, Some(gateway)), []);
     }
 }
