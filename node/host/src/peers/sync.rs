@@ -7,7 +7,7 @@ use orbweave_model::{NodeId, limit};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -15,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 const SEND_QUEUE_CAPACITY: usize = 256;
 /// Time without progress after which a reconciliation stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time without a frame after which the end of a stream is not reported. The peer has probably timed out, and the
+/// node allows its next session more time only if its own timeout ends this one.
+const REPORTED_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The open reconciliation streams, by session ID.
 pub struct ReconciliationStreams {
@@ -22,30 +25,40 @@ pub struct ReconciliationStreams {
     inbox: Inbox,
     sender_by_session: BTreeMap<SyncId, mpsc::Sender<Vec<u8>>>,
     accepted_stream_count: u64,
+    /// The number of the last session that this node started. The numbers increase.
+    last_opened_number: u64,
 }
 
 impl ReconciliationStreams {
     /// Creates an empty set of streams.
     pub fn new(net: Net, inbox: Inbox) -> Self {
-        Self { net, inbox, sender_by_session: BTreeMap::new(), accepted_stream_count: 0 }
+        Self {
+            net,
+            inbox,
+            sender_by_session: BTreeMap::new(),
+            accepted_stream_count: 0,
+            last_opened_number: 0,
+        }
     }
 
     /// Sends a frame on a reconciliation session. The first frame of a locally initiated session opens the
     /// session's stream.
     pub fn send(&mut self, id: SyncId, bytes: Vec<u8>) {
         self.sender_by_session.retain(|_, queue| !queue.is_closed());
-        if !id.ours && !self.sender_by_session.contains_key(&id) {
-            // The stream that the peer opened has already closed.
+        if id.ours && id.number > self.last_opened_number {
+            self.last_opened_number = id.number;
+        } else if !self.sender_by_session.contains_key(&id) {
+            // The session's stream has already closed.
             return;
         }
         let queue = self.sender_by_session.entry(id).or_insert_with(|| {
             let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
             let (net, inbox) = (self.net.clone(), self.inbox.clone());
             tokio::spawn(async move {
-                if let Ok((send, recv)) = net.open(id.peer, StreamKind::Sync).await {
-                    transfer_frames(id, send, recv, frames, &inbox).await;
+                match net.open(id.peer, StreamKind::Sync).await {
+                    Ok((send, recv)) => transfer_frames(id, send, recv, frames, &inbox).await,
+                    Err(_) => drop(inbox.send(Message::Input(Input::SyncClosed { id })).await),
                 }
-                let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
             });
             queue
         });
@@ -67,10 +80,7 @@ impl ReconciliationStreams {
         let (queue, frames) = mpsc::channel(SEND_QUEUE_CAPACITY);
         self.sender_by_session.insert(id, queue);
         let inbox = self.inbox.clone();
-        tokio::spawn(async move {
-            transfer_frames(id, send, recv, frames, &inbox).await;
-            let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
-        });
+        tokio::spawn(async move { transfer_frames(id, send, recv, frames, &inbox).await });
     }
 }
 
@@ -83,7 +93,7 @@ async fn transfer_frames(
     inbox: &Inbox,
 ) {
     let (progress, sent_bytes) = (send.progress(), AtomicUsize::new(0));
-    let timed_out = CancellationToken::new();
+    let (timed_out, mut last_frame_at) = (CancellationToken::new(), Instant::now());
     let outgoing = async {
         // The node may have no session to close. After a timeout, only the queued frames are sent.
         while let Some(frame) = tokio::select! {
@@ -114,19 +124,24 @@ async fn transfer_frames(
                 timed_out.cancel();
                 return Ok(());
             };
-            // The peer ends the stream with its session. That ends both directions, so the node learns of it at once.
+            // The peer ends the stream with its session. That ends both directions.
             read?;
             let length = u32::from_be_bytes(length) as usize;
             if length > limit::SYNC_FRAME_BYTES_MAX {
                 return Err(std::io::Error::other("a reconciliation frame exceeds the size limit"));
             }
             let frame = read_frame(&mut recv, length).await?;
+            last_frame_at = Instant::now();
             if inbox.send(Message::Input(Input::Sync { id, bytes: frame })).await.is_err() {
                 return Ok(());
             }
         }
     };
     let _ = tokio::try_join!(outgoing, incoming);
+    drop((send, recv, frames));
+    if last_frame_at.elapsed() < REPORTED_SILENCE_MAX {
+        let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
+    }
 }
 
 /// Reads a frame of `length` bytes. Allocates memory as the bytes arrive, because the peer's declared length
