@@ -357,7 +357,7 @@ impl Links {
     fn next_dial_time(&self, view: &LinksView<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
         let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
-            self.next_lost_peer_dial_at[usize::from(peer.is_in_other_zone())]
+            self.next_lost_peer_dial_at[rotation_of(view, node, peer, self.is_isolated())]
         } else if peer.is_lost_voter() {
             self.next_lost_voter_dial_at
         } else {
@@ -382,9 +382,7 @@ impl Links {
         for (_, node) in due {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             let is_lost = is_peer_lost(view, node, peer, is_isolated);
-            // Remote peers have their own rotation, so that gateways do not wait behind this zone's dead
-            // members.
-            let next_lost = &mut self.next_lost_peer_dial_at[usize::from(peer.is_in_other_zone())];
+            let next_lost = &mut self.next_lost_peer_dial_at[rotation_of(view, node, peer, is_isolated)];
             if (is_lost && now < *next_lost) || !peer.has_address() {
                 continue;
             }
@@ -494,4 +492,14 @@ fn is_peer_lost(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bo
         || peer.is_uplink
         || (is_isolated && peer.is_bootstrap_peer);
     !skips_the_queue && (peer.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST || is_down())
+}
+
+/// Returns the index of the rotation in which a lost peer is dialled. Remote peers have their own, and so have members
+/// that still respond through others, so that neither waits behind this zone's dead members.
+fn rotation_of(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> usize {
+    match view.queries.member_state(node) {
+        _ if peer.is_in_other_zone() => 1,
+        MemberState::Alive | MemberState::Suspect if !is_isolated => 2,
+        _ => 0,
+    }
 }

@@ -128,6 +128,18 @@ fn an_unresponsive_peer_is_dialled_with_exponential_backoff() {
     assert_eq!(bench.dials_within(100), []);
 }
 
+#[test]
+fn a_live_member_without_a_link_does_not_wait_behind_dead_ones() {
+    let mut bench = Bench::new();
+    bench.links.on_link_up(bench.ctx.now.mono, LOW_ID, RTT);
+    bench.members.down = (1..=5).map(|id| NodeId([id; 32])).collect();
+    bench.members.down.clone().into_iter().chain([HIGH_ID]).for_each(|node| bench.publish(node));
+    bench.dials_within(600);
+    let dials = bench.dials_within(600);
+    let live = dials.iter().filter(|(_, node)| *node == HIGH_ID).count();
+    assert_eq!((live, dials.len() - live), (10, 10));
+}
+
 fn at_port(port: u16) -> SocketAddr {
     SocketAddr::new(address().ip(), port)
 }
