@@ -1,6 +1,7 @@
 //! Decides when to dial each peer that has no link. Peers with a recent record have priority.
 
 mod hastening;
+mod rotation;
 mod uplink;
 mod voters;
 
@@ -10,7 +11,7 @@ use crate::common::Backoff;
 use crate::context::Context;
 use crate::interface::Output;
 use orbweave_model::{Mono, NodeId, limit};
-use orbweave_state::membership::MemberState;
+use rotation::{is_peer_lost, rotation_of};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -478,28 +479,5 @@ impl Links {
     pub fn remove_peer(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
         self.unlinked_peers.remove(&peer);
-    }
-}
-
-/// Returns whether a peer is lost, and is therefore dialled only in rotation with the other lost peers.
-///
-/// A configured peer is exempt while this node has no links: behind NAT it may be the only peer that can be
-/// dialled.
-fn is_peer_lost(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> bool {
-    let is_down = || matches!(view.queries.member_state(node), MemberState::Down | MemberState::Left);
-    let skips_the_queue = peer.is_likely_alive
-        || peer.is_pinned_remote_voter
-        || peer.is_uplink
-        || (is_isolated && peer.is_bootstrap_peer);
-    !skips_the_queue && (peer.dial_attempts >= FAILED_DIALS_BEFORE_PEER_LOST || is_down())
-}
-
-/// Returns the index of the rotation in which a lost peer is dialled. Remote peers have their own, and so have members
-/// that still respond through others, so that neither waits behind this zone's dead members.
-fn rotation_of(view: &LinksView<'_>, node: NodeId, peer: &Peer, is_isolated: bool) -> usize {
-    match view.queries.member_state(node) {
-        _ if peer.is_in_other_zone() => 1,
-        MemberState::Alive | MemberState::Suspect if !is_isolated => 2,
-        _ => 0,
     }
 }
