@@ -241,8 +241,12 @@ impl Node {
             Input::Certified { certificate } => self.on_renewal_response(&certificate),
             Input::Gossip { bytes } => self.on_gossip(&bytes),
             Input::Sync { id, bytes } => self.on_sync_frame(id, &bytes),
+            Input::SyncFrameStarted { id, length } => {
+                self.record_sync.allow_for_transfer(&self.ctx, id, length);
+                return false;
+            }
             Input::SyncClosed { id } => {
-                if self.record_sync.on_stream_closed(id) {
+                if self.record_sync.on_stream_closed(&self.ctx, id) {
                     self.on_record_exchange_finished(id, false);
                 }
             }

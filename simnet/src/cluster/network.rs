@@ -45,6 +45,8 @@ pub(crate) enum Packet {
     Gossip(u64),
     /// A message that is sent on a stream of its own, and may therefore overtake other messages.
     StreamMessage(Vec<u8>),
+    /// The length prefix of a large frame, which arrives before the frame.
+    SyncFrameLength(StreamId, usize),
     SyncFrame(StreamId, Vec<u8>),
     SyncStreamClosed(StreamId),
     /// A UDP packet. In a run with a `[paths]` table, all traffic except gossip is carried in UDP packets.
@@ -191,6 +193,10 @@ impl Cluster {
                 .or_insert(SyncStream { responder_host: peer as u32, is_end_closed: [false, false] });
         }
         if self.reconciliation_streams.contains_key(&stream) {
+            if bytes.len() >= Input::LARGE_SYNC_FRAME_BYTES_MIN {
+                let prefix = Packet::SyncFrameLength(stream, bytes.len());
+                self.send_packet(i, peer as u32, Care::Ordered, size_of::<u32>() as u32, prefix);
+            }
             self.send_packet(
                 i,
                 peer as u32,
@@ -232,6 +238,11 @@ impl Cluster {
                 if let Some(bytes) = self.gossip.mark_seen(id, to as u32) {
                     self.forward_gossip(to, from, id);
                     self.send_input(to, Input::Gossip { bytes: bytes.to_vec() });
+                }
+            }
+            Packet::SyncFrameLength(stream, length) => {
+                if let Some(id) = self.sync_id_if_open(stream, to) {
+                    self.send_input(to, Input::SyncFrameStarted { id, length });
                 }
             }
             Packet::SyncFrame(stream, bytes) => {

@@ -1,11 +1,17 @@
 //! Tests of nodes on scheduled links whose passes are configured by the operator.
 
-use crate::satellite_jobs::sky::{Sky, pass};
+use crate::satellite_jobs::sky::{SAT, Sky, pass};
 use crate::{assert_no_violations, secs};
+use orbweave_core::interface::Output;
 use orbweave_core::link_plan::{LinkPlan, PlannedPass};
+use orbweave_model::Mono;
 use orbweave_scheduler::rank;
+use orbweave_simnet::hooks::Adversary;
 use orbweave_simnet::{Cluster, Faults, World, check};
 use orbweave_state::membership::MemberState;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 
 #[test]
 fn new_passes_are_discovered_after_the_last_known_pass() {
@@ -65,5 +71,50 @@ fn a_station_waits_for_higher_ranked_placers_when_a_pass_starts() {
         // The last four wait for at least 6.4 s after the deployment. They may not have the claim by then.
         assert_eq!(sky.cluster.until(secs(3), |c| running_instances(c) != 1), None, "{}", sky.story());
         assert_no_violations(&sky.cluster);
+    }
+}
+
+/// Drops the frames of the satellite's first record exchanges, and records the number of every exchange.
+struct LostExchanges {
+    lost_count: usize,
+    started: Rc<RefCell<BTreeSet<u64>>>,
+}
+
+impl Adversary for LostExchanges {
+    fn name(&self) -> &'static str {
+        "lost-exchanges"
+    }
+
+    fn act(&mut self, _: &mut Cluster) -> Option<Mono> {
+        None
+    }
+
+    fn intercept(&mut self, _: usize, output: Output) -> Vec<Output> {
+        if let Output::Sync { id, .. } = &output {
+            self.started.borrow_mut().insert(id.number);
+            if self.started.borrow().len() <= self.lost_count {
+                return Vec::new();
+            }
+        }
+        vec![output]
+    }
+
+    fn controls(&self, host: usize) -> bool {
+        host == SAT
+    }
+}
+
+#[test]
+fn a_record_exchange_that_times_out_is_retried_in_the_same_pass() {
+    for seed in 0..3 {
+        let mut sky = Sky::new(seed, &[&[pass(0, 30, 900)]]);
+        let started = Rc::<RefCell<BTreeSet<u64>>>::default();
+        sky.cluster.add_adversary(Box::new(LostExchanges { lost_count: 2, started: started.clone() }));
+        // The timeouts are 60 s and 120 s. Each is noticed within 15 s, and retried within 10 s.
+        sky.run_to(280);
+        assert_eq!(started.borrow().len(), 3, "{}", sky.story());
+        sky.run_to(400);
+        assert_eq!(started.borrow().len(), 3, "a successful exchange is not repeated\n{}", sky.story());
+        sky.finish();
     }
 }

@@ -298,4 +298,14 @@ pub enum Input {
     Stop,
     /// The node should leave now: drain its replicas and notify its peers.
     Leave,
+    /// A frame of `length` bytes has started to arrive on a reconciliation stream.
+    #[doc(hidden)]
+    SyncFrameStarted { id: SyncId, length: usize },
+}
+
+impl Input {
+    /// Size of the smallest frame whose [start](Self::SyncFrameStarted) must be reported. Smaller frames arrive
+    /// within a session's timeout.
+    #[doc(hidden)]
+    pub const LARGE_SYNC_FRAME_BYTES_MIN: usize = 8 * 1024;
 }

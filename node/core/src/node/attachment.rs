@@ -16,7 +16,7 @@ pub(super) const SCHEDULED_LINK_NODE_TICK_INTERVAL: Duration = Duration::from_se
 /// Delay before a node on scheduled links exchanges records with a directly connected member. The delay
 /// starts when a contact begins or a new record is written.
 const RECORD_EXCHANGE_DELAY: Duration = Duration::from_millis(500);
-/// Delay before a failed record exchange is retried with the next directly connected member.
+/// Maximum delay before a failed record exchange is retried with the next directly connected member.
 const RECORD_EXCHANGE_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Sentinel time meaning that no record exchange is scheduled, because there is nothing to exchange or no
 /// host is attached.
@@ -64,12 +64,14 @@ impl Node {
         if self.ctx.now.mono < self.record_sync.next_reconciliation_at() {
             return;
         }
-        self.record_sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
-        let Some((host, is_first)) = self.links.next_record_exchange_peer() else { return };
+        // The timer runs for as long as an exchange does, so that a late failure is retried too.
         self.record_sync.set_next_reconciliation_at(self.ctx.now.mono + RECORD_EXCHANGE_RETRY_DELAY);
         if self.record_sync.has_outbound_session() {
             return;
         }
+        let Some((host, is_first)) = self.links.next_record_exchange_peer() else {
+            return self.record_sync.set_next_reconciliation_at(NO_EXCHANGE_SCHEDULED);
+        };
         // Records written from now on belong to the next exchange.
         self.links.set_record_exchange_due(self.records.has_unpersisted_records());
         if !is_first {

@@ -21,9 +21,11 @@ pub(super) const INITIAL_SYNC_COUNT: u32 = 3;
 /// the delay share one reconciliation.
 const RECONNECT_SYNC_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(500));
 /// Time without a frame after which a reconciliation session is aborted. It grows for a peer whose sessions keep
-/// timing out, because a large frame takes minutes on a thin link.
+/// timing out, because a thin link may queue frames for minutes.
 const SESSION_TIMEOUT: Backoff =
     Backoff { initial_delay: Duration::from_secs(60), max_delay: Duration::from_secs(960) };
+/// Lowest rate that a session allows for a frame in transit: a share of a busy link of 9.6 kbit/s.
+const FRAME_BYTES_PER_SECOND_MIN: usize = 200;
 /// Maximum number of concurrent sessions started by one peer.
 const SESSIONS_PER_PEER_MAX: usize = 4;
 /// Maximum number of concurrent sessions started by all peers together.
@@ -118,15 +120,31 @@ impl RecordSync {
         session.telling(ctx.clock.time_for_peers(ctx.now.wall), ctx.wall_time())
     }
 
+    fn session_timeout(&self, peer: NodeId) -> Duration {
+        SESSION_TIMEOUT.delay_after_failures(self.timeout_counts.get(&peer).copied().unwrap_or(0))
+    }
+
+    fn count_timeout(&mut self, peer: NodeId) {
+        let count = self.timeout_counts.entry(peer).or_default();
+        *count = count.saturating_add(1);
+    }
+
     fn frame_deadline(&self, ctx: &Context, peer: NodeId) -> Mono {
-        ctx.now.mono
-            + SESSION_TIMEOUT.delay_after_failures(self.timeout_counts.get(&peer).copied().unwrap_or(0))
+        ctx.now.mono + self.session_timeout(peer)
+    }
+
+    /// Extends the deadline of a session by the time that `bytes` need on a thin link.
+    pub(crate) fn allow_for_transfer(&mut self, ctx: &Context, id: SyncId, bytes: usize) {
+        let Some((_, deadline)) = self.sessions.get_mut(&id) else { return };
+        let transfer_time = Duration::from_secs((bytes / FRAME_BYTES_PER_SECOND_MIN) as u64);
+        *deadline = (*deadline + transfer_time).min(ctx.now.mono + SESSION_TIMEOUT.max_delay);
     }
 
     fn start_session(&mut self, ctx: &mut Context, peer: NodeId, session: Session, frame: Vec<u8>) {
         self.started_session_count += 1;
         let id = SyncId { peer, ours: true, number: self.started_session_count };
         self.sessions.insert(id, (session, self.frame_deadline(ctx, id.peer)));
+        self.allow_for_transfer(ctx, id, frame.len());
         ctx.emit(Output::Sync { id, bytes: frame });
     }
 
@@ -227,8 +245,15 @@ impl RecordSync {
     }
 
     /// Removes the session whose stream was closed. Returns whether it was still active.
-    pub(crate) fn on_stream_closed(&mut self, id: SyncId) -> bool {
-        self.sessions.remove(&id).is_some()
+    ///
+    /// A session with at most half of its timeout left counts as timed out, because the peer's timeout has
+    /// probably ended it.
+    pub(crate) fn on_stream_closed(&mut self, ctx: &Context, id: SyncId) -> bool {
+        let Some((_, deadline)) = self.sessions.remove(&id) else { return false };
+        if deadline <= ctx.now.mono + self.session_timeout(id.peer) / 2 {
+            self.count_timeout(id.peer);
+        }
+        true
     }
 
     pub(crate) fn has_session_with(&self, peer: NodeId) -> bool {
@@ -246,8 +271,7 @@ impl RecordSync {
         let stale = self.sessions.iter().filter(|(_, (_, end))| *end < now);
         let stale: Vec<SyncId> = stale.map(|(id, _)| *id).collect();
         for id in &stale {
-            let count = self.timeout_counts.entry(id.peer).or_default();
-            *count = count.saturating_add(1);
+            self.count_timeout(id.peer);
             self.close_session(ctx, *id);
         }
         stale
@@ -276,7 +300,7 @@ impl RecordSync {
         // Parsing costs work too, so received bytes are charged like sent bytes.
         if !self.charge_peer_rate_limit(ctx, id.peer, bytes.len()) {
             self.close_session(ctx, id);
-            return FrameOutcome::Ignored;
+            return FrameOutcome::Failed;
         }
         let wall = ctx.wall_time();
         let next_deadline = self.frame_deadline(ctx, id.peer);
@@ -348,6 +372,7 @@ impl RecordSync {
                 return FrameOutcome::Failed;
             }
         };
+        self.allow_for_transfer(ctx, id, sent_bytes);
         for bytes in step.send.drain(..) {
             ctx.emit(Output::Sync { id, bytes });
         }

@@ -156,6 +156,17 @@ impl Fixture {
         self.members[i].store.merge(record);
     }
 
+    /// Starts a session from the first node to the second. Returns the session and the undelivered response.
+    fn first_response(&mut self) -> (SyncId, Vec<u8>) {
+        let peer = self.id(1);
+        self.with_sync(0, |sync, ctx, view| sync.start_reconciliation(ctx, view, peer));
+        self.step(0);
+        let Some(Output::Sync { id, bytes }) = self.members[1].ctx.poll_output() else {
+            panic!("no response")
+        };
+        (SyncId { peer, ours: true, ..id }, bytes)
+    }
+
     fn record_count(&self, i: usize) -> usize {
         self.members[i].store.iter().count()
     }
@@ -173,6 +184,72 @@ fn reconciliation_exchanges_missing_records() {
     fixture.advance(0);
     assert_eq!((fixture.record_count(0), fixture.record_count(1)), (3, 3));
     assert_eq!((fixture.members[0].sync.session_count(), fixture.members[1].sync.session_count()), (0, 0));
+}
+
+#[test]
+fn a_session_that_the_peer_closes_after_a_long_silence_extends_the_next_timeout() {
+    for (silence_s, next_timeout_s) in [(0, 60), (29, 60), (30, 120), (59, 120)] {
+        let mut fixture = Fixture::new(2);
+        let peer = fixture.id(1);
+        fixture.with_sync(0, |sync, ctx, view| {
+            sync.start_reconciliation(ctx, view, peer);
+            let Some(Output::Sync { id, .. }) = ctx.poll_output() else { panic!("no session has started") };
+            ctx.now.mono = ctx.now.mono + Duration::from_secs(silence_s);
+            assert!(sync.on_stream_closed(ctx, id));
+            assert!(!sync.on_stream_closed(ctx, id));
+
+            sync.start_reconciliation(ctx, view, peer);
+            ctx.now.mono = ctx.now.mono + Duration::from_secs(next_timeout_s);
+            assert_eq!(sync.close_timed_out_sessions(ctx), [], "after a silence of {silence_s} s");
+            ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
+            assert_eq!(sync.close_timed_out_sessions(ctx).len(), 1, "after a silence of {silence_s} s");
+        });
+    }
+}
+
+#[test]
+fn a_large_frame_extends_the_timeout_up_to_a_limit() {
+    for (length, timeout_s) in [(100, 60), (40_000, 260), (4_000_000, 960)] {
+        let mut fixture = Fixture::new(2);
+        let (id, _) = fixture.first_response();
+        let TestNode { sync, ctx, .. } = &mut fixture.members[0];
+        sync.allow_for_transfer(ctx, id, length);
+        ctx.now.mono = ctx.now.mono + Duration::from_secs(timeout_s);
+        assert_eq!(sync.close_timed_out_sessions(ctx), [], "{length} bytes");
+        ctx.now.mono = ctx.now.mono + Duration::from_secs(1);
+        assert_eq!(sync.close_timed_out_sessions(ctx), [id], "{length} bytes");
+    }
+}
+
+#[test]
+fn a_node_waits_longer_for_the_response_to_a_large_frame() {
+    let mut fixture = Fixture::new(2);
+    for number in 0..800 {
+        let record = fixture.record(&format!("w{number}"));
+        fixture.members[number % 2].store.merge(record);
+    }
+    let peer = fixture.id(1);
+    fixture.with_sync(0, |sync, ctx, view| sync.start_reconciliation(ctx, view, peer));
+    let mut longest_wait = Duration::ZERO;
+    while (0..2).any(|i| fixture.step(i)) {
+        let sessions = fixture.members.iter().flat_map(|member| member.sync.sessions.values());
+        longest_wait = sessions.map(|(_, end)| end.since(START_TIME.mono)).fold(longest_wait, Duration::max);
+    }
+    assert_eq!((fixture.record_count(0), fixture.record_count(1)), (800, 800));
+    assert!(longest_wait > Duration::from_secs(200), "{longest_wait:?}");
+}
+
+#[test]
+fn a_session_that_exceeds_the_rate_limit_is_reported_as_failed() {
+    let mut fixture = Fixture::new(2);
+    let peer = fixture.id(1);
+    let (id, bytes) = fixture.first_response();
+    fixture.with_sync(0, |sync, ctx, view| {
+        sync.charge_peer_rate_limit(ctx, peer, usize::MAX);
+        let outcome = sync.on_frame(ctx, view, id, &bytes);
+        assert!(matches!(outcome, FrameOutcome::Failed), "{outcome:?}");
+        assert_eq!(sync.session_count(), 0);
+    });
 }
 
 #[test]

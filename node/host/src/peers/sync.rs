@@ -7,7 +7,7 @@ use orbweave_model::{NodeId, limit};
 use orbweave_net::{Net, RecvStream, SendStream, StreamKind};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -15,9 +15,6 @@ use tokio_util::sync::CancellationToken;
 const SEND_QUEUE_CAPACITY: usize = 256;
 /// Time without progress after which a reconciliation stream is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time without a frame after which the end of a stream is not reported. The peer has probably timed out, and the
-/// node allows its next session more time only if its own timeout ends this one.
-const REPORTED_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The open reconciliation streams, by session ID.
 pub struct ReconciliationStreams {
@@ -93,7 +90,7 @@ async fn transfer_frames(
     inbox: &Inbox,
 ) {
     let (progress, sent_bytes) = (send.progress(), AtomicUsize::new(0));
-    let (timed_out, mut last_frame_at) = (CancellationToken::new(), Instant::now());
+    let timed_out = CancellationToken::new();
     let outgoing = async {
         // The node may have no session to close. After a timeout, only the queued frames are sent.
         while let Some(frame) = tokio::select! {
@@ -130,8 +127,10 @@ async fn transfer_frames(
             if length > limit::SYNC_FRAME_BYTES_MAX {
                 return Err(std::io::Error::other("a reconciliation frame exceeds the size limit"));
             }
+            if length >= Input::LARGE_SYNC_FRAME_BYTES_MIN {
+                let _ = inbox.send(Message::Input(Input::SyncFrameStarted { id, length })).await;
+            }
             let frame = read_frame(&mut recv, length).await?;
-            last_frame_at = Instant::now();
             if inbox.send(Message::Input(Input::Sync { id, bytes: frame })).await.is_err() {
                 return Ok(());
             }
@@ -139,9 +138,7 @@ async fn transfer_frames(
     };
     let _ = tokio::try_join!(outgoing, incoming);
     drop((send, recv, frames));
-    if last_frame_at.elapsed() < REPORTED_SILENCE_MAX {
-        let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
-    }
+    let _ = inbox.send(Message::Input(Input::SyncClosed { id })).await;
 }
 
 /// Reads a frame of `length` bytes. Allocates memory as the bytes arrive, because the peer's declared length
