@@ -59,6 +59,42 @@ fn an_overfull_store_gets_rid_of_the_strays_of_its_current_epoch() {
     panic!("the store stays full");
 }
 
+/// A refused step leaves deleted keys, which count towards the store's size for a minute.
+#[test]
+fn a_full_store_gets_few_compaction_steps_and_its_writers_fail_quickly() {
+    let limits = Limits::for_store(STORE_BYTES_MIN);
+    let mut head = Some(Head { log_bytes: limits.log_bytes, ..Head::default() }.to_value());
+    let (mut machine, full) = (Machine::new(limits, 1), Failure::Store(StoreError::Full(String::new())));
+    let (mut step_seconds, mut failed_count) = (Vec::new(), 0);
+    for second in 0..180 {
+        let now = Duration::from_secs(second);
+        machine.begin(Ticket(second), false);
+        while let Some(output) = machine.poll(now) {
+            match output {
+                Output::Compact(_) => {
+                    step_seconds.push(second);
+                    machine.handle_step(now, Ticket(1_000 + second), Err(full.clone()));
+                }
+                Output::Store(lane, Request::Get(_)) => {
+                    let value = head.clone().filter(|_| lane == Lane::Head);
+                    machine.handle_response(now, lane, Ok(Response::Values(vec![value])));
+                }
+                Output::Store(Lane::Head, Request::Swap(_, _, new)) => {
+                    head = Some(new);
+                    machine.handle_response(now, Lane::Head, Ok(Response::Swapped(true)));
+                }
+                Output::Reply(Ticket(0..1_000), result) => {
+                    assert_eq!(result.err().as_ref(), Some(&full));
+                    failed_count += 1;
+                }
+                _ => {}
+            }
+        }
+        assert!(failed_count >= second, "a writer still waits after {second} s");
+    }
+    assert!(step_seconds.len() < 15 && step_seconds.last() > Some(&147), "{step_seconds:?}");
+}
+
 #[test]
 fn the_largest_head_without_a_tail_is_no_longer_than_the_first() {
     let (id, most) = (Some(BlobId { epoch: u64::MAX, nonce: u64::MAX }), u64::MAX);

@@ -4,14 +4,20 @@ use super::head::Proposal;
 use super::{Lane, Machine, Output, Ticket, Timers};
 use crate::compaction::Effect;
 use crate::{BlobId, Checkpoint, Failure, Request, Step, StoreError, Sweep};
-use orbweave_model::Branch;
 use orbweave_model::plant::DataDefect;
+use orbweave_model::{Backoff, Branch};
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Time for which a replaced chunk stays for running queries, if there is space.
 const GRACE_TIME: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Backoff between steps that a full store refuses. Each leaves deleted keys, which use space for a minute, so frequent
+/// retries would keep the store full.
+const FULL_STORE_BACKOFF: Backoff =
+    Backoff { initial_delay: RETRY_DELAY, max_delay: Duration::from_secs(32) };
+/// Longest time for which writers wait for such a retry.
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum time between sweeps, each of which lists all keys.
 const SWEEP_PAUSE: Duration = Duration::from_secs(2);
@@ -21,6 +27,7 @@ const DELETIONS_PER_REQUEST: usize = 256;
 pub(super) struct State {
     step: Option<StepState>,
     step_at: Duration,
+    refused_steps: Option<RefusedSteps>,
     /// The unreferenced blobs with the times at which to delete them, earliest first.
     garbage: VecDeque<(Duration, BlobId)>,
     is_deleting: bool,
@@ -33,6 +40,14 @@ pub(super) struct State {
 enum StepState {
     Building,
     Built(Ticket, Checkpoint),
+}
+
+/// The steps that a full store has refused since the root last changed.
+#[derive(Debug)]
+struct RefusedSteps {
+    root: Option<BlobId>,
+    count: u32,
+    failure: Failure,
 }
 
 impl State {
@@ -66,6 +81,7 @@ impl Machine {
                 self.request_sweep();
                 if matches!(failure, Failure::Store(StoreError::Full(_))) {
                     self.on_store_full();
+                    self.back_off_after_refused_step(failure.clone());
                 }
                 if self.has_turn() && self.is_log_full() {
                     self.fail_waiting(&failure);
@@ -80,8 +96,26 @@ impl Machine {
         self.upkeep.wants_sweep = true;
     }
 
+    fn back_off_after_refused_step(&mut self, failure: Failure) {
+        let count = self.upkeep.refused_steps.as_ref().map_or(0, |refused| refused.count);
+        self.upkeep.step_at = self.now + FULL_STORE_BACKOFF.delay_after_failures(count);
+        self.upkeep.refused_steps =
+            Some(RefusedSteps { root: self.image.head.root, count: count.saturating_add(1), failure });
+    }
+
+    /// Ends the backoff once any node has compacted. Until then, fails the writers that would wait long for a step.
+    fn advance_backoff(&mut self) {
+        let Some(refused) = &self.upkeep.refused_steps else { return };
+        if refused.root != self.image.head.root {
+            (self.upkeep.refused_steps, self.upkeep.step_at) = (None, self.now);
+        } else if self.has_turn() && self.is_log_full() && self.upkeep.step_at > self.now + RETRY_WAIT_MAX {
+            self.fail_waiting(&refused.failure.clone());
+        }
+    }
+
     pub(super) fn advance_upkeep(&mut self) {
         self.delete_garbage();
+        self.advance_backoff();
         let head = &self.image.head;
         let is_due = head.pass.is_some() || head.log_bytes >= self.limits.compaction_bytes(head.page_count);
         let is_wanted = self.is_log_full() && !self.turn.has_admitted && self.writes.has_waiting()
