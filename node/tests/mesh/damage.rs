@@ -224,3 +224,22 @@ async fn the_scrub_repairs_a_running_node_without_a_read() {
     let log = subject.fleet["b"].output();
     assert!(log.contains("written again from memory") && !log.contains("intact parts"), "{log}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exclusive_work_runs_after_two_voters_in_turn_lose_its_specification() {
+    let _permit = acquire_permit().await;
+    let mut subject = Subject::create().await;
+    for name in ["b", "c"] {
+        subject.fleet.down(name).await;
+        let file = subject.fleet[name].dir.database();
+        let mut bytes = fs::read(&file).unwrap();
+        let places = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"till.mesh"));
+        places.collect::<Vec<_>>().into_iter().for_each(|at| bytes[at] ^= 1);
+        fs::write(file, bytes).unwrap();
+        subject.fleet[name].up().await;
+        assert!(subject.fleet[name].output().contains("intact parts"));
+        let started = std::time::Instant::now();
+        subject.check_through(name).await;
+        assert!(started.elapsed().as_secs() < 60, "the voters waited for the longest lease, not this one");
+    }
+}

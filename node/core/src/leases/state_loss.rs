@@ -54,6 +54,8 @@ pub(crate) struct StateLossTracker {
     loss: Option<VoterStateLoss>,
     /// Workloads whose stores are in use again after they were set aside, and have not been copied since.
     returned_stores: BTreeSet<WorkloadName>,
+    /// Workloads whose specification was lost too. Their grants last for the longest lease until it returns.
+    workloads_with_unknown_lease: BTreeSet<WorkloadName>,
 }
 
 impl StateLossTracker {
@@ -64,6 +66,7 @@ impl StateLossTracker {
             grants_complete_since: now,
             loss,
             returned_stores: BTreeSet::new(),
+            workloads_with_unknown_lease: BTreeSet::new(),
         }
     }
 
@@ -171,12 +174,25 @@ impl Leases {
         ctx.is_node_state_entry_dirty = true;
         let now = ctx.now.mono;
         for key in self.granted_leases.keys().cloned().collect::<Vec<_>>() {
-            let until =
-                now + voter_lease_duration(self.exclusive_voters(&key.0).map_or(LEASE.1, Exclusive::lease));
+            let lease = self.exclusive_voters(&key.0).map(Exclusive::lease);
+            if lease.is_none() {
+                self.state_loss_tracker.workloads_with_unknown_lease.insert(key.0.clone());
+            }
+            let until = now + voter_lease_duration(lease.unwrap_or(LEASE.1));
             if let Some(grant) = self.granted_leases.get_mut(&key) {
                 // This node may have granted the slot to another holder in the lost state.
                 (grant.vote.holder, grant.expires_at) = (UNKNOWN_HOLDER, until);
             }
+        }
+    }
+
+    /// Shortens the grants of a workload whose specification was lost, now that its lease duration is known again.
+    pub(super) fn apply_recovered_lease_duration(&mut self, name: &WorkloadName) {
+        let Some(lease) = self.exclusive_voters(name).map(Exclusive::lease) else { return };
+        if self.state_loss_tracker.workloads_with_unknown_lease.remove(name) {
+            let until = self.state_loss_tracker.grants_complete_since + voter_lease_duration(lease);
+            let grants = self.granted_leases.range_mut((name.clone(), 0)..=(name.clone(), u32::MAX));
+            grants.for_each(|(_, grant)| grant.expires_at = until);
         }
     }
 

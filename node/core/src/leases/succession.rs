@@ -166,6 +166,7 @@ impl Leases {
         }
         let has_next = exclusive.next.is_some();
         self.voter_sets.insert(name.clone(), (exclusive, duty));
+        self.apply_recovered_lease_duration(name);
         if has_next {
             self.schedule_early_renewal(ctx, name);
         }

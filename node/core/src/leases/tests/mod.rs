@@ -154,6 +154,25 @@ fn a_voter_that_lost_its_state_grants_nothing_for_one_lease_duration() {
 }
 
 #[test]
+fn a_voter_that_also_lost_the_specification_waits_no_longer_once_it_returns() {
+    let mut bench = Bench::new(5);
+    bench.members[3].wants_lease = true;
+    bench.run_for_ms(1_000);
+    let (exclusive, name) = (bench.exclusive(0), bench.slot.0.clone());
+    for member in &mut bench.members[..3] {
+        member.leases.remove_workload(&name);
+        member.leases.on_state_lost(&mut member.ctx);
+    }
+    bench.apply_spec(&exclusive);
+    bench.members[4].wants_lease = true;
+    bench.zone.offline.insert(bench.id(3));
+    bench.run_for_ms(2_000);
+    assert_eq!(bench.holders(), [0_usize; 0]);
+    bench.run_for_ms(10_000);
+    assert_eq!(bench.holders(), [4]);
+}
+
+#[test]
 fn a_ballot_that_a_wiped_voter_granted_twice_loses_no_write() {
     let mut bench = Bench::new(5);
     bench.zone.offline = [bench.id(0)].into();
