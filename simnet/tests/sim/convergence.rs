@@ -138,3 +138,22 @@ fn node_works_with_its_clock_at_1970() {
         assert_no_violations(&cluster);
     }
 }
+
+#[test]
+fn dead_members_do_not_delay_the_end_of_a_partition() {
+    for seed in 0..3 {
+        let mut cluster = Cluster::of(18, seed, Faults::default());
+        cluster.expect(secs(60), check::members_agree);
+        for dead in 12..18 {
+            cluster.kill(dead);
+            cluster.run(secs(20));
+        }
+        cluster.run(secs(120));
+        cluster.partition(&[0, 1, 2, 3, 4, 5, 6, 7]);
+        cluster.run(secs(90));
+        cluster.heal();
+        let is_linked = |c: &Cluster| (0..8).all(|a| (8..12).all(|b| c.connected(a, b)));
+        assert!(cluster.until(secs(90), is_linked).is_some(), "seed {seed}\n{}", cluster.story(20));
+        assert_no_violations(&cluster);
+    }
+}

@@ -11,6 +11,7 @@ use crate::common::Backoff;
 use crate::context::Context;
 use crate::interface::Output;
 use orbweave_model::{Mono, NodeId, limit};
+pub(super) use rotation::Rotation;
 use rotation::{is_peer_lost, rotation_of};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -358,7 +359,7 @@ impl Links {
     fn next_dial_time(&self, view: &LinksView<'_>, node: NodeId, links_across_zones: bool) -> Option<Mono> {
         let peer = self.peers.get(&node).filter(|peer| peer.should_link(links_across_zones))?;
         let rotation_at = if is_peer_lost(view, node, peer, self.is_isolated()) {
-            self.next_lost_peer_dial_at[rotation_of(view, node, peer, self.is_isolated())]
+            self.rotations[rotation_of(view, node, peer, self.is_isolated())].next_dial_at()
         } else if peer.is_lost_voter() {
             self.next_lost_voter_dial_at
         } else {
@@ -372,19 +373,21 @@ impl Links {
     /// A new node record makes a peer due immediately. An unreachable member that publishes a record every
     /// second is therefore dialled every second by each node that lost it.
     fn dial_due_peers(&mut self, ctx: &mut Context, view: &LinksView<'_>, links_across_zones: bool) {
-        let now = ctx.now.mono;
+        let (now, is_isolated) = (ctx.now.mono, self.is_isolated());
         let due = |id: &NodeId| {
             let peer = self.peers.get(id).filter(|peer| peer.should_link(links_across_zones))?;
-            Some((peer.next_dial_at.filter(|at| *at <= now)?, *id))
+            let due_at = peer.next_dial_at.filter(|at| *at <= now)?;
+            let rotation = is_peer_lost(view, *id, peer, is_isolated)
+                .then(|| &self.rotations[rotation_of(view, *id, peer, is_isolated)]);
+            Some((rotation.map(|rotation| rotation.distance_to(ctx.me, *id)), due_at, *id))
         };
-        let mut due: Vec<(Mono, NodeId)> = self.unlinked_peers.iter().filter_map(due).collect();
+        let mut due: Vec<_> = self.unlinked_peers.iter().filter_map(due).collect();
         due.sort_unstable();
-        let is_isolated = self.is_isolated();
-        for (_, node) in due {
+        for (_, _, node) in due {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             let is_lost = is_peer_lost(view, node, peer, is_isolated);
-            let next_lost = &mut self.next_lost_peer_dial_at[rotation_of(view, node, peer, is_isolated)];
-            if (is_lost && now < *next_lost) || !peer.has_address() {
+            let rotation = &mut self.rotations[rotation_of(view, node, peer, is_isolated)];
+            if (is_lost && now < rotation.next_dial_at()) || !peer.has_address() {
                 continue;
             }
             if is_lost {
@@ -393,7 +396,7 @@ impl Links {
                 } else {
                     DIAL_BACKOFF.max_delay
                 };
-                *next_lost = now + pause;
+                rotation.on_dial(ctx.me, node, now + pause);
                 self.dials_while_isolated =
                     if is_isolated { self.dials_while_isolated.saturating_add(1) } else { 0 };
             }

@@ -26,8 +26,7 @@ pub(crate) struct Links {
     uplink: Option<NodeId>,
     /// The earliest time at which any peer may need to be dialled.
     next_dial_at: Mono,
-    /// The earliest time for the next dial of a lost peer, in each rotation.
-    next_lost_peer_dial_at: [Mono; 3],
+    rotations: [dialling::Rotation; 3],
     /// The earliest time for the next dial of a lost voter in another zone.
     next_lost_voter_dial_at: Mono,
     /// The earliest time at which new traffic may hasten a dial again.
@@ -64,7 +63,7 @@ impl Links {
             pinned_remote_voters: BTreeSet::new(),
             uplink: None,
             next_dial_at: now,
-            next_lost_peer_dial_at: [now; 3],
+            rotations: Default::default(),
             next_lost_voter_dial_at: now,
             next_hastened_dial_at: now,
             dials_while_isolated: 0,

@@ -191,6 +191,15 @@ fn a_discovered_peer_is_dialled_a_few_times_unless_it_has_a_record() {
 }
 
 #[test]
+fn each_round_of_the_rotation_dials_every_lost_peer() {
+    let mut bench = Bench::new();
+    (0..20).for_each(|n| bench.publish(NodeId([n; 32])));
+    bench.dials_within(600);
+    let dialled: BTreeSet<NodeId> = bench.dials_within(20 * 60).into_iter().map(|(_, node)| node).collect();
+    assert_eq!(dialled.len(), 20);
+}
+
+#[test]
 fn a_peer_seen_indirectly_bypasses_the_rotation_of_lost_peers() {
     let mut bench = Bench::new();
     (0..20).for_each(|n| bench.publish(NodeId([n; 32])));
