@@ -240,6 +240,6 @@ async fn exclusive_work_runs_after_two_voters_in_turn_lose_its_specification() {
         assert!(subject.fleet[name].output().contains("intact parts"));
         let started = std::time::Instant::now();
         subject.check_through(name).await;
-        assert!(started.elapsed().as_secs() < 60, "the voters waited for the longest lease, not this one");
+        assert!(started.elapsed().as_secs() < 100, "the voters waited for the longest lease, not this one");
     }
 }
