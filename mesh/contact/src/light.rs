@@ -33,14 +33,20 @@ impl DelayRange {
 /// Returns whether the line between two satellites clears the Earth and its atmosphere. The Earth is modelled
 /// as a sphere with the equatorial radius, so links near the poles open slightly late.
 pub fn line_of_sight(a: Vec3, b: Vec3) -> bool {
+    clearance(a, b) >= 0.0
+}
+
+/// Returns how well the line between two satellites clears the atmosphere, as a difference of squared
+/// distances from the Earth's centre. It is negative if the line is blocked, and changes smoothly.
+pub(crate) fn clearance(a: Vec3, b: Vec3) -> f64 {
     let line = b - a;
     let length2 = line.dot(line);
     if length2 == 0.0 {
-        return true;
+        return f64::INFINITY;
     }
     // Position on the segment (from 0 to 1) that is closest to the Earth's centre.
     let along = (-a.dot(line) / length2).clamp(0.0, 1.0);
     let closest = Vec3 { x: a.x + along * line.x, y: a.y + along * line.y, z: a.z + along * line.z };
-    let clearance = EARTH_EQUATORIAL_RADIUS_KM + ATMOSPHERE_KM;
-    closest.dot(closest) >= clearance * clearance
+    let radius = EARTH_EQUATORIAL_RADIUS_KM + ATMOSPHERE_KM;
+    closest.dot(closest) - radius * radius
 }

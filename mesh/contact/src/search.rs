@@ -1,11 +1,12 @@
 //! Precomputes contact windows for many pairs of satellites and stations.
 //!
 //! The search samples visibility at a coarse step to find windows, then bisects to find their edges. The step
-//! is the length of the shortest pass that must not be missed, so every such pass contains a sample. A gap
-//! shorter than the step inside a longer window may be missed. Ground passes have no such gaps, because
-//! elevation rises and falls only once per pass.
+//! is the length of the shortest pass that must not be missed, so every such pass contains a sample. A
+//! crosslink can have a gap that is shorter than the step, so it is also sampled where its line is closest to
+//! the Earth. Ground passes have no such gaps, because elevation rises and falls only once per pass.
 
-use crate::tracker::{Window, WindowTracker};
+use crate::light::clearance;
+use crate::tracker::{GapFinder, Window, WindowTracker};
 use crate::{GroundStation, Moment, Satellite, Vec3, line_of_sight};
 use orbweave_model::Wall;
 use std::time::Duration;
@@ -118,6 +119,7 @@ impl Search {
             .collect::<Result<_, SearchError>>()?;
         let mut found = Vec::new();
         let mut trackers = vec![WindowTracker::default(); pairs.len()];
+        let mut gap_finders = vec![GapFinder::default(); pairs.len()];
         let mut positions: Vec<Option<Vec3>> = Vec::with_capacity(satellites.len());
         let mut previous = None;
         for moment in &self.sample_moments {
@@ -125,14 +127,22 @@ impl Search {
             positions.clear();
             positions.extend(satellites.iter().map(|s| s.whereabouts(moment)));
             let position = |index: usize| positions.get(index).copied().flatten();
-            for ((&(first, second), (a, b)), tracker) in pairs.iter().zip(&endpoints).zip(&mut trackers) {
+            let states = trackers.iter_mut().zip(&mut gap_finders);
+            for ((&(first, second), (a, b)), (tracker, gaps)) in pairs.iter().zip(&endpoints).zip(states) {
                 let range = range_if_line_of_sight(position(first), position(second));
                 let range_at = |wall| {
                     let moment = Moment::at(wall);
                     range_if_line_of_sight(a.whereabouts(&moment), b.whereabouts(&moment))
                 };
-                let closed = tracker.process_sample(previous, at, range, range_at);
-                found.extend(closed.map(|window| Crosslink { first, second, window }));
+                let clearance_at = |wall| {
+                    let moment = Moment::at(wall);
+                    Some(clearance(a.whereabouts(&moment)?, b.whereabouts(&moment)?))
+                };
+                let current = position(first).zip(position(second)).map(|(a, b)| clearance(a, b));
+                let gap = gaps.process_sample(at, current, clearance_at);
+                let at_gap = gap.and_then(|gap| tracker.process_sample(previous, gap, None, range_at));
+                let at_step = tracker.process_sample(gap.or(previous), at, range, range_at);
+                found.extend(at_gap.or(at_step).map(|window| Crosslink { first, second, window }));
             }
             if found.len() > WINDOWS_MAX {
                 return Err(SearchError::TooMany);

@@ -147,6 +147,36 @@ impl OpenContactWindow {
     }
 }
 
+/// Finds the gaps in the line of sight of two satellites that begin and end between two samples.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GapFinder {
+    /// The two most recent samples, oldest first, each as a time in milliseconds and a clearance.
+    samples: [Option<(u64, f64)>; 2],
+}
+
+impl GapFinder {
+    /// Processes the clearance at time `at`. If the line of sight is clear at this sample and the previous one
+    /// but blocked between them, returns a time at which it is blocked.
+    pub(crate) fn process_sample(
+        &mut self,
+        at: u64,
+        clearance: Option<f64>,
+        clearance_at: impl Fn(Wall) -> Option<f64>,
+    ) -> Option<u64> {
+        let [before, last] = self.samples;
+        let next = clearance.map(|clearance| (at, clearance));
+        self.samples = [last, next];
+        let (last, next) = last.zip(next).filter(|(last, next)| last.1 >= 0.0 && next.1 >= 0.0)?;
+        let (lowest_at, _) = if let Some(before) = before {
+            parabola_extremum(before, last, next)?
+        } else {
+            let middle = last.0.midpoint(at);
+            parabola_extremum(last, (middle, clearance_at(Wall(middle))?), next)?
+        };
+        (lowest_at.0 > last.0 && clearance_at(lowest_at)? < 0.0).then_some(lowest_at.0)
+    }
+}
+
 /// Returns the time and the extreme value of the parabola through three samples, if it lies between them. The
 /// squared range is smooth, so at ranges of hundreds of kilometres the parabola is accurate to metres.
 fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<(Wall, f64)> {

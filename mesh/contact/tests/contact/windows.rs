@@ -157,6 +157,30 @@ fn no_pass_as_long_as_the_stated_minimum_falls_between_two_steps() {
 }
 
 #[test]
+fn a_gap_between_two_steps_splits_a_crosslink() {
+    // The line between satellites 2 and 6 touches the atmosphere for some seconds, twice per orbit.
+    let (altitude_km, inclination_deg) = (986.306, 33.289);
+    let walker =
+        orbweave_contact::Walker { altitude_km, inclination_deg, ..shell(WalkerKind::Delta, 3, 3, 0) };
+    let satellites = walker.satellites().unwrap();
+    let range_at = |wall| {
+        let at = |i: usize| satellites[i].position(&Moment::at(wall)).unwrap();
+        line_of_sight(at(2), at(6)).then(|| (at(6) - at(2)).norm())
+    };
+    let runs = visible_runs(EPOCH, range_at);
+    let (gap_begins, gap_ends) = (runs[1].0 + runs[1].1.len() as u64 * 1_000, runs[2].0);
+    assert!(gap_ends - gap_begins < SHORTEST_PASS.as_millis() as u64, "{gap_begins} to {gap_ends}");
+    // The gap is at every position in the first three steps, and in the last three.
+    for before_s in (2..60).chain(HORIZON_S - 60..HORIZON_S) {
+        let begins = Wall(gap_begins - before_s * 1_000);
+        let search = Search::new(begins, Duration::from_secs(HORIZON_S), SHORTEST_PASS).unwrap();
+        let links = search.crosslinks(&satellites, &[(2, 6)]).unwrap();
+        let windows: Vec<Window> = links.iter().map(|l| l.window).collect();
+        check_windows(&windows, begins, range_at).unwrap();
+    }
+}
+
+#[test]
 fn a_contact_that_is_open_throughout_lasts_as_long_as_the_horizon() {
     let shell = shell(WalkerKind::Delta, 3, 22, 0);
     let length = Duration::from_secs(6_000);
