@@ -167,14 +167,38 @@ impl GapFinder {
         let next = clearance.map(|clearance| (at, clearance));
         self.samples = [last, next];
         let (last, next) = last.zip(next).filter(|(last, next)| last.1 >= 0.0 && next.1 >= 0.0)?;
-        let (lowest_at, _) = if let Some(before) = before {
-            parabola_extremum(before, last, next)?
+        let curvature = if let Some(before) = before {
+            curvature(before, last, next)
         } else {
             let middle = last.0.midpoint(at);
-            parabola_extremum(last, (middle, clearance_at(Wall(middle))?), next)?
+            curvature(last, (middle, clearance_at(Wall(middle))?), next)
         };
-        (lowest_at.0 > last.0 && clearance_at(lowest_at)? < 0.0).then_some(lowest_at.0)
+        // Between two samples, a parabola falls below them by at most a quarter of this.
+        let step = (at - last.0) as f64;
+        let dip_max = curvature * step * step;
+        if last.1.min(next.1) < dip_max { bisect_gap(last.0, at, clearance_at) } else { None }
     }
+}
+
+/// Bisects on the slope of the clearance, towards its minimum between two times at which the line is clear.
+/// Returns a time at which the line is blocked, if there is one.
+fn bisect_gap(mut from: u64, mut to: u64, clearance_at: impl Fn(Wall) -> Option<f64>) -> Option<u64> {
+    while from < to {
+        let middle = from.midpoint(to);
+        if clearance_at(Wall(middle))? < clearance_at(Wall(middle + 1))? {
+            to = middle;
+        } else {
+            from = middle + 1;
+        }
+    }
+    (clearance_at(Wall(from))? < 0.0).then_some(from)
+}
+
+/// Returns the quadratic coefficient of the parabola through three samples.
+fn curvature(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> f64 {
+    let slope_ab = (b.1 - a.1) / (b.0 - a.0) as f64;
+    let slope_bc = (c.1 - b.1) / (c.0 - b.0) as f64;
+    (slope_bc - slope_ab) / (c.0 - a.0) as f64
 }
 
 /// Returns the time and the extreme value of the parabola through three samples, if it lies between them. The
@@ -182,8 +206,7 @@ impl GapFinder {
 fn parabola_extremum(a: (u64, f64), b: (u64, f64), c: (u64, f64)) -> Option<(Wall, f64)> {
     let (tb, tc) = ((b.0 - a.0) as f64, (c.0 - a.0) as f64);
     let slope_ab = (b.1 - a.1) / tb;
-    let slope_bc = (c.1 - b.1) / (tc - tb);
-    let curvature = (slope_bc - slope_ab) / tc;
+    let curvature = curvature(a, b, c);
     let vertex = 0.5 * tb - 0.5 * slope_ab / curvature;
     // With zero curvature, `vertex` is infinite or NaN and fails the range check.
     let value = a.1 + slope_ab * vertex + curvature * vertex * (vertex - tb);

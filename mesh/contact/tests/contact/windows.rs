@@ -2,8 +2,8 @@
 
 use crate::{EPOCH, shell, starlink, station};
 use orbweave_contact::{
-    EDGE_MS, GroundStation, Moment, Pass, Satellite, Search, SearchError, WalkerKind, Window, delay_us,
-    line_of_sight,
+    EDGE_MS, GroundStation, Moment, Pass, STEP_MAX, Satellite, Search, SearchError, WalkerKind, Window,
+    delay_us, line_of_sight,
 };
 use orbweave_model::Wall;
 use proptest::prelude::*;
@@ -27,6 +27,32 @@ fn visible_runs(begins: Wall, range_at: impl Fn(Wall) -> Option<f64>) -> Vec<(u6
     runs
 }
 
+/// Joins the windows on both sides of each gap that falls between two samples of `visible_runs`, and checks
+/// that the gap exists.
+fn join_across_short_gaps(
+    found: &[Window],
+    begins: Wall,
+    range_at: impl Fn(Wall) -> Option<f64>,
+) -> Result<Vec<Window>, TestCaseError> {
+    let mut joined: Vec<Window> = Vec::new();
+    for window in found {
+        let hidden = |from: Wall| (from.0..window.begins.0).filter(|at| range_at(Wall(*at)).is_none());
+        match joined.last_mut() {
+            Some(last)
+                if window.begins.0 - last.ends.0 < 1_000 + 2 * EDGE_MS
+                    && hidden(last.ends).all(|at| !(at - begins.0).is_multiple_of(1_000)) =>
+            {
+                prop_assert!(hidden(last.ends).next().is_some(), "no gap between {last:?} and {window:?}");
+                last.ends = window.ends;
+                last.delay.min_us = last.delay.min_us.min(window.delay.min_us);
+                last.delay.max_us = last.delay.max_us.max(window.delay.max_us);
+            }
+            _ => joined.push(*window),
+        }
+    }
+    Ok(joined)
+}
+
 /// Checks the windows of one pair against all guarantees of the search. Returns the number of visible runs.
 fn check_windows(
     found: &[Window],
@@ -34,10 +60,11 @@ fn check_windows(
     range_at: impl Fn(Wall) -> Option<f64>,
 ) -> Result<usize, TestCaseError> {
     let runs = visible_runs(begins, &range_at);
+    let joined = join_across_short_gaps(found, begins, &range_at)?;
     let ends = begins.0 + HORIZON_S * 1_000;
     for (first, ranges) in &runs {
         let last = first + (ranges.len() as u64 - 1) * 1_000;
-        let window = found.iter().find(|w| w.begins.0 <= last && w.ends.0 >= *first);
+        let window = joined.iter().find(|w| w.begins.0 <= last && w.ends.0 >= *first);
         let Some(window) = window else {
             prop_assert!(last - first < SHORTEST_PASS.as_millis() as u64, "missed: {first} to {last}");
             continue;
@@ -176,6 +203,30 @@ fn a_gap_between_two_steps_splits_a_crosslink() {
         let search = Search::new(begins, Duration::from_secs(HORIZON_S), SHORTEST_PASS).unwrap();
         let links = search.crosslinks(&satellites, &[(2, 6)]).unwrap();
         let windows: Vec<Window> = links.iter().map(|l| l.window).collect();
+        check_windows(&windows, begins, range_at).unwrap();
+    }
+}
+
+#[test]
+fn a_gap_of_less_than_a_second_splits_a_crosslink() {
+    let (altitude_km, inclination_deg) = (801.4074, 30.0);
+    let walker =
+        orbweave_contact::Walker { altitude_km, inclination_deg, ..shell(WalkerKind::Delta, 3, 3, 0) };
+    let satellites = walker.satellites().unwrap();
+    let range_at = |wall| {
+        let at = |i: usize| satellites[i].position(&Moment::at(wall)).unwrap();
+        line_of_sight(at(2), at(6)).then(|| (at(6) - at(2)).norm())
+    };
+    let second = (1_006_000..=1_007_000).map(|ms| Wall(EPOCH.0 + ms));
+    let gap: Vec<Wall> = second.filter(|wall| range_at(*wall).is_none()).collect();
+    assert!((1..500).contains(&gap.len()), "the gap lasts {} ms", gap.len());
+    // The gap is at many positions in the longest step.
+    for offset_ms in (0..60_000).step_by(1_450) {
+        let begins = Wall(EPOCH.0 + offset_ms);
+        let search = Search::new(begins, Duration::from_secs(HORIZON_S), STEP_MAX).unwrap();
+        let links = search.crosslinks(&satellites, &[(2, 6)]).unwrap();
+        let windows: Vec<Window> = links.iter().map(|l| l.window).collect();
+        assert!(!windows.iter().any(|w| (w.begins..=w.ends).contains(&gap[0])), "{offset_ms}: {windows:?}");
         check_windows(&windows, begins, range_at).unwrap();
     }
 }
