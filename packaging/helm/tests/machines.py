@@ -89,6 +89,16 @@ def start():
     cluster.wait_for_servers("kube-proxy", lambda: "kube-proxy" in run("nft", "list", "tables"))
 
 
+def router_rejections():
+    """Returns the number of packets that were rejected here, for example by kube-proxy's rules.
+
+    While nftables replaces a Service's rule, a connection can match neither version and be refused. This
+    count distinguishes that from a refusal by a pod, which sends a TCP reset.
+    """
+    names, values = re.findall(r"(?m)^Icmp: (.*)", Path("/proc/net/snmp").read_text())
+    return int(values.split()[names.split().index("OutDestUnreachs")])
+
+
 def start_machine(index, images):
     name, address, pod_range = NAMES[index], f"198.51.100.{index + 1}", f"198.19.{index}.0/24"
     run("ip", "netns", "add", name)

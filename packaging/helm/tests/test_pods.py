@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import datetime
 import http.client
 import os
 import re
@@ -133,10 +134,13 @@ class Pods(unittest.TestCase):
 
         def send():
             while not done.wait(0.05):
+                rejections = machines.router_rejections()
                 try:
                     results.append(get(address, 80, Host=host))
                 except (OSError, http.client.HTTPException) as error:
-                    results.append(error)
+                    rejections = machines.router_rejections() - rejections
+                    now = datetime.datetime.now(datetime.UTC).isoformat()
+                    results.append(f"{error!r} at {now}; the router rejected {rejections} packets meanwhile")
 
         client = threading.Thread(target=send)
         client.start()
