@@ -250,7 +250,13 @@ impl Node {
                     self.on_record_exchange_finished(id, false);
                 }
             }
-            Input::Blob { hash, outcome } => self.on_blob_fetched(hash, &outcome),
+            Input::Blob { hash, outcome } => {
+                // Instances start now, and their turn in a rollout depends on the slots of other zones.
+                if self.zones.expedite_leader_selection() {
+                    self.run_pending_work(true);
+                }
+                self.on_blob_fetched(hash, &outcome);
+            }
             Input::Executor { instance, event } => self.on_executor_event(instance, event),
             Input::Submit { id, bytes } => self.on_submit(id, &bytes),
             Input::BatchFinished { job, lot, outcome } => {

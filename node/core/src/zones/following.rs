@@ -62,6 +62,12 @@ impl Zones {
         }
     }
 
+    /// Ends the deferral of changes in other zones, and returns whether there are any.
+    pub fn expedite_leader_selection(&mut self) -> bool {
+        self.is_leader_selection_due |= self.is_leader_selection_deferred;
+        self.is_leader_selection_deferred
+    }
+
     /// Selects the zone leaders again if the information that the selection depends on has changed. Returns
     /// whether the selection ran.
     ///
