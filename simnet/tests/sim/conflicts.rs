@@ -99,6 +99,33 @@ fn store_of_the_majority_wins_while_the_cut_off_node_only_suspects_it() {
 }
 
 #[test]
+fn change_that_is_overtaken_during_its_write_is_kept_once_it_is_acknowledged() {
+    for seed in 0..3 {
+        let mut cluster = mesh(&["a"; 3], seed);
+        let [first, second, third] = [1, 2, 3].map(|replicas| cluster.spec("shop", replicas));
+        submit(&mut cluster, 0, (first, WorkloadOptions::default())).unwrap();
+        cluster.run(secs(5));
+        cluster.hosts[1].slow_disk = Some(secs(30));
+        let (spec, options) = (WorkloadSpec { generation: 2, ..second }, Default::default());
+        let overtaken = cluster.submit_change(1, &name(), (&spec, &options), ChangeIntent::default());
+        cluster.run(secs(1) / 100);
+        submit(&mut cluster, 0, (third, options)).unwrap();
+        assert!(!cluster.hosts[1].replies.contains_key(&overtaken), "seed {seed}: the write was too quick");
+        reply(&mut cluster, 1, overtaken).unwrap();
+        cluster.kill(1);
+        cluster.hosts[1].slow_disk = None;
+        cluster.start(1);
+        cluster.run(secs(60));
+        for host in &cluster.hosts {
+            let versions = host.up().unwrap().conflicts().remove(&name()).unwrap_or_default();
+            let mut replicas: Vec<_> = versions.iter().map(|version| version.spec.replicas).collect();
+            replicas.sort_unstable();
+            assert_eq!(replicas, [2, 3], "seed {seed}, {}", host.name);
+        }
+    }
+}
+
+#[test]
 fn stale_deletion_of_earlier_data_spares_the_new_store() {
     let mut cluster = mesh(&["a"; 4], 1);
     deploy_store(&mut cluster, 0);

@@ -30,18 +30,19 @@ pub(super) struct DisplacedVersionPush {
 }
 
 impl Node {
-    /// Handles a workload record from a peer that is older than the stored record of the same author.
-    pub(super) fn on_older_workload_record(&mut self, record: &Record) {
-        let Ok(name) = record.id().key.parse::<WorkloadName>() else { return };
-        let is_plausible = record.hlc().wall <= self.ctx.latest_plausible_timestamp();
-        if is_plausible
+    /// Handles a workload record that is older than the stored record of the same author. Returns whether it has
+    /// become a head.
+    pub(super) fn on_older_workload_record(&mut self, record: &Record) -> bool {
+        let Ok(name) = record.id().key.parse::<WorkloadName>() else { return false };
+        let is_new = record.hlc().wall <= self.ctx.latest_plausible_timestamp()
             && self.catalogue.is_unknown_head(&name, record)
-            && self.authorise_record(record).is_ok()
-        {
+            && self.authorise_record(record).is_ok();
+        if is_new {
             self.queue_for_audit(record);
             self.catalogue.offer_version(&name, record, false);
             self.with_catalogue(|catalogue, ctx, view| catalogue.resolve_effective_spec(ctx, view, &name));
         }
+        is_new && self.catalogue.heads(&name).iter().any(|head| head.record.digest() == record.digest())
     }
 
     pub(super) fn push_displaced_versions_to(&mut self, peers: impl IntoIterator<Item = NodeId>) {

@@ -76,11 +76,7 @@ impl Node {
             self.check_roster_incarnation(&record);
         }
         if !self.records.is_newer_than_known(&self.ctx, &record) {
-            match kind {
-                RecordKind::WORKLOAD => self.on_older_workload_record(&record),
-                RecordKind::SECRET => self.on_older_secret_record(&record),
-                _ => {}
-            }
+            self.keep_if_concurrent(&record);
             return;
         }
         if source == RecordSource::RemoteZone && kind != RecordKind::NODE && kind.scope() == Scope::Zone {
@@ -128,6 +124,16 @@ impl Node {
             if is_news && kind == RecordKind::CLAIM && !is_own {
                 self.send_claim_if_overlooked(author.into(), key);
             }
+        }
+    }
+
+    /// Handles a record that is older than the stored one of its author. Returns whether it is a concurrent change
+    /// that was unknown, and is now being written.
+    fn keep_if_concurrent(&mut self, record: &Record) -> bool {
+        match record.id().kind {
+            RecordKind::WORKLOAD => self.on_older_workload_record(record),
+            RecordKind::SECRET => self.on_older_secret_record(record),
+            _ => false,
         }
     }
 
@@ -430,6 +436,9 @@ impl Node {
     pub(super) fn apply_durable_record(&mut self, staged: StagedRecord) {
         if let Some(merged) = self.records.on_record_durable(&self.ctx, &staged) {
             self.on_record_published(&staged.record, merged);
+        } else if self.keep_if_concurrent(&staged.record) {
+            // A peer's later record has overwritten it on disk, so the response waits for the second write.
+            return self.records.postpone_to_next_batch(staged);
         }
         for action in staged.post_commit_actions {
             self.run_post_commit_action(action);

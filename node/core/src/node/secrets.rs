@@ -30,8 +30,9 @@ impl Node {
         self.secrets().next_change(name, hash_prefix(&Hash::of(&wire::encode(&(self.ctx.me, incarnation)))))
     }
 
-    /// Handles a secret's record from a peer that is older than the stored record of the same author.
-    pub(super) fn on_older_secret_record(&mut self, record: &Record) {
+    /// Handles a secret's record that is older than the stored record of the same author. Returns whether it has
+    /// become a head.
+    pub(super) fn on_older_secret_record(&mut self, record: &Record) -> bool {
         let name = &record.id().key;
         let is_head = |node: &Self| {
             let mut heads = node.catalogue.secret_heads().get(name).into_iter().flatten();
@@ -41,8 +42,10 @@ impl Node {
             self.update_secret_heads(name, Some(record));
             if is_head(self) {
                 self.queue_for_audit(record);
+                return true;
             }
         }
+        false
     }
 
     pub(super) fn update_secret_heads(&mut self, name: &str, older: Option<&Record>) {

@@ -263,6 +263,11 @@ impl Records {
         });
     }
 
+    /// Applies a durable record again once the next batch is durable too.
+    pub fn postpone_to_next_batch(&mut self, staged: StagedRecord) {
+        self.staged_for_next_write.push(staged);
+    }
+
     pub fn has_staged_records(&self) -> bool {
         !self.staged_for_next_write.is_empty()
     }
