@@ -294,6 +294,9 @@ impl Paths {
         else {
             return;
         };
+        if entry.silent_since(now).is_some() {
+            entry.probe_round_count = 0;
+        }
         entry.relay_search_until = now + RELAY_SEARCH_DURATION;
         self.start_probe_round(now, peer.into(), false);
     }

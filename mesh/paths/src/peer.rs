@@ -206,6 +206,16 @@ impl Peer {
         all
     }
 
+    pub fn has_search_ended(&self, now: Mono) -> bool {
+        self.link.is_none() && now >= self.relay_search_until.max(self.redial_until)
+    }
+
+    /// Returns the time of the last response of a peer that responded only to probes, once the search for it has
+    /// ended. Such a peer cannot dial this node when it returns, so it is still probed slowly.
+    pub fn silent_since(&self, now: Mono) -> Option<Mono> {
+        self.last_probe_only_response.filter(|_| self.has_search_ended(now)).map(|(_, at)| at)
+    }
+
     pub fn next_timeout(&self) -> Option<Mono> {
         match &self.current_probe_round {
             Some(round) => Some(round.next_burst_at),

@@ -35,6 +35,9 @@ const PROBE_ROUND_PAUSE_PER_PEER: Duration = Duration::from_millis(500);
 /// Pause between probe rounds while a peer responds only on a path that forwards probes but not data. It is
 /// short because each response proves the peer alive for only five seconds.
 const PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH: Duration = Duration::from_millis(1_500);
+/// Pause between probe rounds for [silent](Peer::silent_since) peers, and the number of those that are probed.
+const SILENT_PEER_PROBE_ROUND_PAUSE: Duration = Duration::from_secs(30);
+const SILENT_PEERS_MAX: usize = 64;
 pub(crate) const PROBE_ONLY_RESPONSE_TTL: Duration = Duration::from_secs(5);
 /// A timer that fires this late shows that the process was not running.
 const FREEZE_DURATION_MIN: Duration = Duration::from_secs(1);
@@ -267,7 +270,8 @@ impl Paths {
 
     fn finish_probe_round(&mut self, now: Mono, id: ShortId) {
         let is_settled = |link: &Link| link.health == PathHealth::Working && link.path.is_udp();
-        let probed = self.peers.values().filter(|peer| !peer.link.as_ref().is_some_and(is_settled)).count();
+        let probed = self.peers.values().filter(|peer| !peer.link.as_ref().is_some_and(is_settled));
+        let probed = probed.filter(|peer| peer.silent_since(now).is_none()).count();
         self.probed_peer_count = u16::try_from(probed).unwrap_or(u16::MAX);
         let probed_by_peer =
             self.peers.get(&id).map_or(0, |peer| peer.probed_peer_count.min(MEMBERS_MAX as u16));
@@ -281,6 +285,8 @@ impl Paths {
         let pause =
             if peer.last_probe_only_response.is_some_and(|(_, at)| now.since(at) < PROBE_ONLY_RESPONSE_TTL) {
                 PROBE_ROUND_PAUSE_WITHOUT_DATA_PATH
+            } else if peer.silent_since(now).is_some() {
+                SILENT_PEER_PROBE_ROUND_PAUSE - jitter.min(SILENT_PEER_PROBE_ROUND_PAUSE / 8)
             } else if peer.probe_round_count <= FULL_PROBE_ROUNDS_AFTER_PATH_CHANGE {
                 PEER_TRIGGERED_ROUND_INTERVAL_MIN * peer.probe_round_count
             } else if is_leaf_link && round.is_path_confirmed {
@@ -292,7 +298,7 @@ impl Paths {
         let next = requested.map_or(now + pause, |soon| soon.min(now + pause));
         peer.next_round_at = Some(next);
         let Some(link) = &mut peer.link else {
-            if now >= peer.relay_search_until.max(peer.redial_until) {
+            if peer.has_search_ended(now) && !self.keeps_probing_silent_peer(now, id) {
                 self.remove_peer(id);
             }
             return self.redial_lost_neighbour(now, id);
@@ -320,6 +326,14 @@ impl Paths {
                 self.request_redial(now, id);
             }
         }
+    }
+
+    /// Returns whether a peer is among those that fell silent most recently.
+    fn keeps_probing_silent_peer(&self, now: Mono, id: ShortId) -> bool {
+        let Some(since) = self.peers.get(&id).and_then(|peer| peer.silent_since(now)) else { return false };
+        let later =
+            self.peers.iter().filter(|(other, peer)| (peer.silent_since(now), **other) > (Some(since), id));
+        later.count() < SILENT_PEERS_MAX
     }
 
     /// Requests that the driver dial the peer again, subject to back-off. A dial is needed because a peer

@@ -164,6 +164,19 @@ fn a_member_that_opted_out_relays_liveness_proofs_but_no_data() {
 }
 
 #[test]
+fn liveness_proofs_resume_without_a_dial_after_a_long_outage() {
+    let mut net = Network::new(1, &[Public, Symmetric, Symmetric]);
+    net.disable_relaying(0);
+    net.dial_all();
+    net.run(Duration::from_secs(10));
+    net.loss_percent = 100;
+    net.run(Duration::from_secs(600));
+    net.loss_percent = 0;
+    let (peer, healed_at) = (net.nodes[2].id, net.now);
+    assert!(net.run_until(35, |net| net.nodes[1].alive_without_path[&peer] > healed_at));
+}
+
+#[test]
 fn a_member_that_opted_out_leaves_all_nodes_reachable_while_another_relays() {
     let mut net = Network::new(1, &[Public, Public, Symmetric, Symmetric]);
     net.disable_relaying(0);
