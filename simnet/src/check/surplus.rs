@@ -30,8 +30,8 @@ type DuplicateReplica = (WorkloadName, u32, usize, usize);
 #[derive(Debug, Default)]
 pub(crate) struct SurplusReplicaChecker {
     leaving_hosts: BTreeSet<usize>,
-    /// The slots that each host has claimed since it last started.
-    claimed_since_start: BTreeMap<usize, BTreeSet<(WorkloadName, u32)>>,
+    /// The slots that each host has claimed since it last started, with the other holders that it knew then.
+    claimed_since_start: BTreeMap<usize, BTreeMap<(WorkloadName, u32), BTreeSet<NodeId>>>,
     /// The nodes that the placer counted as alive when it last offered a slot to a host.
     alive_at_last_offer: BTreeMap<(usize, WorkloadName, u32), BTreeSet<NodeId>>,
     /// The time at which each slot was first seen running on two hosts.
@@ -57,10 +57,10 @@ impl Checker for SurplusReplicaChecker {
                 self.alive_at_last_offer.retain(|(recipient, ..), _| *recipient != host);
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::Claim => {
-                self.claimed_since_start
-                    .entry(host)
-                    .or_default()
-                    .extend(event.workload.clone().zip(event.slot));
+                if let Some((name, slot)) = event.workload.clone().zip(event.slot) {
+                    let holders = known_holders(cluster, host, &name, slot);
+                    self.claimed_since_start.entry(host).or_default().insert((name, slot), holders);
+                }
             }
             Observed::Output(Output::Notify(event)) if event.kind == EventKind::OfferSent => {
                 self.record_offer(cluster, host, event);
@@ -121,13 +121,14 @@ impl SurplusReplicaChecker {
     ) -> Result<(), String> {
         let (starter, Some(node)) = (&cluster.hosts[host], cluster.hosts[host].up()) else { return Ok(()) };
         // A restarted node resumes the slots that it had claimed before it has contacted any peer.
-        let claimed = self.claimed_since_start.get(&host);
-        let was_held = claimed.is_none_or(|claimed| !claimed.contains(&(name.clone(), slot)));
-        let is_resumed = was_held && cluster.uptime(host) < RESTART_GRACE_PERIOD;
-        // A claim that has not arrived yet is not disregarded. The limit on overlaps applies to that duplicate.
+        let known_at_claim =
+            self.claimed_since_start.get(&host).and_then(|claimed| claimed.get(&(name.clone(), slot)));
+        let is_resumed = known_at_claim.is_none() && cluster.uptime(host) < RESTART_GRACE_PERIOD;
+        // A claim that had not arrived when this host claimed the slot is not disregarded. The limit on overlaps
+        // applies to that duplicate.
         let has_claim_of = |holder: NodeId| {
-            let claims = cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name.as_str());
-            claims.iter().any(|(author, claim)| *author == holder && claim.at(slot).is_some())
+            known_at_claim.is_none_or(|holders| holders.contains(&holder))
+                && known_holders(cluster, host, name, slot).contains(&holder)
         };
         // A placer that counts the holder as alive is moving the slot, for example off a drained node.
         let alive_at_offer = self.alive_at_last_offer.get(&(host, name.clone(), slot));
@@ -181,6 +182,12 @@ impl SurplusReplicaChecker {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the other nodes that claim a slot, according to a host's records.
+fn known_holders(cluster: &Cluster, host: usize, name: &WorkloadName, slot: u32) -> BTreeSet<NodeId> {
+    let claims = cluster.peer_claims_on_host(host, RecordScope::DurableAndPending, name.as_str());
+    claims.iter().filter(|(_, claim)| claim.at(slot).is_some()).map(|(holder, _)| *holder).collect()
 }
 
 /// Returns whether two apparently duplicate replicas are separate slots in different zones. This is the case
