@@ -19,6 +19,7 @@ mod election;
 mod history;
 mod home;
 mod planning;
+mod publishing;
 mod remote;
 mod report;
 mod roles;
@@ -30,8 +31,7 @@ pub(crate) use remote::RemoteVoterTracker;
 
 use crate::context::Context;
 use crate::durability::roster::{
-    CopyProgress, OLD_VOTER_CHANGES_KEPT_MAX, Roster, RosterStoreUsage, SET_ASIDE_ENTRIES_MAX,
-    STORE_USAGE_ENTRIES_MAX, VOTER_HISTORY_MAX,
+    CopyProgress, Roster, SET_ASIDE_ENTRIES_MAX, STORE_USAGE_ENTRIES_MAX, VOTER_HISTORY_MAX,
 };
 use crate::durability::{
     DEFAULT_VOTER_REPLACEMENT_DELAY, MAINTENANCE_REPLACEMENT_DELAY, VoterChangeObstacle, VoterChangeRequest,
@@ -41,8 +41,7 @@ use crate::replica::ReplicaDigest;
 use crate::replica::plan::CopyPlan;
 use drift::DataDriftDetector;
 use history::VoterHistory;
-use orbweave_model::{Branch, Mono, NodeId, Wall, WorkloadName, wire};
-use orbweave_state::record::RecordKind;
+use orbweave_model::{Branch, Mono, NodeId, Wall, WorkloadName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use view::{LocalVoterState, Reachability, VoterGroup};
@@ -60,8 +59,6 @@ const FAILED_INVITEE_PENALTY_DURATION: Duration = Duration::from_secs(600);
 /// this check every `CATCH_UP_INTERVAL`, even if the voters' [digests](drift) are equal.
 const CATCH_UP_DELAY: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: (Duration, Duration) = (Duration::from_secs(3_000), Duration::from_secs(4_200));
-/// Minimum interval between publishing two rosters that differ only in copy progress.
-const PROGRESS_PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This node's state in the voter replacement protocol.
 #[derive(Debug)]
@@ -83,6 +80,9 @@ struct VoterGroupState {
     /// The roster that this node published last.
     own_roster: Option<Roster>,
     roster_published_at: Mono,
+    /// Whether `own_roster` was merged with a roster from another process, and not published since.
+    is_correction_pending: bool,
+    next_correction_at: Mono,
     usage_rate_limit: usage::UsageRateLimit,
     /// The time at which this node first saw that the voters need to change.
     voter_change_needed_since: Option<Mono>,
@@ -132,8 +132,9 @@ impl VoterManager {
 
     /// Marks the groups that this node participates in for review, and removes expired entries.
     pub fn tick(&mut self, now: Mono) {
-        let involved =
-            self.groups.iter().filter(|(_, state)| !state.peers.is_empty() || !state.is_replaced_as_voter);
+        let involved = self.groups.iter().filter(|(_, state)| {
+            !state.peers.is_empty() || !state.is_replaced_as_voter || state.is_correction_pending
+        });
         self.groups_to_review.extend(involved.map(|(name, _)| name.clone()));
         self.failed_invitee_penalty_until.retain(|_, until| now < *until);
         let groups = &self.groups;
@@ -251,6 +252,7 @@ impl VoterManager {
                 roster.voter_set_with_discarded_data.max(own.voter_set_with_discarded_data);
             // Make it differ from the next roster, which forces that one to be published.
             roster.zone.clear();
+            state.is_correction_pending = true;
         }
         state.own_roster = Some(roster);
         self.mark_for_review(name);
@@ -459,39 +461,6 @@ impl VoterManager {
     ) -> Exclusive {
         self.mark_for_review(name);
         self.groups.entry(name.clone()).or_default().history.resolve_current_voters(ctx, name, seen, first)
-    }
-}
-
-impl VoterGroupState {
-    /// Publishes a roster if it has changed. Changes that affect only progress or sizes are rate-limited,
-    /// because they are frequent.
-    fn publish_roster(
-        &mut self,
-        ctx: &mut Context,
-        name: &WorkloadName,
-        mut roster: Roster,
-        (copy, usage): (Option<CopyProgress>, Vec<RosterStoreUsage>),
-    ) {
-        let now = ctx.now.mono;
-        let stage =
-            |copy: Option<CopyProgress>| copy.map(|copy| (copy.source_voter_set, copy.is_nearly_complete));
-        let is_due = self.own_roster.as_ref() != Some(&roster)
-            || stage(roster.copy_progress) != stage(copy)
-            || (roster.copy_progress != copy && now >= self.roster_published_at + PROGRESS_PUBLISH_INTERVAL)
-            || self.usage_rate_limit.is_due(now, &roster.store_usage, &usage);
-        if !is_due || !ctx.disk.is_writable() {
-            return;
-        }
-        self.usage_rate_limit.on_published(now, &roster.store_usage, &usage);
-        (roster.copy_progress, roster.store_usage) = (copy, usage);
-        roster.voter_change_history.drain(
-            ..roster
-                .voter_change_history
-                .len()
-                .saturating_sub(VOTER_HISTORY_MAX + OLD_VOTER_CHANGES_KEPT_MAX),
-        );
-        ctx.publish_record(RecordKind::ROSTER, name.as_str(), wire::encode(&roster), Vec::new());
-        (self.own_roster, self.roster_published_at) = (Some(roster), now);
     }
 }
 

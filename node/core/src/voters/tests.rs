@@ -6,6 +6,7 @@ use super::VoterManager;
 use super::election::ElectionProposer;
 use super::history::VoterHistory;
 use super::planning::{choose_initial_voters, choose_next_voters};
+use super::publishing::CORRECTION_INTERVAL;
 use super::view::{PublishedVoterRecords, Reachability, VoterGroup, VoterNodeLookup, VoterNodeStatus};
 use crate::context::Context;
 use crate::durability::roster::{ElectionBallot, Roster, VoterElectionState};
@@ -425,4 +426,32 @@ fn a_history_proves_the_voters_without_its_signers_and_cannot_be_altered() {
     let mut twice = decision;
     twice.signatures[1] = twice.signatures[0];
     assert_eq!(found("shop", twice), first.voters);
+}
+
+#[test]
+fn roster_of_a_clone_is_superseded_at_most_once_per_interval() {
+    let Fleet { name, mut contexts, .. } = Fleet::new(&["a"]);
+    let (ctx, mut manager) = (&mut contexts[0], VoterManager::default());
+    let own = Roster { zone: "a".to_owned(), ..Roster::default() };
+    let publish = |manager: &mut VoterManager, ctx: &mut Context| {
+        let state = manager.groups.get_mut(&name).unwrap();
+        // The tick does not otherwise review the group of a replaced voter.
+        state.is_replaced_as_voter = true;
+        state.publish_roster(ctx, &name, own.clone(), (None, Vec::new()));
+        ctx.next_record_draft().is_some()
+    };
+    manager.merge_own_roster(&name, own.clone());
+    manager.merge_own_roster(&name, own.clone());
+    assert!(publish(&mut manager, ctx), "the first correction is immediate");
+
+    manager.merge_own_roster(&name, own.clone());
+    manager.take_groups_to_review();
+    assert!(!publish(&mut manager, ctx));
+
+    ctx.now.mono = ctx.now.mono + CORRECTION_INTERVAL;
+    manager.tick(ctx.now.mono);
+    assert!(manager.take_groups_to_review().contains(&name));
+    assert!(publish(&mut manager, ctx), "the delayed correction is not lost");
+    manager.tick(ctx.now.mono);
+    assert!(!manager.has_groups_to_review());
 }
