@@ -11,15 +11,16 @@ use super::knowledge::RecordScope;
 use crate::cluster::Cluster;
 use crate::hooks::{Checker, Observed};
 use orbweave_core::WorkloadSpec;
+use orbweave_core::allotment::Allotment;
 use orbweave_core::claim::{Claim, ClaimRange};
 use orbweave_core::interface::Output;
-use orbweave_core::io::Start;
+use orbweave_core::io::{Start, Write};
 use orbweave_core::rollout::mark_of;
 use orbweave_model::NodeId;
 use orbweave_scheduler::rivals::Phase;
-use orbweave_state::record::RecordKind;
+use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Release, RollbackGuard};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks that rollouts are gradual and stop after a failure. See the [module](self).
@@ -30,6 +31,9 @@ pub struct Rollouts {
     /// started, by host, workload and slot. The checker tracks it because a new claim on the slot may not
     /// report the revision yet, although the host still uses it.
     settled_revision_by_slot: BTreeMap<(usize, String, u32), u64>,
+    /// The revisions that other holders reported as settled in a slot while a host was preparing it, with the
+    /// same key. The host remembers such a report even if it is replaced before the host's own claim repeats it.
+    inherited_revisions_by_slot: BTreeMap<(usize, String, u32), BTreeSet<u64>>,
 }
 
 impl Checker for Rollouts {
@@ -43,13 +47,21 @@ impl Checker for Rollouts {
                 self.unchecked_instance_starts.push(Start::clone(start));
             }
             Observed::Durable { records, .. } => self.record_settled_revisions(cluster, host, records),
-            Observed::Started => self.settled_revision_by_slot.retain(|(holder, ..), _| *holder != host),
+            Observed::Output(Output::Persist { writes, .. }) => {
+                self.record_inherited_revisions(cluster, host, writes)
+            }
+            Observed::Started => {
+                self.settled_revision_by_slot.retain(|(holder, ..), _| *holder != host);
+                self.inherited_revisions_by_slot.retain(|(holder, ..), _| *holder != host);
+            }
             Observed::Settled if !self.unchecked_instance_starts.is_empty() => {
                 for start in std::mem::take(&mut self.unchecked_instance_starts) {
                     let slot = (host, start.workload.as_str().to_owned(), start.slot);
-                    let settled_here = self.settled_revision_by_slot.get(&slot).copied();
+                    let mut settled_here =
+                        self.inherited_revisions_by_slot.get(&slot).cloned().unwrap_or_default();
+                    settled_here.extend(self.settled_revision_by_slot.get(&slot));
                     let judge =
-                        |record_set| check_started_revision(cluster, host, &start, record_set, settled_here);
+                        |record_set| check_started_revision(cluster, host, &start, record_set, &settled_here);
                     if let (Err(why), Err(_)) =
                         (judge(RecordScope::DurableAndPending), judge(RecordScope::Durable))
                     {
@@ -65,6 +77,47 @@ impl Checker for Rollouts {
 }
 
 impl Rollouts {
+    fn record_inherited_revisions(&mut self, cluster: &Cluster, host: usize, writes: &[Write]) {
+        for write in writes {
+            let Write::PutRecord { value, .. } = write else { continue };
+            let Some(record) = cluster.read(value) else { continue };
+            let (Some(claim), name) = (claim_in(&record), &record.id().key) else { continue };
+            if !cluster.is_author(host, &record) {
+                if claim.ranges.iter().any(|range| range.settled.is_some()) {
+                    let own = cluster.latest_own_claim(host, name).unwrap_or_default();
+                    self.inherit((host, name), &own, &claim);
+                }
+            } else if record.id().kind == RecordKind::CLAIM {
+                self.inherited_revisions_by_slot.retain(|(holder, workload, slot), _| {
+                    (*holder, workload) != (host, name) || claim.at(*slot).is_some()
+                });
+                if claim.ranges.iter().all(|range| range.phase != Phase::Preparing) {
+                    continue;
+                }
+                // This includes the assignments of leaders that are down, which count again once they return.
+                for kind in [RecordKind::CLAIM, RecordKind::ALLOTMENT] {
+                    for bytes in
+                        cluster.records_on_host(host, RecordScope::DurableAndPending, kind, Some(name))
+                    {
+                        let other = cluster.read(bytes).filter(|other| !cluster.is_author(host, other));
+                        if let Some(report) = other.and_then(|other| claim_in(&other)) {
+                            self.inherit((host, name), &claim, &report);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Remembers the revisions that have settled, according to `report`, in the slots that `own` prepares.
+    fn inherit(&mut self, (host, name): (usize, &str), own: &Claim, report: &Claim) {
+        let preparing = own.ranges.iter().filter(|range| range.phase == Phase::Preparing);
+        for slot in preparing.flat_map(|range| range.slots.start..range.slots.end) {
+            let Some(mark) = report.at(slot).and_then(|range| range.settled) else { continue };
+            self.inherited_revisions_by_slot.entry((host, name.to_owned(), slot)).or_default().insert(mark);
+        }
+    }
+
     fn record_settled_revisions(&mut self, cluster: &Cluster, host: usize, records: &[Arc<[u8]>]) {
         let own = records.iter().filter_map(|bytes| cluster.read(bytes)).filter(|record| {
             record.id().kind == RecordKind::CLAIM && record.id().author == cluster.hosts[host].id.into()
@@ -86,12 +139,21 @@ impl Rollouts {
     }
 }
 
+/// Returns the slots in a node's claim or in a zone's assignment.
+fn claim_in(record: &Record) -> Option<Claim> {
+    match record.id().kind {
+        RecordKind::CLAIM => Claim::decode(record.body()).ok(),
+        RecordKind::ALLOTMENT => Allotment::decode(record.body()).ok().map(|allotment| allotment.claim),
+        _ => None,
+    }
+}
+
 fn check_started_revision(
     cluster: &Cluster,
     host: usize,
     start: &Start,
     record_set: RecordScope,
-    settled_here: Option<u64>,
+    settled_here: &BTreeSet<u64>,
 ) -> Result<(), String> {
     let (name, slot) = (start.workload.as_str(), start.slot);
     let Some(authority) = cluster.authority_on_host(host, record_set) else { return Ok(()) };
@@ -147,7 +209,7 @@ fn check_started_revision(
         return Err("its revision was rolled back after a failure".into());
     }
     let max_unavailable = rollout.max_unavailable as usize;
-    let had_settled = had_settled || settled_here == Some(mark);
+    let had_settled = had_settled || settled_here.contains(&mark);
     // Separate slots in other zones also count as evidence that the revision works.
     let remote_settled =
         elsewhere.iter().filter(|_| on_each_node).flat_map(|(_, allotment)| &allotment.claim.ranges);
