@@ -122,6 +122,9 @@ fn text(value: Value, wanted: &Type) -> Result<String, &'static str> {
         Value::Time(at) => time(at)?,
         Value::TimeTz(at, east) => time(at)? + &offset(east),
         Value::Timestamp(day, at) => text(Value::TimestampAtOffset(day, at, 0), wanted)?,
+        Value::TimestampAtOffset(.., east) if east != 0 && *wanted == Type::TIMESTAMP => {
+            return Err("this type would drop the offset: pass the time in UTC");
+        }
         Value::TimestampAtOffset(day, at, east) => date_and(day, &format!(" {}{}", time(at)?, offset(east))),
         Value::UnixTime(seconds) => {
             let day = calendar::date(seconds.div_euclid(86_400) - DAYS_FROM_1970_TO_2000);

@@ -3,7 +3,7 @@
 use crate::fixture::*;
 use orbweave_requires::requires;
 use orbweave_sql::postgres::Value::*;
-use orbweave_sql::postgres::{Connection, Date, Time, Type, Value};
+use orbweave_sql::postgres::{Connection, Date, Error, Time, Type, Value};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
@@ -121,6 +121,9 @@ async fn values_equal_their_literals_in_both_directions() {
             "{name}"
         );
     }
+    let with_offset = vec![TimestampAtOffset(LEAP_DAY, NOON, 3600)];
+    let refused = connection.query("SELECT $1::timestamp".into(), with_offset, TIMEOUT).await;
+    assert!(matches!(&refused, Err(Error::Parameter(reason)) if reason.contains("UTC")), "{refused:?}");
     let empty =
         connection.query("SELECT '{}'::int8[] AS a WHERE false".into(), vec![], TIMEOUT).await.unwrap();
     let column = &empty.columns[0];

@@ -148,6 +148,9 @@ async fn each_version_of_spin_gets_the_values_and_errors_that_it_has_types_for()
         guest.expect("postgres", &call("default", "lost"), &["ConnectionFailed('indeterminate: "]).await;
         guest.expect("postgres", &call("other", "a"), &["ConnectionFailed('denied: "]).await;
     }
+    guest.set_row(vec![(Type::Money, Value::Int64(150)), array(Type::Money, vec![Value::Int64(150)])]);
+    let unsupported = "[[DbValue::Unsupported([]), DbValue::Unsupported([])]]";
+    guest.expect("postgres", r#"4, "default", "a""#, &[unsupported]).await;
     guest.set_row(vec![(Type::Date, Value::Date(Date::Infinity))]);
     guest
         .expect("postgres", r#"4, "default", "a""#, &["ValueConversionFailed", "cast the column to text"])

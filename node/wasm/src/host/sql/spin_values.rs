@@ -198,7 +198,8 @@ fn known_type(of: &Type) -> Option<v4::DbDataType> {
         Type::Byte => T::Int8,
         Type::Int16 => T::Int16,
         Type::Int32 => T::Int32,
-        Type::Int64 | Type::Money => T::Int64,
+        // Not `money`: its value counts the smallest unit, but the server reads a parameter as whole units.
+        Type::Int64 => T::Int64,
         Type::Float32 => T::Floating32,
         Type::Float64 => T::Floating64,
         Type::Numeric => T::Decimal,
