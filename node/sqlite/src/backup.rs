@@ -3,8 +3,10 @@
 use crate::database::Database;
 use crate::driver::blocking;
 use crate::engine::Fault;
-use crate::files::{FileError, FileOrigin};
-use crate::protocol::{BlobId, Failure, HEAD_KEY, Head, Limits, STORE_BYTES_MAX, STORE_BYTES_MIN};
+use crate::files::{FileError, FileOrigin, IfNotEmpty};
+use crate::protocol::{
+    BlobId, Failure, HEAD_KEY, Head, Limits, STORE_BYTES_MAX, STORE_BYTES_MIN, StoreError,
+};
 use crate::store::BULK_TIMEOUT;
 use crate::transaction::{deadline_after, within};
 use orbweave_sql::sqlite::Error;
@@ -41,22 +43,32 @@ impl Database {
     /// Imports a temporary file, even if the store has lost so much that the database cannot be written. Such a
     /// database is emptied first, once the file has proved intact.
     pub async fn replace(&self, file: &Path, origin: FileOrigin, timeout: Duration) -> Result<(), FileError> {
-        // SQLite leaves these beside a file that was written in WAL mode.
-        let _removed = ["-wal", "-shm"].map(|suffix| {
-            let mut path = file.as_os_str().to_owned();
-            path.push(suffix);
-            RemoveOnDrop(path.into())
-        });
-        let deadline = deadline_after(timeout);
+        let (_removed, deadline) = (side_files(file), deadline_after(timeout));
         let copy = self.checked_copy(file.to_owned(), origin, deadline).await?;
-        match self.import_copy(copy.clone(), deadline).await {
-            Err(FileError::Database(Error::NotApplied(_)))
-                if self.empty_if_damaged(timeout).await.is_some() =>
-            {
-                self.import_copy(copy, deadline_after(timeout)).await
-            }
-            result => result,
+        let result = self.import_copy(copy.clone(), IfNotEmpty::Replace, deadline).await;
+        if !matches!(result, Err(FileError::Database(Error::NotApplied(_))))
+            || self.empty_if_damaged(timeout).await.transpose()?.is_none()
+        {
+            return result;
         }
+        self.import_copy(copy, IfNotEmpty::Replace, deadline_after(timeout)).await.map_err(|error| {
+            Error::Indeterminate(format!(
+                "the damaged database was emptied, and then the import failed: {error}"
+            ))
+            .into()
+        })
+    }
+
+    /// Imports a temporary file, unless the database has contents by the time that the file has been checked.
+    pub async fn import_if_empty(
+        &self,
+        file: &Path,
+        origin: FileOrigin,
+        timeout: Duration,
+    ) -> Result<(), FileError> {
+        let (_removed, deadline) = (side_files(file), deadline_after(timeout));
+        let copy = self.checked_copy(file.to_owned(), origin, deadline).await?;
+        self.import_copy(copy, IfNotEmpty::Refuse, deadline).await
     }
 
     /// Reads every key of the current version from the store. Returns one that is missing or damaged, if any.
@@ -101,8 +113,8 @@ impl Database {
         Ok(None)
     }
 
-    /// Returns `Some` if it replaced the head.
-    async fn empty_if_damaged(&self, timeout: Duration) -> Option<()> {
+    /// Returns `None` if the head is unchanged, and an error if that is unknown.
+    async fn empty_if_damaged(&self, timeout: Duration) -> Option<Result<(), Error>> {
         let driver = &self.0.driver;
         let read_head = async || {
             let value = driver.store.get(vec![HEAD_KEY.to_owned()], BULK_TIMEOUT).await.ok()?.pop().flatten();
@@ -116,10 +128,14 @@ impl Database {
             let is_swapped =
                 driver.store.swap(HEAD_KEY.to_owned(), value, old.emptied().to_value(), BULK_TIMEOUT).await;
             driver.request_sweep();
+            if let Err(StoreError::Indeterminate(reason)) = is_swapped {
+                let reason = format!("the damaged database may have been emptied for the import: {reason}");
+                return Some(Err(Error::Indeterminate(reason)));
+            }
             if is_swapped.ok()? {
                 // The machine would otherwise keep waiting for the compaction of the old log.
                 drop(driver.read().await);
-                return Some(());
+                return Some(Ok(()));
             }
         }
         None
@@ -137,6 +153,15 @@ pub fn store_bytes_for(file_bytes: u64) -> u64 {
         }
     }
     high
+}
+
+/// Returns the files that SQLite leaves beside one that was written in WAL mode.
+fn side_files(file: &Path) -> [RemoveOnDrop; 2] {
+    ["-wal", "-shm"].map(|suffix| {
+        let mut path = file.as_os_str().to_owned();
+        path.push(suffix);
+        RemoveOnDrop(path.into())
+    })
 }
 
 struct RemoveOnDrop(std::path::PathBuf);

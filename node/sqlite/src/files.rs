@@ -31,6 +31,9 @@ pub enum FileError {
     /// The file is not an intact SQLite database. The database is unchanged.
     #[error("the file is not an intact SQLite database: {0}")]
     Invalid(String),
+    /// The database has contents, which the import must not replace. It is unchanged.
+    #[error("the database is not empty")]
+    NotEmpty,
     /// The database failed. The error says whether an import may have taken effect.
     #[error(transparent)]
     Database(#[from] Error),
@@ -44,6 +47,18 @@ pub enum FileOrigin {
     /// A verified copy of a database of the mesh. It is taken as it is, because there may be no other, and because
     /// ordinary statements can leave an index that differs from its table.
     Restore,
+}
+
+/// What an import does with a database that is not empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfNotEmpty {
+    Replace,
+    Refuse,
+}
+
+/// Returns whether a database of this size has nothing but its header.
+pub fn is_empty(file_bytes: u64) -> bool {
+    file_bytes <= PAGE_BYTES as u64
 }
 
 impl Database {
@@ -60,7 +75,8 @@ impl Database {
     /// The store needs space for both, and the cache's directory for a copy of the file.
     pub async fn import(&self, path: PathBuf, timeout: Duration) -> Result<(), FileError> {
         let deadline = deadline_after(timeout);
-        self.import_copy(self.checked_copy(path, FileOrigin::User, deadline).await?, deadline).await
+        let copy = self.checked_copy(path, FileOrigin::User, deadline).await?;
+        self.import_copy(copy, IfNotEmpty::Replace, deadline).await
     }
 
     pub(crate) async fn checked_copy(
@@ -79,9 +95,15 @@ impl Database {
     pub(crate) async fn import_copy(
         &self,
         copy: Arc<NamedTempFile>,
+        if_not_empty: IfNotEmpty,
         deadline: Instant,
     ) -> Result<(), FileError> {
         let (grant, version) = within(deadline, self.0.driver.begin(true)).await?;
+        // The commit succeeds only on this version, so no transaction can come between the check and the import.
+        if if_not_empty == IfNotEmpty::Refuse && !is_empty(u64::from(version.page_count) * PAGE_BYTES as u64)
+        {
+            return Err(FileError::NotEmpty);
+        }
         let (driver, import) = (self.0.driver.clone(), Import::new(&version, random_seed()));
         let commit = async {
             let checkpoint = blocking(move || upload(&driver, copy.as_file(), import, deadline)).await??;

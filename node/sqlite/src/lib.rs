@@ -39,7 +39,7 @@ pub use backup::store_bytes_for;
 pub use capacity::Capacity;
 pub use database::{Database, Options, Usage};
 pub use engine::{counts_changes, split_statements};
-pub use files::{FileError, FileOrigin};
+pub use files::{FileError, FileOrigin, is_empty};
 pub use follower::{FollowError, Follower, Progress};
 pub use migrations::{Migration, MigrationRecord, find_changed_migration};
 pub use orbweave_pages as protocol;

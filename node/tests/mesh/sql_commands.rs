@@ -6,10 +6,13 @@ mod recovery;
 
 use crate::conversion::assert_contains;
 use crate::support::{CommandOutput, Fleet, Node, acquire_permit, component_path, manifest, secs, wait_for};
+use orbweave_data::archive::{Record, Writer};
 use orbweave_requires::requires;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Stdio;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 
 const ENDLESS_QUERY: &str =
@@ -57,6 +60,24 @@ fn into_text(output: std::process::Output) -> CommandOutput {
     let [stdout, stderr] =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     CommandOutput { code: output.status.code(), stdout, stderr }
+}
+
+/// Writes a backup file of one key-value store.
+fn write_backup(path: &Path, store: &str, keys: &BTreeMap<String, Vec<u8>>) {
+    let mut file = std::fs::File::create(path).unwrap();
+    let mut writer = Writer::new(&mut file).unwrap();
+    let head = [Record::Header { created_ms: 1, workload_name: "till".into() }, Record::Store(store.into())];
+    let entries = keys.iter().map(|(key, value)| Record::Entry(key.clone(), value.clone()));
+    head.into_iter().chain(entries).chain([Record::End]).for_each(|record| writer.write(&record).unwrap());
+}
+
+/// Reads a program's output up to the line that contains `expected`.
+async fn wait_for_line(output: &mut (impl AsyncBufRead + Unpin), expected: &str) {
+    let mut text = String::new();
+    while !text.contains(expected) {
+        let length = tokio::time::timeout(secs(60), output.read_line(&mut text)).await;
+        assert!(matches!(length, Ok(Ok(1..))), "{expected:?} is missing from {text:?}");
+    }
 }
 
 /// `orbweave sql`, with a pipe that stays open.

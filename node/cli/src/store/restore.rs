@@ -16,7 +16,7 @@ use orbweave_api::Client;
 use orbweave_api::sites::{MirrorView, SiteView};
 use orbweave_api::store_data::StoreAccess;
 use orbweave_api::types::{NodeState, Status};
-use orbweave_api::voters::{GroupView, Health};
+use orbweave_api::voters::{GroupView, Health, VoterSet};
 use orbweave_core::lineage::{ChangeIntent, Restore, new_data_id};
 use orbweave_core::register::StoreVoters;
 use orbweave_core::workload::{WorkloadOptions, WorkloadSpec};
@@ -46,8 +46,8 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     let mut stores = store(StoreAccess::Mirror).resolve(client).await?;
     let has_only_databases = stores.iter().all(StoreClient::is_database);
     let (mirror, mut unreached) = select_mirror(client, name, &shown, has_only_databases).await?;
-    let is_lost =
-        GroupView::fetch(client, name).await?.is_none_or(|group| group.health == Health::Unavailable);
+    let before = fetch_loss(client, name).await?;
+    let is_lost = before.is_lost;
     if !is_lost && !mirror.restoring {
         return Err(Failure::new(format!("{shown} still has a quorum, so a restore could only lose writes"))
             .fix(format!("see `orbweave voters {shown}`")));
@@ -102,6 +102,14 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     }
     let restore = |is_complete| Restore { from: Wall(mirror.data_id), is_complete };
     if voters.is_some() {
+        // The prompt and the export can take long enough for the site to return, or for another restore.
+        if fetch_loss(client, name).await? != before {
+            return Err(Failure::new(format!(
+                "nothing was restored, because the voters of {shown} have returned or changed since this command \
+                 started"
+            ))
+            .fix(format!("see `orbweave voters {shown}`, and run the command again if there is no quorum")));
+        }
         submit(client, &operator, name, restore(false), voters).await?;
     }
     // Replicas that have kept running expect the schema of the lost database.
@@ -127,6 +135,19 @@ pub(crate) async fn run(client: &Client, dir: &StateDir, args: RestoreArgs) -> R
     };
     submit(client, &operator, name, restore(true), None).await?;
     output::print(&format!("Restored {shown} from its mirror\n"))
+}
+
+/// Whether a workload's voters lack a quorum, and which set they are.
+#[derive(PartialEq, Eq)]
+struct Loss {
+    is_lost: bool,
+    voter_set: Option<VoterSet>,
+}
+
+async fn fetch_loss(client: &Client, name: &WorkloadName) -> Result<Loss, Failure> {
+    let group = GroupView::fetch(client, name).await?;
+    let is_lost = group.as_ref().is_none_or(|group| group.health == Health::Unavailable);
+    Ok(Loss { is_lost, voter_set: group.map(|group| group.set) })
 }
 
 /// The whole copy from which a database is restored.

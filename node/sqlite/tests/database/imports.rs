@@ -2,9 +2,10 @@
 
 use crate::{Memory, Node, TABLE, TIMEOUT, fill, until};
 use orbweave_sql::sqlite::Error;
-use orbweave_sqlite::{FileError, FileOrigin};
+use orbweave_sqlite::{FileError, FileOrigin, is_empty};
 use rusqlite::functions::FunctionFlags;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 fn file_with(node: &Node, name: &str, script: &str) -> PathBuf {
@@ -104,11 +105,15 @@ async fn the_export_of_a_full_database_can_be_imported() {
     assert!(rows > 50 && sql.number("SELECT count(*) FROM t").await == rows);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
-    let memory = Memory::new(64 << 20, 0);
-    let start = || Node::with(&memory, |options| options.limits.log_bytes = 128 << 10);
-    let (writer, node) = (start(), start());
+fn with_short_log(memory: &Arc<Memory>) -> Node {
+    Node::with(memory, |options| {
+        (options.limits.log_bytes, options.limits.database_bytes) = (128 << 10, 32 << 20)
+    })
+}
+
+/// Returns two nodes of a database that has lost a chunk and has a full log, and a file of ten rows.
+async fn damaged_database(memory: &Arc<Memory>) -> (Node, Node, PathBuf) {
+    let (writer, node) = (with_short_log(memory), with_short_log(memory));
     let file = file_with(&node, "in", &format!("{TABLE}; {}", fill(10, 3000)));
     writer.database.import(file.clone(), TIMEOUT).await.unwrap();
     let sql = writer.sql();
@@ -126,7 +131,26 @@ async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
     assert!(node.database.usage(TIMEOUT).await.unwrap().log_bytes >= 128 << 10);
     let refused = node.database.import(file.clone(), TIMEOUT).await;
     assert!(matches!(refused, Err(FileError::Database(Error::NotApplied(_)))), "{refused:?}");
+    (writer, node, file)
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_that_fails_after_emptying_a_damaged_database_reports_that() {
+    let (_writer, node, small) = damaged_database(&Memory::new(4 << 20, 0)).await;
+    let too_large = file_with(&node, "large", &format!("{TABLE}; {}", fill(2000, 3000)));
+    let failed = node.database.replace(&too_large, FileOrigin::User, TIMEOUT).await;
+    assert!(
+        matches!(&failed, Err(FileError::Database(Error::Indeterminate(reason))) if reason.contains("was emptied")),
+        "{failed:?}"
+    );
+    until(async || node.database.replace(&small, FileOrigin::User, TIMEOUT).await.is_ok()).await;
+    assert_eq!(node.sql().number("SELECT count(*) FROM t").await, 10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
+    let memory = Memory::new(64 << 20, 0);
+    let (writer, node, file) = damaged_database(&memory).await;
     let bad = node.directory.path().join("bad");
     std::fs::write(&bad, [1; 5000]).unwrap();
     assert!(matches!(
@@ -136,5 +160,28 @@ async fn a_database_whose_log_cannot_be_compacted_can_be_replaced() {
     assert!(node.database.find_lost_key(TIMEOUT).await.unwrap().is_some());
     node.database.replace(&file, FileOrigin::User, TIMEOUT).await.unwrap();
     assert_eq!(writer.sql().number("SELECT count(*) FROM t").await, 10);
-    start().sql().assert_intact().await;
+    with_short_log(&memory).sql().assert_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_into_an_empty_database_keeps_a_transaction_that_commits_first() {
+    let memory = Memory::new(64 << 20, 0);
+    let (writer, node) = (Node::start(&memory), Node::start(&memory));
+    let (file, sql) = (file_with(&node, "in", &format!("{TABLE}; {}", fill(10, 3000))), writer.sql());
+    sql.ok(&format!("BEGIN; {TABLE}; {}", fill(3, 10))).await;
+    assert!(is_empty(node.database.usage(TIMEOUT).await.unwrap().database_bytes));
+    let commit_once_the_import_waits = async {
+        until(async || memory.values.lock().unwrap().map.contains_key("queue")).await;
+        sql.ok("COMMIT").await;
+    };
+    let (refused, ()) = tokio::join!(
+        node.database.import_if_empty(&file, FileOrigin::User, TIMEOUT),
+        commit_once_the_import_waits
+    );
+    assert!(matches!(refused, Err(FileError::NotEmpty)), "{refused:?}");
+    assert_eq!(node.sql().number("SELECT count(*) FROM t").await, 3);
+
+    let empty = Node::start(&Memory::new(64 << 20, 0));
+    empty.database.import_if_empty(&file, FileOrigin::User, TIMEOUT).await.unwrap();
+    assert_eq!(empty.sql().number("SELECT count(*) FROM t").await, 10);
 }

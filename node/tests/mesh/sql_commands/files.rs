@@ -1,11 +1,16 @@
 //! Exports, imports and backups of databases.
 
-use super::{assert_contains, deploy_with_stores, fill, python, rows, service};
+use super::{
+    Piped, assert_contains, deploy_with_stores, fill, python, rows, service, wait_for_line, write_backup,
+};
 use crate::support::{Fleet, Node, acquire_permit, http_put, secs, wait_for};
 use futures::StreamExt;
 use orbweave_requires::requires;
 use serde_json::{Value, json};
 use std::cell::Cell;
+use std::process::Stdio;
+use tokio::io::BufReader;
+use tokio::process::Command;
 
 /// Runs a script on a file with Python's SQLite, and prints the first row of a query.
 const PLAIN_SQLITE: &str = "
@@ -239,4 +244,40 @@ async fn a_backup_has_whole_transactions_of_a_database_that_is_being_written() {
     let found = rows(&restored, "bank", query).await[0].take();
     assert_eq!((&found[0], &found[1]), (&json!("ok"), &json!(30_000)));
     assert!(possible.contains(&found[2].as_u64().unwrap()), "{found} {possible:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_without_replace_keeps_what_is_written_while_it_runs() {
+    let _permit = acquire_permit().await;
+    let fleet = Fleet::create("a", &[]).await;
+    let (node, root) = (&fleet["a"], fleet.mesh.root.path());
+    let set_key = async |name: &str, value: &str| {
+        write_backup(&root.join("key"), "default", &[("k".to_owned(), value.into())].into());
+        node.run_line(&format!("store import {name} {}/key", root.display())).await.ok();
+    };
+    for name in ["source", "keys", "tables"] {
+        deploy_with_stores(node, name, "sqlite: { orders: mesh }").await;
+    }
+    node.run(&["sql", "source", &fill("imported", 3)]).await.ok();
+    set_key("source", "imported").await;
+    let file = root.join("source.backup").display().to_string();
+    node.run(&["store", "export", "source", &file]).await.ok();
+
+    for (name, refusal) in [("keys", "was written to meanwhile"), ("tables", "is not empty")] {
+        // The import waits for this transaction.
+        let mut writer = Piped::start(node, name, &[]);
+        writer.run("BEGIN").await;
+        writer.run("CREATE TABLE written AS SELECT 7 AS n").await;
+        let mut import = Command::new(&node.program);
+        import.arg("--dir").arg(node.dir.path()).args(["store", "import", name, &file]).kill_on_drop(true);
+        let mut import = import.stderr(Stdio::piped()).spawn().unwrap();
+        let mut messages = BufReader::new(import.stderr.take().unwrap());
+        wait_for_line(&mut messages, "is intact").await;
+        set_key(name, "written").await;
+        writer.run(if name == "keys" { "ROLLBACK" } else { "COMMIT" }).await;
+        wait_for_line(&mut messages, refusal).await;
+        assert_eq!(import.wait().await.unwrap().code(), Some(1));
+        assert_eq!(node.run_line(&format!("store get {name}/default k")).await.ok(), "written");
+    }
+    assert_eq!(rows(node, "tables", "SELECT n FROM written").await, json!([[7]]));
 }

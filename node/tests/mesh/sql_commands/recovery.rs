@@ -1,25 +1,21 @@
 //! Mirrors of databases, and the commands that continue after a loss.
 
-use super::{Piped, assert_contains, fill, rows, service};
-use crate::support::{CHANGE_TIMEOUT, Fleet, acquire_permit, manifest, wait_for};
-use orbweave_data::archive::{Record, Writer};
+use super::{Piped, assert_contains, fill, rows, service, wait_for_line, write_backup};
+use crate::support::{CHANGE_TIMEOUT, Fleet, Node, acquire_permit, manifest, wait_for};
+use orbweave_requires::requires;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Stdio;
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::process::Command;
 
 const COUNT: &str = "SELECT (SELECT count(*) FROM sales), * FROM pragma_integrity_check";
 
 /// Writes keys as an export of release 0.4 does, which takes a database for a key-value store.
 fn write_as_keys(path: &Path, keys: &BTreeMap<String, Vec<u8>>) {
-    let mut file = std::fs::File::create(path).unwrap();
-    let mut writer = Writer::new(&mut file).unwrap();
-    let head = [
-        Record::Header { created_ms: 1, workload_name: "till".into() },
-        Record::Store("sqlite:default".into()),
-    ];
-    let entries = keys.iter().map(|(key, value)| Record::Entry(key.clone(), value.clone()));
-    head.into_iter().chain(entries).chain([Record::End]).for_each(|record| writer.write(&record).unwrap());
+    write_backup(path, "sqlite:default", keys);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -111,6 +107,55 @@ async fn the_mirror_of_a_lost_site_is_queried_with_its_age_and_restored() {
     write_as_keys(&file, &keys);
     assert_contains(&cloud.run_line(&import).await.failed(), &["no whole database"]);
     assert_eq!(rows(cloud, "till-at-ship", COUNT).await, json!([[700, "ok"]]));
+}
+
+#[requires("script")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_is_confirmed_after_the_site_has_returned_changes_nothing() {
+    const SHIP: &[&str] = &["--zone=ship", "--label=tier=site"];
+    let _permit = acquire_permit().await;
+    let mut fleet = Fleet::create("cloud", &["--zone=cloud", "--label=tier=cloud"]).await;
+    fleet.join("old", SHIP).await;
+    let spec = "perSite: true\nplacement: { requires: [tier=site] }\n\
+                uses: { sqlite: { default: { mirrorTo: [tier=cloud] } } }\n";
+    fleet["cloud"].deploy(&manifest("till", "run-sql", spec)).await;
+    let wait_for_sales = async |cloud: &Node, database: &str, count: &str| {
+        wait_for("the sales are readable", CHANGE_TIMEOUT, async || {
+            cloud.run(&["sql", database, COUNT]).await.stdout.contains(count).then_some(())
+        })
+        .await
+    };
+    wait_for("the site has its database", CHANGE_TIMEOUT, async || {
+        (fleet["cloud"].run(&["sql", "till-at-ship", &fill("sales", 70)]).await.code == Some(0)).then_some(())
+    })
+    .await;
+    wait_for_sales(&fleet["cloud"], "till-at-ship@mirror", "70").await;
+    fleet["old"].kill();
+    fleet.join("new", SHIP).await;
+    wait_for("the restore would start", CHANGE_TIMEOUT, async || {
+        let refusal = fleet["cloud"].run_line("store restore till-at-ship").await.failed();
+        refusal.contains("needs a confirmation").then_some(())
+    })
+    .await;
+
+    let (program, dir) = (&fleet["cloud"].program, fleet["cloud"].dir.path());
+    let line = format!("exec {program:?} --dir {dir:?} store restore till-at-ship");
+    let mut terminal = Command::new("script");
+    terminal.env("SHELL", "/bin/sh").args(["-qefc", &line, "/dev/null"]).kill_on_drop(true);
+    let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let (mut keyboard, mut screen) =
+        (terminal.stdin.take().unwrap(), BufReader::new(terminal.stdout.take().unwrap()));
+    wait_for_line(&mut screen, "press Enter").await;
+    fleet["old"].up().await;
+    wait_for("the site is back", CHANGE_TIMEOUT, async || {
+        (fleet.voters("till-at-ship").await["group"]["health"] != "unavailable").then_some(())
+    })
+    .await;
+    fleet["old"].run(&["sql", "till-at-ship", "DELETE FROM sales WHERE i > 55"]).await.ok();
+    keyboard.write_all(b"till-at-ship\n").await.unwrap();
+    wait_for_line(&mut screen, "nothing was restored").await;
+    assert_eq!(terminal.wait().await.unwrap().code(), Some(1));
+    wait_for_sales(&fleet["cloud"], "till-at-ship", "55").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -290,6 +290,9 @@ async fn import_keys(
 ) -> Result<(), Failure> {
     if mode != Mode::Refuse {
         delete_keys_not_in_backup(section, store).await?;
+    } else if !is_store_empty(store).await? {
+        // The earlier sections can have taken minutes since the first check.
+        return Err(Failure::new(format!("{store} was written to meanwhile, so it was not imported")));
     }
     let mut records = SectionReader::new(section);
     if !section.is_container {

@@ -22,8 +22,7 @@ use orbweave_data::DatabaseId;
 use orbweave_model::NodeId;
 use orbweave_model::uses::{DatabaseKind, MIRROR_SUFFIX, RESTORE_SUFFIX, SharedStoreName};
 use orbweave_sql::sqlite::Error;
-use orbweave_sqlite::protocol::PAGE_BYTES;
-use orbweave_sqlite::{FileError, FileOrigin, Limits, MigrationRecord};
+use orbweave_sqlite::{FileError, FileOrigin, Limits, MigrationRecord, is_empty};
 use orbweave_trust::access::Role;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -275,7 +274,7 @@ async fn import(
     check_free_space_for_upload(&path, bytes)?;
     let old_bytes = databases.database_file_bytes(&target.id).await.map_err(to_api_error)?;
     if !target.replace && !is_empty(old_bytes) {
-        return Err(ApiError::refused("the database is not empty").fix("add --replace"));
+        return Err(file_error(FileError::NotEmpty));
     }
     let deployed = DeployedMigrations::read(state, &target.id.workload, &target.store).await?;
     run_to_end(async move {
@@ -289,7 +288,11 @@ async fn import(
                 .map_err(file_error)??,
         };
         let origin = if target.restore { FileOrigin::Restore } else { FileOrigin::User };
-        database.replace(&path, origin, timeout).await.map_err(file_error)?;
+        let imported = match target.replace {
+            true => database.replace(&path, origin, timeout).await,
+            false => database.import_if_empty(&path, origin, timeout).await,
+        };
+        imported.map_err(file_error)?;
         Ok(plan.finish(database).await)
     })
     .await
@@ -325,10 +328,6 @@ async fn run_to_end<T: Send + 'static>(
     tokio::spawn(work).await.map_err(stopped)?
 }
 
-fn is_empty(file_bytes: u64) -> bool {
-    file_bytes <= PAGE_BYTES as u64
-}
-
 fn transfer_timeout(bytes: u64) -> Duration {
     TRANSFER_TIME_BASE + Duration::from_secs(bytes / TRANSFER_BYTES_PER_SECOND_MIN)
 }
@@ -346,6 +345,7 @@ fn file_error(error: FileError) -> ApiError {
         FileError::Io(error) => disk_error(error),
         FileError::Database(error) => to_api_error(error),
         invalid @ FileError::Invalid(_) => ApiError::refused(invalid.to_string()),
+        error @ FileError::NotEmpty => ApiError::refused(error.to_string()).fix("add --replace"),
     }
 }
 
