@@ -245,6 +245,10 @@ impl Node {
                 self.record_sync.allow_for_transfer(&self.ctx, id, length);
                 return false;
             }
+            Input::SlowTransfer { peer, direction, id, has_ended } => {
+                self.registers.on_slow_transfer(self.ctx.now.mono, (peer, direction, id), has_ended);
+                return false;
+            }
             Input::SyncClosed { id } => {
                 if self.record_sync.on_stream_closed(&self.ctx, id) {
                     self.on_record_exchange_finished(id, false);

@@ -431,7 +431,9 @@ impl Actor {
                     peers::messages::count_datagram(&self.context.net, to, &bytes);
                     self.context.net.send_datagram(to, Bytes::from(bytes));
                 }
-                Output::Message { to, bytes } => peers::messages::send(&self.context.net, to, bytes),
+                Output::Message { to, bytes } => {
+                    peers::messages::send(&self.context.net, self.context.actor.inbox(), to, bytes)
+                }
                 Output::RunBatch(mut lot) => {
                     lot.uses = self.node.granted_job_resources(&lot.job, Uses::clone(&lot.uses));
                     let input_folder = self.node.job_input_folder(&lot.job);

@@ -1,6 +1,7 @@
 //! Connects the protocol's machine to a store, a clock and the cache.
 
 use crate::cache::Cache;
+use crate::pacing::PacedStore;
 use crate::protocol::{
     Base, BlobId, CHUNK_BYTES, CHUNK_PAGES, Checkpoint, Commit, Failure, Machine, Output, PAGE_BYTES, Page,
     Step, StoreError, Sweep, Ticket, Version,
@@ -46,7 +47,7 @@ pub(crate) struct Grant {
 impl Driver {
     pub fn start(machine: Machine, store: Arc<dyn Store>, cache: Cache) -> Arc<Self> {
         let driver = Arc::new(Self {
-            store,
+            store: Arc::new(PacedStore::new(store)),
             runtime: Handle::current(),
             cache,
             started: Instant::now(),

@@ -29,6 +29,7 @@ mod engine;
 mod files;
 mod follower;
 mod migrations;
+mod pacing;
 mod session;
 mod shared;
 mod store;

@@ -1,6 +1,6 @@
 //! The key-value store that holds a database.
 
-use crate::protocol::{Request, Response, StoreError};
+use crate::protocol::{BlobId, Request, Response, StoreError};
 use futures::future::BoxFuture;
 use std::time::Duration;
 
@@ -26,22 +26,19 @@ pub trait Store: Send + Sync + 'static {
 
 /// Timeout of an operation on many or large values.
 pub(crate) const BULK_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of an operation on one key.
-const SINGLE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of an operation on the head or the queue, whose values are small.
+const SMALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn perform(store: &dyn Store, request: Request) -> Result<Response, StoreError> {
-    let timeout = |count| if count == 1 { SINGLE_TIMEOUT } else { BULK_TIMEOUT };
     match request {
         Request::Get(keys) => {
-            let timeout = timeout(keys.len());
+            let has_blobs = keys.iter().any(|key| BlobId::from_key(key).is_some());
+            let timeout = if has_blobs { BULK_TIMEOUT } else { SMALL_TIMEOUT };
             store.get(keys, timeout).await.map(Response::Values)
         }
-        Request::Set(changes) => {
-            let timeout = timeout(changes.len());
-            store.set(changes, timeout).await.map(|()| Response::Done)
-        }
+        Request::Set(changes) => store.set(changes, BULK_TIMEOUT).await.map(|()| Response::Done),
         Request::Swap(key, expected, value) => {
-            store.swap(key, expected, value, SINGLE_TIMEOUT).await.map(Response::Swapped)
+            store.swap(key, expected, value, SMALL_TIMEOUT).await.map(Response::Swapped)
         }
     }
 }

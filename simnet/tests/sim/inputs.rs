@@ -5,7 +5,7 @@ use std::path::Path;
 use strum::VariantNames;
 
 /// The inputs that the simulator never produces, each with the tests that cover it instead.
-const NOT_SIMULATED: [(&str, &str); 6] = [
+const NOT_SIMULATED: [(&str, &str); 7] = [
     (
         "QueueCommand",
         "operators and telemetry are not simulated: the core's tests of `messages`, and those of real nodes",
@@ -15,6 +15,10 @@ const NOT_SIMULATED: [(&str, &str); 6] = [
     ("UplinkUsed", "the driver counts the bytes: the tests of real nodes in `leaves`"),
     ("Downloading", "a simulated download has no parts: the tests of real nodes in `waves` and `one_view`"),
     ("ImportRecords", "site files are not simulated: the tests of real nodes in `site_files`"),
+    (
+        "SlowTransfer",
+        "the driver times its streams: the core's tests of `registers`, and those of real nodes in `sqlite`",
+    ),
 ];
 
 fn sources(dir: &Path) -> String {

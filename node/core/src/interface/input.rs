@@ -301,6 +301,18 @@ pub enum Input {
     /// A frame of `length` bytes has started to arrive on a reconciliation stream.
     #[doc(hidden)]
     SyncFrameStarted { id: SyncId, length: usize },
+    /// A message has been in transit for [`Self::SLOW_TRANSFER_TIME`]. The input follows again, with the same `id`
+    /// and `has_ended`, once the message has arrived or failed.
+    #[doc(hidden)]
+    SlowTransfer { peer: NodeId, direction: Direction, id: u64, has_ended: bool },
+}
+
+/// The direction of a message, as this node sees it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Direction {
+    Incoming,
+    Outgoing,
 }
 
 impl Input {
@@ -308,4 +320,9 @@ impl Input {
     /// within a session's timeout.
     #[doc(hidden)]
     pub const LARGE_SYNC_FRAME_BYTES_MIN: usize = 8 * 1024;
+
+    /// Time after which a message must be reported as [slow](Self::SlowTransfer). It is well below the delay before
+    /// a request is repeated.
+    #[doc(hidden)]
+    pub const SLOW_TRANSFER_TIME: Duration = Duration::from_millis(200);
 }

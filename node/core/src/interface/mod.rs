@@ -6,6 +6,8 @@ mod input;
 mod output;
 
 pub use event::Event;
+#[doc(hidden)]
+pub use input::Direction;
 pub use input::Input;
 pub use orbweave_model::EventKind;
 pub use output::Output;

@@ -2,11 +2,13 @@
 //! concurrently may be missed.
 
 use super::proposing::NO_VOTERS_MESSAGE;
+use super::transfers::TransferWaits;
 use super::view::{RegistersView, VoterSet};
 use super::{REQUEST_RESEND_DELAY, Registers};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::durability::StoreError::Refused;
+use crate::interface::Direction;
 use crate::io::CommandId;
 use crate::register::{Ballot, Place, RegisterBody, StoreOutcome};
 use orbweave_model::{Mono, NodeId, WorkloadName};
@@ -23,6 +25,8 @@ pub(super) struct KeyListing {
     needed_page_count: usize,
     pages_by_voter: BTreeMap<NodeId, KeyPage>,
     retry_at: Mono,
+    /// `None` until the first request has been sent.
+    transfer_waits: Option<TransferWaits>,
 }
 
 impl KeyListing {
@@ -64,6 +68,7 @@ impl Registers {
                 needed_page_count,
                 pages_by_voter: BTreeMap::new(),
                 retry_at,
+                transfer_waits: None,
             },
         );
         self.advance_listings(ctx);
@@ -79,9 +84,13 @@ impl Registers {
             listing.retry_at = now + REQUEST_RESEND_DELAY;
             for node in listing.voters.nodes.iter().filter(|node| !listing.pages_by_voter.contains_key(node))
             {
-                let to = (*node != ctx.me).then_some(*node);
-                self.outbox.send(to, *number, RegisterBody::List(listing.start_after.clone()));
+                let (waits, link) = (listing.transfer_waits.as_mut(), (*node, Direction::Incoming));
+                if !waits.is_some_and(|waits| waits.should_wait(&self.slow_transfers, now, link)) {
+                    let to = (*node != ctx.me).then_some(*node);
+                    self.outbox.send(to, *number, RegisterBody::List(listing.start_after.clone()));
+                }
             }
+            listing.transfer_waits.get_or_insert_default();
         }
     }
 

@@ -28,6 +28,7 @@ mod proposing;
 mod repair;
 mod round;
 mod set_aside;
+mod transfers;
 pub(crate) mod view;
 mod voting;
 
@@ -37,7 +38,7 @@ use crate::context::Context;
 use crate::copying::{Copier, StoreCopies};
 use crate::durability::roster::{CopyProgress, RosterStoreUsage};
 use crate::exclusive::Change;
-use crate::interface::Output;
+use crate::interface::{Direction, Output};
 use crate::io::{BatchId, CommandId};
 use crate::peer_message::PeerMessage;
 use crate::protocol::store_copy::CopyMessage;
@@ -89,6 +90,7 @@ pub(crate) struct Registers {
     /// Time before which no tombstones are removed.
     keep_tombstones_until: Mono,
     outbox: RegisterOutbox,
+    slow_transfers: transfers::SlowTransfers,
 }
 
 impl Registers {
@@ -112,6 +114,7 @@ impl Registers {
             cleanup_cursors: BTreeMap::new(),
             keep_tombstones_until: Mono(0),
             outbox: RegisterOutbox::default(),
+            slow_transfers: Default::default(),
         }
     }
 
@@ -256,6 +259,11 @@ impl Registers {
         if self.outbox.on_persisted(batch) {
             self.process_pending_work(ctx, view);
         }
+    }
+
+    /// Notes that a message from or to a peer is slow, or that its transfer has ended.
+    pub fn on_slow_transfer(&mut self, now: Mono, transfer: (NodeId, Direction, u64), has_ended: bool) {
+        self.slow_transfers.record(now, transfer, has_ended);
     }
 
     /// Returns the next group of outgoing messages and its recipient.

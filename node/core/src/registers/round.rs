@@ -10,9 +10,12 @@
 use super::batching::RoundBatchId;
 use super::commands::{RegisterTask, outcome_unknown_error};
 use super::draft::{Act, Piece, Result, TaskOperations};
+use super::transfers::{SlowTransfers, TransferWaits};
 use super::view::VoterSet;
 use crate::common::{Quorum, agreed_value};
+use crate::interface::Direction;
 use crate::register::{Ballot, Content, WRITERS_MAX};
+use orbweave_model::limit;
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +69,7 @@ pub(super) struct PaxosRound {
     pub round_batch_id: Option<RoundBatchId>,
     write_attempts: Vec<WriteAttempt>,
     refusals_by_voter: BTreeMap<NodeId, Ballot>,
+    transfer_waits: TransferWaits,
     /// Whether all voters were queried, rather than only a quorum.
     pub has_queried_all_voters: bool,
     /// Start of the prepare phase of the write in progress.
@@ -105,6 +109,7 @@ impl PaxosRound {
             round_batch_id: batch,
             write_attempts: attempts,
             refusals_by_voter: refused,
+            transfer_waits: TransferWaits::default(),
             has_queried_all_voters: false,
             prepare_started_at: None,
             stage_deadline: now,
@@ -153,6 +158,7 @@ impl PaxosRound {
     /// Moves the round to `stage`, which times out at `due`.
     pub fn enter_stage(&mut self, stage: RoundStage, due: Mono) {
         self.refusals_by_voter.clear();
+        self.transfer_waits = TransferWaits::default();
         (self.stage, self.stage_deadline) = (stage, due);
     }
 
@@ -274,6 +280,32 @@ impl PaxosRound {
         self.refusals_by_voter.insert(node, ballot);
         let remaining = self.voters.nodes.len().saturating_sub(self.refusals_by_voter.len());
         self.is_tombstone_removal() || remaining < Quorum(&self.voters.nodes).majority_size()
+    }
+
+    /// Returns the voters that a stage which has timed out should still wait for, because its request or their
+    /// response may be crossing a slow link. After a conflict, the round must start again instead.
+    pub fn voters_in_transit(&mut self, transfers: &SlowTransfers, now: Mono) -> Vec<NodeId> {
+        let is_large =
+            |content: &Content| content.value.as_ref().is_some_and(|v| v.len() > limit::DATAGRAM_BYTES_MAX);
+        let direction = match &self.stage {
+            _ if self.refusals_by_voter.values().any(|ballot| *ballot != Ballot::default()) => {
+                return Vec::new();
+            }
+            RoundStage::Reading(_) if self.has_queried_all_voters && !self.has_read_quorum() => {
+                Direction::Incoming
+            }
+            RoundStage::Preparing(..) => Direction::Incoming,
+            RoundStage::Accepting(accepting) if is_large(&accepting.content) => Direction::Outgoing,
+            _ => return Vec::new(),
+        };
+        let mut voters = self.pending_voters();
+        voters.retain(|voter| self.transfer_waits.should_wait(transfers, now, (*voter, direction)));
+        voters
+    }
+
+    /// Makes the voters that have refused count as pending again.
+    pub fn forget_refusals(&mut self) {
+        self.refusals_by_voter.clear();
     }
 
     /// Returns whether any voter has refused.

@@ -3,12 +3,14 @@
 
 use super::commands::RegisterTask;
 use super::draft::Piece;
+use super::transfers::TransferWaits;
 use super::view::{RegistersView, VoterSet};
 use super::{REQUEST_RESEND_DELAY, Registers, split_store_id};
 use crate::context::Context;
 use crate::durability::StoreError::{NotApplied, Refused};
 use crate::durability::roster::RosterStoreUsage;
 use crate::exclusive::Change;
+use crate::interface::Direction;
 use crate::io::{CommandId, Write};
 use crate::register::{Ballot, Content, Place, RegisterBody, StoreOperation, StoreRequest};
 use crate::replica::disk::{register_disk_key, register_disk_write};
@@ -34,6 +36,8 @@ struct PendingRead {
     silent_holders: Vec<NodeId>,
     newest: (Ballot, Content),
     resend_at: Mono,
+    /// `None` until the first request has been sent.
+    transfer_waits: Option<TransferWaits>,
 }
 
 impl SetAsideStores {
@@ -176,6 +180,7 @@ impl Registers {
                         silent_holders: holders.clone(),
                         newest: Default::default(),
                         resend_at: ctx.now.mono,
+                        transfer_waits: None,
                     };
                     self.set_aside.reads_by_round.insert(ctx.rng.next_u64(), read);
                 }
@@ -200,12 +205,17 @@ impl Registers {
         for (round, read) in reads.iter_mut().filter(|(_, read)| read.resend_at <= now) {
             read.resend_at = now + REQUEST_RESEND_DELAY;
             for holder in &read.silent_holders {
+                let (waits, link) = (read.transfer_waits.as_mut(), (*holder, Direction::Incoming));
+                if waits.is_some_and(|waits| waits.should_wait(&self.slow_transfers, now, link)) {
+                    continue;
+                }
                 self.outbox.send(
                     (*holder != ctx.me).then_some(*holder),
                     *round,
                     RegisterBody::Read(read.place.clone()),
                 );
             }
+            read.transfer_waits.get_or_insert_default();
         }
     }
 

@@ -3,11 +3,13 @@
 
 use super::peer_limits::PeerSemaphores;
 use crate::inbox::{Inbox, Message};
-use orbweave_core::interface::Input;
+use orbweave_core::interface::{Direction, Input};
 use orbweave_core::message::Datagram;
 use orbweave_model::{NodeId, limit};
 use orbweave_net::traversal::Purpose;
 use orbweave_net::{Net, RecvStream, StreamKind};
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
@@ -28,16 +30,17 @@ const IN_FLIGHT_PER_PEER_KIB_MAX: usize = IN_FLIGHT_KIB_MAX / 4;
 /// [`limit::LETTER_BYTES_MAX`]. The peer's other messages wait.
 const CONCURRENT_READS_PER_PEER_MAX: usize = 8;
 
+static SLOW_TRANSFER_COUNT: AtomicU64 = AtomicU64::new(0);
 static SEND_PERMITS: Semaphore = Semaphore::const_new(IN_FLIGHT_KIB_MAX);
 static PEER_SEND_PERMITS: PeerSemaphores = PeerSemaphores::new(IN_FLIGHT_PER_PEER_KIB_MAX);
 static PEER_READ_PERMITS: PeerSemaphores = PeerSemaphores::new(CONCURRENT_READS_PER_PEER_MAX);
 
 /// Sends a message to a peer, without a delivery guarantee.
-pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
+pub fn send(net: &Net, inbox: &Inbox, to: NodeId, bytes: Vec<u8>) {
     let kib = bytes.len().div_ceil(1024).max(CHARGED_KIB_PER_MESSAGE_MIN) as u32;
     let Ok(peer_permit) = PEER_SEND_PERMITS.for_peer(to).try_acquire_many_owned(kib) else { return };
     let Ok(permit) = SEND_PERMITS.try_acquire_many(kib) else { return };
-    let net = net.clone();
+    let (net, inbox) = (net.clone(), inbox.clone());
     tokio::spawn(async move {
         let _permits = (peer_permit, permit);
         let sent = async {
@@ -51,7 +54,7 @@ pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
             // A reset frees the stream's buffer, which the permits no longer cover.
             received.inspect_err(|_| send.reset(0))?
         };
-        if let Err(error) = sent.await {
+        if let Err(error) = report_if_slow(&inbox, to, Direction::Outgoing, sent).await {
             tracing::debug!(to = %to.short(), %error, "failed to send a message");
         }
     });
@@ -59,11 +62,33 @@ pub fn send(net: &Net, to: NodeId, bytes: Vec<u8>) {
 
 /// Reads a message from a peer, and passes it to the node.
 pub async fn receive(inbox: Inbox, from: NodeId, mut recv: RecvStream) {
-    let Ok(_permit) = PEER_READ_PERMITS.for_peer(from).acquire_owned().await else { return };
-    if let Ok(bytes) = recv.unless_stalled(STALL_TIMEOUT).read_all(limit::LETTER_BYTES_MAX).await {
+    let read = async {
+        let permit = PEER_READ_PERMITS.for_peer(from).acquire_owned().await.ok()?;
+        Some((permit, recv.unless_stalled(STALL_TIMEOUT).read_all(limit::LETTER_BYTES_MAX).await.ok()?))
+    };
+    if let Some((_permit, bytes)) = report_if_slow(&inbox, from, Direction::Incoming, read).await {
         recv.count_as(purpose_of(&bytes, Purpose::Records), bytes.len());
         let _ = inbox.send(Message::Input(Input::Message { from, bytes })).await;
     }
+}
+
+/// Runs the transfer of a message, and notifies the node if it is slow.
+async fn report_if_slow<T>(
+    inbox: &Inbox,
+    peer: NodeId,
+    direction: Direction,
+    transfer: impl Future<Output = T>,
+) -> T {
+    let mut transfer = pin!(transfer);
+    if let Ok(output) = tokio::time::timeout(Input::SLOW_TRANSFER_TIME, &mut transfer).await {
+        return output;
+    }
+    let id = SLOW_TRANSFER_COUNT.fetch_add(1, Relaxed);
+    let report =
+        |has_ended| inbox.send(Message::Input(Input::SlowTransfer { peer, direction, id, has_ended }));
+    let (_, output) = tokio::join!(report(false), transfer);
+    let _ = report(true).await;
+    output
 }
 
 /// Counts a datagram from or to a peer under its purpose.

@@ -45,6 +45,8 @@ pub enum Defect {
 pub struct Link {
     memory: Arc<Memory>,
     pub is_cut: AtomicBool,
+    /// If not 0, a read or write fails at once if its values would need longer than its timeout.
+    pub bytes_per_second: AtomicU64,
 }
 
 impl Memory {
@@ -64,7 +66,11 @@ impl Memory {
     }
 
     pub fn link(self: &Arc<Self>) -> Arc<Link> {
-        Arc::new(Link { memory: self.clone(), is_cut: AtomicBool::new(false) })
+        Arc::new(Link {
+            memory: self.clone(),
+            is_cut: AtomicBool::new(false),
+            bytes_per_second: AtomicU64::new(0),
+        })
     }
 
     pub fn random(&self, below: u64) -> u64 {
@@ -133,8 +139,14 @@ impl Link {
     }
 }
 
+fn check_transfer(bytes: usize, bytes_per_second: u64, timeout: Duration) -> Result<(), StoreError> {
+    let is_in_time = bytes_per_second == 0 || bytes as u64 <= bytes_per_second * timeout.as_secs();
+    is_in_time.then_some(()).ok_or_else(|| StoreError::Indeterminate("no response in time".to_owned()))
+}
+
 impl Store for Link {
-    fn get(&self, keys: Vec<String>, _: Duration) -> Reply<Vec<Option<Vec<u8>>>> {
+    fn get(&self, keys: Vec<String>, timeout: Duration) -> Reply<Vec<Option<Vec<u8>>>> {
+        let rate = self.bytes_per_second.load(SeqCst);
         self.perform(false, move |memory, values| {
             if values.defect == Some(Defect::StaleHead) && keys == [HEAD_KEY] && values.stale_reads_left > 0 {
                 values.stale_reads_left -= 1;
@@ -143,14 +155,17 @@ impl Store for Link {
             let found: Vec<_> = keys.iter().map(|key| values.map.get(key).cloned()).collect();
             let bytes: usize = found.iter().flatten().map(Vec::len).sum();
             assert!(keys.len() <= 256 && bytes < 16 << 20);
+            check_transfer(bytes, rate, timeout)?;
             memory.read_bytes.fetch_add(bytes as u64, SeqCst);
             Ok(found)
         })
     }
 
-    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, _: Duration) -> Reply<()> {
+    fn set(&self, changes: Vec<(String, Option<Vec<u8>>)>, timeout: Duration) -> Reply<()> {
         assert!(changes.len() <= 256);
+        let rate = self.bytes_per_second.load(SeqCst);
         self.perform(false, move |memory, values| {
+            check_transfer(changes.iter().flat_map(|(_, value)| value).map(Vec::len).sum(), rate, timeout)?;
             // A misled writer deletes keys that are in use. Then no read succeeds, and the checker sees nothing.
             let may_delete = values.defect.is_none();
             let mut changes = changes.into_iter().filter(|(_, value)| may_delete || value.is_some());

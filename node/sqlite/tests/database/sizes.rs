@@ -62,3 +62,20 @@ async fn keys_that_a_crashed_writer_left_are_deleted() {
     until(async || strays.iter().all(|key| !memory.values.lock().unwrap().map.contains_key(key))).await;
     Node::start(&memory).sql().assert_intact().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_rows_are_read_and_written_over_a_slow_link() {
+    let memory = Memory::new(64 << 20, 0);
+    let (near, far) = (Node::start(&memory), Node::start(&memory));
+    far.link.bytes_per_second.store(32_000, SeqCst);
+    near.sql().ok(&format!("{TABLE}; {}", fill(1, 200_000))).await;
+    assert_eq!(far.sql().number("SELECT length(data) FROM t").await, 200_000);
+    far.sql().ok(&fill(1, 200_000)).await;
+    assert_eq!(near.sql().number("SELECT count(*) FROM t").await, 2);
+
+    // Each of these needs several timeouts in all.
+    near.sql().ok(&fill(20, 200_000)).await;
+    far.sql().ok(&fill(20, 200_000)).await;
+    far.database.export(far.directory.path().join("export"), TIMEOUT).await.unwrap();
+    assert_eq!(near.sql().number("SELECT count(*) FROM t").await, 42);
+}

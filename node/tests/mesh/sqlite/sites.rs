@@ -140,3 +140,35 @@ async fn a_cut_off_site_commits_and_reboots_and_its_mirror_shows_only_whole_tran
         wait_for_deletion(node).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_behind_a_slow_link_reads_and_writes_large_rows() {
+    const INSERT: &str = "INSERT INTO photos VALUES (randomblob(200000))";
+    let _permit = acquire_permit().await;
+    let directory = tempfile::tempdir().unwrap();
+    let links = write_links(directory.path(), "[[link]]\nbetween = [\"ship\"]\nbits-per-s = 1_000_000\n");
+    let cloud = ["--zone=cloud", &links];
+    let mut fleet = Fleet::create("a", &cloud).await;
+    for name in ["b", "c"] {
+        fleet.join(name, &cloud).await;
+    }
+    fleet.wait_until_connected().await;
+    fleet["a"].deploy(&manifest("album", "run-sql", "uses: { sqlite: { default: mesh } }\n")).await;
+    fleet.wait_for_three_copies("album").await;
+    fleet["a"].run(&["sql", "album", "CREATE TABLE photos (data)"]).await.ok();
+    fleet.join("ship", &["--zone=ship", &links]).await;
+    let key = fleet["a"].dir.path().join("operator.key");
+    let on_ship = async |statement: &str| {
+        fleet["ship"].run(&["sql", "album", statement, "--operator-key", key.to_str().unwrap()]).await
+    };
+    wait_for("the ship reaches the database", CHANGE_TIMEOUT, async || {
+        (on_ship("SELECT * FROM photos").await.code == Some(0)).then_some(())
+    })
+    .await;
+
+    fleet["a"].run(&["sql", "album", INSERT]).await.ok();
+    assert!(on_ship("SELECT length(data) FROM photos").await.ok().contains("200000"));
+    on_ship(INSERT).await.ok();
+    let total = fleet["a"].run(&["sql", "album", "SELECT sum(length(data)) FROM photos"]).await.ok();
+    assert!(total.contains("400000"), "{total}");
+}

@@ -10,6 +10,7 @@ use crate::registers::{
     REQUEST_RESEND_DELAY, RegisterId, Registers, TOMBSTONE_CLEANUP_RETRY_DELAY, register_address,
 };
 use crate::replica::ballot_time_at;
+use orbweave_model::NodeId;
 use std::time::Duration;
 
 impl Registers {
@@ -71,7 +72,11 @@ impl Registers {
             if round.stage_deadline > now {
                 continue;
             }
-            if !round.tasks.iter().any(|task| self.pending_operations.is_task_result_awaited(task)) {
+            let in_transit = round.voters_in_transit(&self.slow_transfers, now);
+            let is_needed =
+                round.tasks.iter().any(|task| self.pending_operations.is_task_result_awaited(task))
+                    || (round.is_repair && !in_transit.is_empty());
+            if !is_needed {
                 // The tasks are not awaited, or some voters have not acknowledged a deletion.
                 if round.is_tombstone_removal() {
                     self.keep_tombstones_until = now + TOMBSTONE_CLEANUP_RETRY_DELAY;
@@ -94,21 +99,26 @@ impl Registers {
                 self.start_prepare_phase(ctx, &register);
             } else if matches!(round.stage, RoundStage::Reading(_)) && !round.has_queried_all_voters {
                 self.read_from_remaining_voters(ctx, &register);
+            } else if !in_transit.is_empty() {
+                // A voter that was not voting yet may be needed, if a transfer never ends.
+                round.forget_refusals();
+                self.resend_request(ctx, &register, &in_transit);
             } else if is_paused || matches!(round.stage, RoundStage::Reading(_)) {
                 self.start_write(ctx, &register);
             } else if is_refused {
                 self.schedule_retry(ctx, &register);
             } else {
-                self.resend_request(ctx, &register);
+                self.resend_request(ctx, &register, &[]);
             }
         }
     }
 
-    fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId) {
+    fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId, except: &[NodeId]) {
         let proposer = self.proposer_state.proposer_by_register.get_mut(register);
         let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
         let place = register_address(register, round.voters.id);
         let body = match &round.stage {
+            RoundStage::Reading(_) => RegisterBody::Read(place),
             RoundStage::Preparing(ballot, _) => RegisterBody::Prepare(place, *ballot),
             RoundStage::Accepting(accepting) => RegisterBody::Accept(
                 place,
@@ -119,7 +129,8 @@ impl Registers {
             _ => return,
         };
         round.stage_deadline = ctx.now.mono + REQUEST_RESEND_DELAY;
-        let (unresponsive, round_id) = (round.pending_voters(), round.id);
+        let (mut unresponsive, round_id) = (round.pending_voters(), round.id);
+        unresponsive.retain(|voter| !except.contains(voter));
         self.proposer_state.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
         self.send_request(ctx, unresponsive, round_id, &body);
     }

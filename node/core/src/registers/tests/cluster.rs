@@ -103,6 +103,8 @@ pub struct TestCluster {
     /// orderings to try.
     pub concurrency_max: usize,
     pub now_ms: u64,
+    /// Number of packets that the nodes have sent, including those that were lost.
+    pub sent_count: usize,
     credentials: TestMesh,
     in_flight: Vec<(u64, usize, usize, Vec<u8>)>,
     command_count: u64,
@@ -137,6 +139,7 @@ impl TestCluster {
             delay_max_ms: 10,
             concurrency_max: 6,
             now_ms: 0,
+            sent_count: 0,
             credentials: papers,
             in_flight: Vec::new(),
             command_count: 0,
@@ -185,7 +188,11 @@ impl TestCluster {
         }
     }
 
-    fn with_node(&mut self, i: usize, act: impl FnOnce(&mut Registers, &mut Context, &RegistersView<'_>)) {
+    pub fn with_node(
+        &mut self,
+        i: usize,
+        act: impl FnOnce(&mut Registers, &mut Context, &RegistersView<'_>),
+    ) {
         if self.members[i].is_down {
             return;
         }
@@ -218,6 +225,7 @@ impl TestCluster {
         while let Some((to, message)) = registers.poll_copy_message() {
             packets.push((to, wire::encode(&message)));
         }
+        self.sent_count += packets.len();
         for (to, messages) in packets {
             let to = self.members.iter().position(|member| member.ctx.me == to).unwrap();
             if self.rng.random_range(0..100) >= self.loss_percent {

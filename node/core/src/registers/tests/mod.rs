@@ -4,6 +4,7 @@ mod cluster;
 #[path = "../../../../../simnet/src/history.rs"]
 mod history;
 mod objects;
+mod transfers;
 
 use crate::register::{Ballot, StoreOperation, StoreOutcome};
 use crate::replica::{Replica, ballot_time_at};

@@ -1,0 +1,98 @@
+//! Requests are repeated only to voters without a slow transfer.
+
+use super::cluster::{STORE, TestCluster};
+use crate::interface::Direction;
+use crate::register::StoreOperation;
+use std::ops::Range;
+
+const CLIENT: usize = 3;
+
+fn report(
+    cluster: &mut TestCluster,
+    voters: Range<usize>,
+    (direction, id): (Direction, u64),
+    has_ended: bool,
+) {
+    for voter in voters {
+        let transfer = (cluster.id(voter), direction, 3 * id + voter as u64);
+        cluster.with_node(CLIENT, |registers, ctx, _| {
+            registers.on_slow_transfer(ctx.now.mono, transfer, has_ended)
+        });
+    }
+}
+
+fn write(bytes: usize) -> StoreOperation {
+    StoreOperation::Set(vec![("a".to_owned(), Some(vec![7; bytes]))])
+}
+
+/// Returns the number of packets from the first to the third second of an operation whose packets are all lost.
+/// The operation must succeed once the transfers and the loss have ended.
+fn count_repeats(operation: StoreOperation, slow_voters: usize, direction: Direction) -> usize {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    // This leaves the client with a promise, so that its next write starts with the value.
+    cluster.request(CLIENT, STORE, write(1));
+    cluster.advance_ms(300);
+    cluster.loss_percent = 100;
+    report(&mut cluster, 0..slow_voters, (direction, 0), false);
+    let id = cluster.request(CLIENT, STORE, operation);
+    cluster.advance_ms(400);
+    let before = cluster.sent_count;
+    cluster.advance_ms(2_000);
+    let repeats = cluster.sent_count - before;
+    report(&mut cluster, 0..slow_voters, (direction, 0), true);
+    cluster.loss_percent = 0;
+    cluster.advance_ms(1_500);
+    assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
+    repeats
+}
+
+#[test]
+fn a_read_is_not_repeated_while_a_response_may_be_arriving() {
+    for read in [StoreOperation::Get(vec!["a".to_owned()]), StoreOperation::Keys(None)] {
+        assert_eq!(count_repeats(read.clone(), 3, Direction::Incoming), 0, "{read:?}");
+        assert_eq!(count_repeats(read.clone(), 1, Direction::Incoming), 2 * 4, "{read:?}");
+        assert_eq!(count_repeats(read.clone(), 3, Direction::Outgoing), 3 * 4, "{read:?}");
+    }
+}
+
+#[test]
+fn only_a_large_write_waits_for_an_outgoing_transfer() {
+    assert_eq!(count_repeats(write(100_000), 3, Direction::Outgoing), 0);
+    assert_eq!(count_repeats(write(100_000), 1, Direction::Outgoing), 2 * 4);
+    assert_eq!(count_repeats(write(100_000), 3, Direction::Incoming), 3 * 4);
+    assert_eq!(count_repeats(write(1), 3, Direction::Outgoing), 3 * 4);
+}
+
+#[test]
+fn other_traffic_does_not_keep_a_lost_request_from_being_repeated() {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    cluster.loss_percent = 100;
+    let id = cluster.request(CLIENT, STORE, write(1));
+    report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
+    for transfer in 1..12 {
+        cluster.advance_ms(300);
+        cluster.loss_percent = 0;
+        report(&mut cluster, 0..3, (Direction::Incoming, transfer), false);
+        report(&mut cluster, 0..3, (Direction::Incoming, transfer - 1), true);
+    }
+    assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
+}
+
+#[test]
+fn a_voter_that_is_not_voting_yet_does_not_restart_a_round_with_a_slow_transfer() {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    cluster.request(CLIENT, STORE, write(1));
+    cluster.advance_ms(300);
+    // One voter refuses, because it has lost its disk and cannot copy the store from a quorum. Another is silent.
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.start(2, true);
+    report(&mut cluster, 1..2, (Direction::Outgoing, 0), false);
+    cluster.request(CLIENT, STORE, write(100_000));
+    let rounds =
+        |cluster: &TestCluster| cluster.members[CLIENT].registers.proposer_state.register_by_round_id.clone();
+    cluster.advance_ms(100);
+    let first = rounds(&cluster);
+    cluster.advance_ms(2_000);
+    assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+}
