@@ -205,6 +205,10 @@ impl Runner<'_> {
             SqlErrorKind::ReadOnly if key.is_none() && !is_read_only => failure
                 .fix("changes are signed for the audit log: pass --operator-key FILE, or use an admin's context"),
             SqlErrorKind::ReadOnly => failure.fix("omit --read-only"),
+            SqlErrorKind::Full if message.contains("a transaction can change") => failure.fix(
+                "the limit is a quarter of `mesh` in the manifest, up to 64 MiB. For a larger index, stop the writers, \
+                 run `orbweave store export`, create it with sqlite3, and run `orbweave store import --replace`",
+            ),
             SqlErrorKind::Full => failure.fix("the size is `mesh` in the manifest's `uses.sqlite`"),
             SqlErrorKind::Unavailable if database.is_mirror() => failure.fix("see `orbweave sites`"),
             SqlErrorKind::Unavailable => failure.fix(

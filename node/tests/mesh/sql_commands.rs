@@ -158,6 +158,8 @@ async fn a_script_prints_its_results_and_stops_at_its_first_error() {
     let slow = node.run(&["sql", "shop/default", ENDLESS_QUERY, "--timeout", "100ms"]).await.failed();
     assert_contains(&slow, &["not applied", "did not finish in time"]);
     assert_contains(&sql("SELECT zeroblob(4e6) FROM t, t").await.failed(), &["add a LIMIT"]);
+    let too_large = node.run(&["sql", "shop/small", &fill("a", 1_200)]).await.failed();
+    assert_contains(&too_large, &["a transaction can change at most 1024 KiB", "For a larger index"]);
     let full =
         node.run(&["sql", "shop/small", &["a", "b", "c", "d"].map(|name| fill(name, 600)).concat()]).await;
     assert_contains(&full.failed(), &["not applied: statement 4", "raise its size"]);
