@@ -83,6 +83,9 @@ struct VoterGroupState {
     /// Whether `own_roster` was merged with a roster from another process, and not published since.
     is_correction_pending: bool,
     next_correction_at: Mono,
+    /// Whether a voter proposes this node. That counts only once the voter is known to be alive, which changes no
+    /// record, so the group must be reviewed until then.
+    is_invited: bool,
     usage_rate_limit: usage::UsageRateLimit,
     /// The time at which this node first saw that the voters need to change.
     voter_change_needed_since: Option<Mono>,
@@ -133,7 +136,10 @@ impl VoterManager {
     /// Marks the groups that this node participates in for review, and removes expired entries.
     pub fn tick(&mut self, now: Mono) {
         let involved = self.groups.iter().filter(|(_, state)| {
-            !state.peers.is_empty() || !state.is_replaced_as_voter || state.is_correction_pending
+            !state.peers.is_empty()
+                || !state.is_replaced_as_voter
+                || state.is_correction_pending
+                || state.is_invited
         });
         self.groups_to_review.extend(involved.map(|(name, _)| name.clone()));
         self.failed_invitee_penalty_until.retain(|_, until| now < *until);
@@ -277,6 +283,7 @@ impl VoterManager {
         let invitation = self.propose_voters(ctx, group);
         let state = self.groups.entry(group.workload.clone()).or_default();
         (state.peers, state.must_hold_data, state.is_replaced_as_voter) = (peers, is_involved, is_replaced);
+        state.is_invited = group.is_proposed_by_any_voter(ctx.me);
         let is_missed = |voter: &NodeId| {
             group.is_alive(*voter)
                 && group.rosters.get(voter).is_some_and(|roster| roster.unreachable_voters.contains(&ctx.me))

@@ -169,6 +169,13 @@ impl VoterGroup<'_> {
             .then_some(&invitation.voters)
     }
 
+    /// Returns whether a current voter, alive or not, proposes `node` for the next voter set.
+    pub(super) fn is_proposed_by_any_voter(&self, node: NodeId) -> bool {
+        let rosters = self.voters.lenders().iter().filter_map(|voter| self.rosters.get(voter));
+        let mut proposals = rosters.filter_map(|roster| roster.proposed_voters.as_ref());
+        proposals.any(|next| next.replaced_voter_set == self.voters.change() && next.voters.contains(&node))
+    }
+
     /// Returns the nodes that any current voter proposes for the next voter set.
     pub fn proposed_voters(&self) -> impl Iterator<Item = NodeId> {
         self.voters.lenders().iter().filter_map(|voter| self.voter_set_proposed_by(*voter)).flatten().copied()
