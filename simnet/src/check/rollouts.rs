@@ -33,8 +33,11 @@ pub struct Rollouts {
     settled_revision_by_slot: BTreeMap<(usize, String, u32), u64>,
     /// The revisions that other holders reported as settled in a slot while a host was preparing it, with the
     /// same key. The host remembers such a report even if it is replaced before the host's own claim repeats it.
-    inherited_revisions_by_slot: BTreeMap<(usize, String, u32), BTreeSet<u64>>,
+    inherited_revisions_by_slot: BTreeMap<(usize, String, u32), BTreeSet<SettledReport>>,
 }
+
+/// A settled revision, and the kind of record that reported it: a claim, or another zone's assignment.
+type SettledReport = (u64, RecordKind);
 
 impl Checker for Rollouts {
     fn name(&self) -> &'static str {
@@ -59,7 +62,8 @@ impl Checker for Rollouts {
                     let slot = (host, start.workload.as_str().to_owned(), start.slot);
                     let mut settled_here =
                         self.inherited_revisions_by_slot.get(&slot).cloned().unwrap_or_default();
-                    settled_here.extend(self.settled_revision_by_slot.get(&slot));
+                    let own = self.settled_revision_by_slot.get(&slot);
+                    settled_here.extend(own.map(|mark| (*mark, RecordKind::CLAIM)));
                     let judge =
                         |record_set| check_started_revision(cluster, host, &start, record_set, &settled_here);
                     if let (Err(why), Err(_)) =
@@ -85,7 +89,7 @@ impl Rollouts {
             if !cluster.is_author(host, &record) {
                 if claim.ranges.iter().any(|range| range.settled.is_some()) {
                     let own = cluster.latest_own_claim(host, name).unwrap_or_default();
-                    self.inherit((host, name), &own, &claim);
+                    self.inherit((host, name), &own, (&claim, record.id().kind));
                 }
             } else if record.id().kind == RecordKind::CLAIM {
                 self.inherited_revisions_by_slot.retain(|(holder, workload, slot), _| {
@@ -101,7 +105,7 @@ impl Rollouts {
                     {
                         let other = cluster.read(bytes).filter(|other| !cluster.is_author(host, other));
                         if let Some(report) = other.and_then(|other| claim_in(&other)) {
-                            self.inherit((host, name), &claim, &report);
+                            self.inherit((host, name), &claim, (&report, kind));
                         }
                     }
                 }
@@ -110,11 +114,12 @@ impl Rollouts {
     }
 
     /// Remembers the revisions that have settled, according to `report`, in the slots that `own` prepares.
-    fn inherit(&mut self, (host, name): (usize, &str), own: &Claim, report: &Claim) {
+    fn inherit(&mut self, (host, name): (usize, &str), own: &Claim, (report, kind): (&Claim, RecordKind)) {
         let preparing = own.ranges.iter().filter(|range| range.phase == Phase::Preparing);
         for slot in preparing.flat_map(|range| range.slots.start..range.slots.end) {
             let Some(mark) = report.at(slot).and_then(|range| range.settled) else { continue };
-            self.inherited_revisions_by_slot.entry((host, name.to_owned(), slot)).or_default().insert(mark);
+            let reports = self.inherited_revisions_by_slot.entry((host, name.to_owned(), slot)).or_default();
+            reports.insert((mark, kind));
         }
     }
 
@@ -153,7 +158,7 @@ fn check_started_revision(
     host: usize,
     start: &Start,
     record_set: RecordScope,
-    settled_here: &BTreeSet<u64>,
+    settled_here: &BTreeSet<SettledReport>,
 ) -> Result<(), String> {
     let (name, slot) = (start.workload.as_str(), start.slot);
     let Some(authority) = cluster.authority_on_host(host, record_set) else { return Ok(()) };
@@ -209,7 +214,9 @@ fn check_started_revision(
         return Err("its revision was rolled back after a failure".into());
     }
     let max_unavailable = rollout.max_unavailable as usize;
-    let had_settled = had_settled || settled_here.contains(&mark);
+    let had_settled = had_settled
+        || settled_here.contains(&(mark, RecordKind::CLAIM))
+        || (!on_each_node && settled_here.contains(&(mark, RecordKind::ALLOTMENT)));
     // Separate slots in other zones also count as evidence that the revision works.
     let remote_settled =
         elsewhere.iter().filter(|_| on_each_node).flat_map(|(_, allotment)| &allotment.claim.ranges);
