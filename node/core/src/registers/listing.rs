@@ -90,7 +90,7 @@ impl Registers {
                     self.outbox.send(to, *number, RegisterBody::List(listing.start_after.clone()));
                 }
             }
-            listing.transfer_waits.get_or_insert_default();
+            listing.transfer_waits.get_or_insert_with(|| TransferWaits::new(now));
         }
     }
 

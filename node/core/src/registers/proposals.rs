@@ -118,7 +118,7 @@ impl ProposerState {
         self.register_by_round_id.remove(&round.id);
         round.id = ctx.rng.next_u64();
         self.register_by_round_id.insert(round.id, register.clone());
-        round.enter_stage(stage, due);
+        round.enter_stage(stage, ctx.now.mono, due);
         self.round_timeouts.insert((due, round.id));
         Some((round.id, round.voters.clone()))
     }

@@ -327,7 +327,9 @@ impl Registers {
             (RegisterBody::Refused(ballot), stage) => {
                 let has_unqueried_voters =
                     matches!(stage, RoundStage::Reading(_)) && !round.has_queried_all_voters;
-                if matches!(stage, RoundStage::BackingOff) {
+                if matches!(stage, RoundStage::BackingOff)
+                    || round.is_promise_in_transit(&self.slow_transfers, ctx.now.mono, (from, ballot))
+                {
                     return;
                 }
                 if round.record_refusal(from, ballot) {

@@ -109,7 +109,7 @@ impl PaxosRound {
             round_batch_id: batch,
             write_attempts: attempts,
             refusals_by_voter: refused,
-            transfer_waits: TransferWaits::default(),
+            transfer_waits: TransferWaits::new(now),
             has_queried_all_voters: false,
             prepare_started_at: None,
             stage_deadline: now,
@@ -156,9 +156,9 @@ impl PaxosRound {
     }
 
     /// Moves the round to `stage`, which times out at `due`.
-    pub fn enter_stage(&mut self, stage: RoundStage, due: Mono) {
+    pub fn enter_stage(&mut self, stage: RoundStage, now: Mono, due: Mono) {
         self.refusals_by_voter.clear();
-        self.transfer_waits = TransferWaits::default();
+        self.transfer_waits = TransferWaits::new(now);
         (self.stage, self.stage_deadline) = (stage, due);
     }
 
@@ -301,6 +301,17 @@ impl PaxosRound {
         let mut voters = self.pending_voters();
         voters.retain(|voter| self.transfer_waits.should_wait(transfers, now, (*voter, direction)));
         voters
+    }
+
+    /// Returns whether a voter has only refused the repeat of a prepare request, whose promise may still be arriving.
+    pub fn is_promise_in_transit(
+        &self,
+        transfers: &SlowTransfers,
+        now: Mono,
+        (voter, refusal): (NodeId, Ballot),
+    ) -> bool {
+        matches!(self.stage, RoundStage::Preparing(ballot, _) if ballot == refusal)
+            && self.transfer_waits.is_in_transit(transfers, now, (voter, Direction::Incoming))
     }
 
     /// Makes the voters that have refused count as pending again.

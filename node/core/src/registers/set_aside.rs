@@ -215,7 +215,7 @@ impl Registers {
                     RegisterBody::Read(read.place.clone()),
                 );
             }
-            read.transfer_waits.get_or_insert_default();
+            read.transfer_waits.get_or_insert_with(|| TransferWaits::new(now));
         }
     }
 

@@ -5,6 +5,7 @@ use super::REQUEST_RESEND_DELAY;
 use crate::interface::Direction;
 use orbweave_model::{Mono, NodeId};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// The slow transfers of all links.
 #[derive(Debug, Default)]
@@ -28,14 +29,19 @@ impl SlowTransfers {
         }
     }
 
-    /// Returns whether a transfer that was reported by `until` is running, or has ended too recently for a response.
-    fn has_any(&self, now: Mono, (peer, direction): (NodeId, Direction), until: Mono) -> bool {
+    /// Returns whether a transfer that was reported within `times` is running, or has ended too recently for a response.
+    fn has_any(
+        &self,
+        now: Mono,
+        (peer, direction): (NodeId, Direction),
+        times: RangeInclusive<Mono>,
+    ) -> bool {
         let mut running = self.running.range((peer, direction, 0)..=(peer, direction, u64::MAX));
         let mut ended = self
             .ended
             .iter()
             .filter(|((at, _), (link, _))| is_recent(*at, now) && *link == (peer, direction));
-        running.any(|(_, at)| *at <= until) || ended.any(|(_, (_, at))| *at <= until)
+        running.any(|(_, at)| times.contains(at)) || ended.any(|(_, (_, at))| times.contains(at))
     }
 }
 
@@ -44,20 +50,38 @@ fn is_recent(ended_at: Mono, now: Mono) -> bool {
 }
 
 /// The voters for whose transfers one request waits before it is repeated.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TransferWaits {
-    /// The time after which a transfer cannot belong to the request. Other traffic thus delays a repeat only briefly.
+    sent_at: Mono,
+    /// The time after which a transfer cannot belong to the request.
     until_by_voter: BTreeMap<NodeId, Mono>,
 }
 
 impl TransferWaits {
+    pub fn new(sent_at: Mono) -> Self {
+        Self { sent_at, until_by_voter: BTreeMap::new() }
+    }
+
+    /// Returns whether a transfer may be the request or its response.
+    pub fn is_in_transit(&self, transfers: &SlowTransfers, now: Mono, link: (NodeId, Direction)) -> bool {
+        let until = self.until_by_voter.get(&link.0).copied().unwrap_or(now);
+        transfers.has_any(now, link, self.sent_at..=until)
+    }
+
     /// Returns whether an overdue request, or its response, may be in transit. If not, the caller must repeat it.
     pub fn should_wait(&mut self, transfers: &SlowTransfers, now: Mono, link: (NodeId, Direction)) -> bool {
-        let until = self.until_by_voter.remove(&link.0).unwrap_or(now + REQUEST_RESEND_DELAY);
-        let is_in_transit = transfers.has_any(now, link, until);
-        if is_in_transit {
-            self.until_by_voter.insert(link.0, until);
+        if self.until_by_voter.contains_key(&link.0) {
+            if self.is_in_transit(transfers, now, link) {
+                return true;
+            }
+            self.until_by_voter.remove(&link.0);
+            return false;
         }
-        is_in_transit
+        // An earlier transfer can keep the response from starting, so it delays the repeat, but only once.
+        let is_busy = transfers.has_any(now, link, Mono(0)..=now);
+        if is_busy {
+            self.until_by_voter.insert(link.0, now + REQUEST_RESEND_DELAY);
+        }
+        is_busy
     }
 }

@@ -25,6 +25,10 @@ fn write(bytes: usize) -> StoreOperation {
     StoreOperation::Set(vec![("a".to_owned(), Some(vec![7; bytes]))])
 }
 
+fn rounds(cluster: &TestCluster) -> Vec<u64> {
+    cluster.members[CLIENT].registers.proposer_state.register_by_round_id.keys().copied().collect()
+}
+
 /// Returns the number of packets from the first to the third second of an operation whose packets are all lost.
 /// The operation must succeed once the transfers and the loss have ended.
 fn count_repeats(operation: StoreOperation, slow_voters: usize, direction: Direction) -> usize {
@@ -89,10 +93,47 @@ fn a_voter_that_is_not_voting_yet_does_not_restart_a_round_with_a_slow_transfer(
     cluster.start(2, true);
     report(&mut cluster, 1..2, (Direction::Outgoing, 0), false);
     cluster.request(CLIENT, STORE, write(100_000));
-    let rounds =
-        |cluster: &TestCluster| cluster.members[CLIENT].registers.proposer_state.register_by_round_id.clone();
     cluster.advance_ms(100);
     let first = rounds(&cluster);
+    cluster.advance_ms(2_000);
+    assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+}
+
+#[test]
+fn an_earlier_transfer_does_not_keep_a_lost_request_from_being_repeated() {
+    for operation in [StoreOperation::Get(vec!["a".to_owned()]), StoreOperation::Keys(None), write(1)] {
+        let mut cluster = TestCluster::new(4, 3, 1);
+        report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
+        cluster.advance_ms(100);
+        cluster.loss_percent = 100;
+        let id = cluster.request(CLIENT, STORE, operation.clone());
+        cluster.advance_ms(300);
+        cluster.loss_percent = 0;
+        cluster.advance_ms(1_500);
+        assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{operation:?}: {:?}", cluster.responses[&id]);
+    }
+}
+
+#[test]
+fn the_refusal_of_a_repeated_prepare_does_not_discard_the_promises_in_transit() {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    cluster.request(CLIENT, STORE, StoreOperation::Set(vec![("b".to_owned(), Some(vec![7]))]));
+    cluster.advance_ms(300);
+    let advance_to_next_packet = |cluster: &mut TestCluster, before: usize| {
+        while cluster.sent_count == before {
+            cluster.advance_ms(1);
+        }
+    };
+    // The voters promise, but their responses do not arrive before the request is repeated.
+    let before = cluster.sent_count;
+    cluster.request(CLIENT, STORE, write(1));
+    advance_to_next_packet(&mut cluster, before);
+    cluster.loss_percent = 100;
+    cluster.advance_ms(400);
+    cluster.loss_percent = 0;
+    let (first, before) = (rounds(&cluster), cluster.sent_count);
+    advance_to_next_packet(&mut cluster, before);
+    report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
     cluster.advance_ms(2_000);
     assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
 }
