@@ -21,7 +21,7 @@ pub struct Limits {
     pub dirty_bytes: u64,
     /// Size of the log from which new transactions wait for compaction.
     pub log_bytes: u64,
-    /// Number of chunks that one step of compaction rewrites.
+    /// Maximum number of chunks that one step of compaction rewrites.
     pub step_chunks: usize,
     /// Maximum memory that SQLite allocates for one connection. The one writer also gets its journal.
     pub memory_bytes: u64,

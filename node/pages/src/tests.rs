@@ -95,6 +95,58 @@ fn a_full_store_gets_few_compaction_steps_and_its_writers_fail_quickly() {
     assert!(step_seconds.len() < 15 && step_seconds.last() > Some(&147), "{step_seconds:?}");
 }
 
+/// Returns the number of chunks in each step that compacts changes to 200 chunks.
+fn step_sizes(time_per_chunk: Duration) -> Vec<usize> {
+    let mut machine = Machine::new(Limits::for_store(STORE_BYTES_MAX), 1);
+    let (mut store, mut sizes) = (std::collections::BTreeMap::new(), Vec::new());
+    let (mut now, mut building) = (Duration::ZERO, None);
+    machine.begin(Ticket(0), false);
+    while sizes.iter().sum::<usize>() < 200 {
+        assert!(now < Duration::from_secs(3_600), "{sizes:?}");
+        match machine.poll(now) {
+            Some(Output::Reply(Ticket(0), _)) if machine.image().head.page_count == 0 => {
+                let patch = Patch::between(&[0; PAGE_BYTES], &[1; PAGE_BYTES]).unwrap();
+                let page_count = 200 * CHUNK_PAGES;
+                let changes = (0..page_count).map(|page| (page, patch.clone())).collect();
+                machine.commit(Ticket(0), Commit::Pages { changes, page_count, changes_schema: false });
+            }
+            Some(Output::Compact(step)) => {
+                let count = step.sources().len();
+                let (_, checkpoint) = step.build(&mut vec![vec![0; CHUNK_BYTES]; count]);
+                building = Some((now + time_per_chunk * count as u32, checkpoint));
+                sizes.push(count);
+            }
+            Some(Output::Store(lane, request)) => {
+                let response = match request {
+                    Request::Get(keys) => {
+                        Response::Values(keys.iter().map(|key| store.get(key).cloned()).collect())
+                    }
+                    Request::Swap(key, _, new) => {
+                        store.insert(key, new);
+                        Response::Swapped(true)
+                    }
+                    Request::Set(_) => Response::Done,
+                };
+                machine.handle_response(now, lane, Ok(response));
+            }
+            Some(_) => {}
+            None => match building.take_if(|(done_at, _)| *done_at <= now) {
+                Some((_, checkpoint)) => machine.handle_step(now, Ticket(sizes.len() as u64), Ok(checkpoint)),
+                None => now += Duration::from_millis(100),
+            },
+        }
+    }
+    sizes
+}
+
+/// Other nodes cannot write during a step.
+#[test]
+fn a_slow_link_gets_short_compaction_steps() {
+    assert_eq!(step_sizes(Duration::from_millis(1)), [8, 64, 64, 64]);
+    let slow = step_sizes(Duration::from_secs(3));
+    assert!(slow[0] == 8 && slow[1..].iter().all(|chunks| *chunks == 3), "{slow:?}");
+}
+
 #[test]
 fn the_largest_head_without_a_tail_is_no_longer_than_the_first() {
     let (id, most) = (Some(BlobId { epoch: u64::MAX, nonce: u64::MAX }), u64::MAX);

@@ -90,11 +90,7 @@ impl Driver {
             if self.cache.read(id, number, page) {
                 break;
             }
-            let fetched =
-                self.runtime.block_on(async { timeout_at(deadline, self.fetch_chunks(&[id])).await });
-            let timed_out =
-                |_| Failure::Store(StoreError::NotApplied("the store did not respond in time".to_owned()));
-            match fetched.map_err(timed_out)? {
+            match self.runtime.block_on(self.fetch_chunks(&[id], Some(deadline))) {
                 Ok(chunks) => {
                     self.cache.write(id, number / CHUNK_PAGES, &chunks[0]);
                     let start = (number % CHUNK_PAGES) as usize * PAGE_BYTES;
@@ -109,7 +105,11 @@ impl Driver {
     }
 
     /// Returns the contents of numbered chunks, from the cache if possible. It blocks.
-    pub fn read_chunks(&self, chunks: &[(u32, Option<BlobId>)]) -> Result<Vec<Vec<u8>>, Failure> {
+    pub fn read_chunks(
+        &self,
+        chunks: &[(u32, Option<BlobId>)],
+        deadline: Option<Instant>,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
         let mut contents = vec![vec![0; CHUNK_BYTES]; chunks.len()];
         let (mut missing, mut ids) = (Vec::new(), Vec::new());
         for ((chunk, id), content) in chunks.iter().zip(&mut contents) {
@@ -121,7 +121,7 @@ impl Driver {
             }
         }
         if !ids.is_empty() {
-            let fetched = self.runtime.block_on(self.fetch_chunks(&ids))?;
+            let fetched = self.runtime.block_on(self.fetch_chunks(&ids, deadline))?;
             missing.into_iter().zip(fetched).for_each(|(content, fetched)| *content = fetched);
         }
         Ok(contents)
@@ -135,9 +135,14 @@ impl Driver {
         Ok(())
     }
 
-    async fn fetch_chunks(&self, ids: &[BlobId]) -> Result<Vec<Vec<u8>>, Failure> {
-        let values =
-            with_retries(|| self.store.get(ids.iter().map(|id| id.key()).collect(), BULK_TIMEOUT)).await?;
+    async fn fetch_chunks(&self, ids: &[BlobId], deadline: Option<Instant>) -> Result<Vec<Vec<u8>>, Failure> {
+        let fetch = with_retries(|| self.store.get(ids.iter().map(|id| id.key()).collect(), BULK_TIMEOUT));
+        let timed_out =
+            |_| Failure::Store(StoreError::NotApplied("the store did not respond in time".to_owned()));
+        let values = match deadline {
+            Some(deadline) => timeout_at(deadline, fetch).await.map_err(timed_out)??,
+            None => fetch.await?,
+        };
         ids.iter().enumerate().map(|(at, id)| id.chunk(values.get(at).and_then(Option::as_deref))).collect()
     }
 
@@ -231,7 +236,7 @@ impl Driver {
         let driver = self.clone();
         let (writes, checkpoint);
         ((writes, checkpoint), *contents) = blocking(move || {
-            let mut contents = driver.read_chunks(&step.sources())?;
+            let mut contents = driver.read_chunks(&step.sources(), None)?;
             Ok::<_, Failure>((step.build(&mut contents), contents))
         })
         .await??;

@@ -156,7 +156,7 @@ fn copy_chunks(
         if Instant::now() >= deadline {
             return Err(Fault::timeout().into());
         }
-        let contents = match driver.read_chunks(batch) {
+        let contents = match driver.read_chunks(batch, Some(deadline)) {
             Ok(contents) => contents,
             Err(failure) => return Ok(Err(failure)),
         };

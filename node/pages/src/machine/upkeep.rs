@@ -22,11 +22,17 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// Minimum time between sweeps, each of which lists all keys.
 const SWEEP_PAUSE: Duration = Duration::from_secs(2);
 const DELETIONS_PER_REQUEST: usize = 256;
+/// The time that a step should take at most, because other nodes cannot write meanwhile.
+const STEP_TIME: Duration = Duration::from_secs(10);
+/// Number of chunks in a step while the speed of the link is unknown.
+const FIRST_STEP_CHUNKS: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct State {
     step: Option<StepState>,
     step_at: Duration,
+    /// The number of chunks that fit in [`STEP_TIME`], judging by the last step.
+    step_chunks: Option<usize>,
     refused_steps: Option<RefusedSteps>,
     /// The unreferenced blobs with the times at which to delete them, earliest first.
     garbage: VecDeque<(Duration, BlobId)>,
@@ -38,7 +44,7 @@ pub(super) struct State {
 
 #[derive(Debug)]
 enum StepState {
-    Building,
+    Building { since: Duration, chunk_count: usize },
     Built(Ticket, Checkpoint),
 }
 
@@ -60,7 +66,18 @@ impl State {
     }
 
     pub fn is_building(&self) -> bool {
-        matches!(self.step, Some(StepState::Building))
+        matches!(self.step, Some(StepState::Building { .. }))
+    }
+
+    /// Sizes the next step by the duration of the one that has just ended.
+    fn adapt_step_size(&mut self, now: Duration, has_succeeded: bool) {
+        let Some(StepState::Building { since, chunk_count }) = self.step else { return };
+        let elapsed = now.saturating_sub(since);
+        // A quick failure says nothing about the link.
+        if chunk_count > 0 && (has_succeeded || elapsed > STEP_TIME) {
+            let fitting = chunk_count as u128 * STEP_TIME.as_millis() / elapsed.as_millis().max(1);
+            self.step_chunks = Some((fitting as usize).max(1));
+        }
     }
 }
 
@@ -68,6 +85,7 @@ impl Machine {
     /// Takes the checkpoint of a step whose values are stored. The reply says whether it was published.
     pub fn handle_step(&mut self, now: Duration, ticket: Ticket, result: Result<Checkpoint, Failure>) {
         self.now = now;
+        self.upkeep.adapt_step_size(now, result.is_ok());
         match result {
             Ok(checkpoint) => {
                 let is_valid = self.has_turn() && checkpoint.epoch == self.image.head.epoch;
@@ -127,9 +145,11 @@ impl Machine {
             && self.upkeep.garbage.len() <= self.garbage_count_max()
             && self.head.proposal().is_none_or(|proposal| proposal.image.head.epoch == head.epoch);
         if is_due && is_wanted && may_start {
-            let step =
-                Step::plan(self.image.clone(), self.sequence, self.limits.step_chunks, self.rng.u64(..));
-            self.upkeep.step = Some(StepState::Building);
+            let chunks_max =
+                self.upkeep.step_chunks.unwrap_or(FIRST_STEP_CHUNKS).min(self.limits.step_chunks);
+            let step = Step::plan(self.image.clone(), self.sequence, chunks_max, self.rng.u64(..));
+            self.upkeep.step =
+                Some(StepState::Building { since: self.now, chunk_count: step.sources().len() });
             self.outputs.push_back(Output::Compact(step));
         }
     }
@@ -142,7 +162,7 @@ impl Machine {
     /// Returns whether the next swap starts an epoch: for a step, or so that a sweep finds this epoch's strays.
     pub(super) fn has_upkeep_to_publish(&self) -> bool {
         let is_ready = match self.upkeep.step {
-            Some(StepState::Building) => false,
+            Some(StepState::Building { .. }) => false,
             Some(StepState::Built(..)) => true,
             None => self.is_sweep_due(),
         };

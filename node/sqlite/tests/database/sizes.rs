@@ -79,3 +79,18 @@ async fn large_rows_are_read_and_written_over_a_slow_link() {
     far.database.export(far.directory.path().join("export"), TIMEOUT).await.unwrap();
     assert_eq!(near.sql().number("SELECT count(*) FROM t").await, 42);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_that_makes_slow_progress_ends_at_its_deadline() {
+    let memory = Memory::new(64 << 20, 0);
+    let near = Node::start(&memory);
+    near.sql().ok(&format!("{TABLE}; {}", fill(15, 200_000))).await;
+    until(async || near.database.usage(TIMEOUT).await.unwrap().log_bytes < 64 << 10).await;
+    let far = Node::start(&memory);
+    far.database.usage(TIMEOUT).await.unwrap();
+    // The chunks need six batches.
+    memory.latency_ms.store(300, SeqCst);
+    let path = far.directory.path().join("export");
+    let error = far.database.export(path.clone(), std::time::Duration::from_secs(1)).await.unwrap_err();
+    assert!(error.to_string().contains("in time") && !path.exists(), "{error}");
+}
