@@ -311,7 +311,7 @@ impl PaxosRound {
         (voter, refusal): (NodeId, Ballot),
     ) -> bool {
         matches!(self.stage, RoundStage::Preparing(ballot, _) if ballot == refusal)
-            && self.transfer_waits.is_in_transit(transfers, now, (voter, Direction::Incoming))
+            && self.transfer_waits.is_first_response_in_transit(transfers, now, voter)
     }
 
     /// Makes the voters that have refused count as pending again.

@@ -4,7 +4,7 @@
 use super::REQUEST_RESEND_DELAY;
 use crate::interface::Direction;
 use orbweave_model::{Mono, NodeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 /// The slow transfers of all links.
@@ -55,26 +55,29 @@ pub(super) struct TransferWaits {
     sent_at: Mono,
     /// The time after which a transfer cannot belong to the request.
     until_by_voter: BTreeMap<NodeId, Mono>,
+    /// The voters for which a wait has ended without a response.
+    awaited_voters: BTreeSet<NodeId>,
 }
 
 impl TransferWaits {
     pub fn new(sent_at: Mono) -> Self {
-        Self { sent_at, until_by_voter: BTreeMap::new() }
+        Self { sent_at, until_by_voter: BTreeMap::new(), awaited_voters: BTreeSet::new() }
     }
 
-    /// Returns whether a transfer may be the request or its response.
-    pub fn is_in_transit(&self, transfers: &SlowTransfers, now: Mono, link: (NodeId, Direction)) -> bool {
-        let until = self.until_by_voter.get(&link.0).copied().unwrap_or(now);
-        transfers.has_any(now, link, self.sent_at..=until)
+    /// Returns whether the response to the first request may still be arriving from a voter.
+    pub fn is_first_response_in_transit(&self, transfers: &SlowTransfers, now: Mono, voter: NodeId) -> bool {
+        !self.awaited_voters.contains(&voter)
+            && transfers.has_any(now, (voter, Direction::Incoming), self.sent_at..=now)
     }
 
     /// Returns whether an overdue request, or its response, may be in transit. If not, the caller must repeat it.
     pub fn should_wait(&mut self, transfers: &SlowTransfers, now: Mono, link: (NodeId, Direction)) -> bool {
-        if self.until_by_voter.contains_key(&link.0) {
-            if self.is_in_transit(transfers, now, link) {
+        if let Some(until) = self.until_by_voter.get(&link.0) {
+            if transfers.has_any(now, link, self.sent_at..=*until) {
                 return true;
             }
             self.until_by_voter.remove(&link.0);
+            self.awaited_voters.insert(link.0);
             return false;
         }
         // An earlier transfer can keep the response from starting, so it delays the repeat, but only once.

@@ -2,6 +2,7 @@
 
 use super::cluster::{STORE, TestCluster};
 use crate::interface::Direction;
+use crate::io::CommandId;
 use crate::register::StoreOperation;
 use std::ops::Range;
 
@@ -27,6 +28,25 @@ fn write(bytes: usize) -> StoreOperation {
 
 fn rounds(cluster: &TestCluster) -> Vec<u64> {
     cluster.members[CLIENT].registers.proposer_state.register_by_round_id.keys().copied().collect()
+}
+
+fn advance_to_next_packet(cluster: &mut TestCluster, sent_count: usize) {
+    while cluster.sent_count == sent_count {
+        cluster.advance_ms(1);
+    }
+}
+
+/// Starts a write whose promises are lost, and returns shortly before the client repeats its request.
+fn write_and_lose_promises(cluster: &mut TestCluster) -> CommandId {
+    cluster.request(CLIENT, STORE, StoreOperation::Set(vec![("b".to_owned(), Some(vec![7]))]));
+    cluster.advance_ms(300);
+    let before = cluster.sent_count;
+    let id = cluster.request(CLIENT, STORE, write(1));
+    advance_to_next_packet(cluster, before);
+    cluster.loss_percent = 100;
+    cluster.advance_ms(400);
+    cluster.loss_percent = 0;
+    id
 }
 
 /// Returns the number of packets from the first to the third second of an operation whose packets are all lost.
@@ -117,23 +137,23 @@ fn an_earlier_transfer_does_not_keep_a_lost_request_from_being_repeated() {
 #[test]
 fn the_refusal_of_a_repeated_prepare_does_not_discard_the_promises_in_transit() {
     let mut cluster = TestCluster::new(4, 3, 1);
-    cluster.request(CLIENT, STORE, StoreOperation::Set(vec![("b".to_owned(), Some(vec![7]))]));
-    cluster.advance_ms(300);
-    let advance_to_next_packet = |cluster: &mut TestCluster, before: usize| {
-        while cluster.sent_count == before {
-            cluster.advance_ms(1);
-        }
-    };
-    // The voters promise, but their responses do not arrive before the request is repeated.
-    let before = cluster.sent_count;
-    cluster.request(CLIENT, STORE, write(1));
-    advance_to_next_packet(&mut cluster, before);
-    cluster.loss_percent = 100;
-    cluster.advance_ms(400);
-    cluster.loss_percent = 0;
+    write_and_lose_promises(&mut cluster);
     let (first, before) = (rounds(&cluster), cluster.sent_count);
     advance_to_next_packet(&mut cluster, before);
     report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
     cluster.advance_ms(2_000);
     assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+}
+
+#[test]
+fn other_traffic_does_not_keep_a_round_with_lost_promises_from_restarting() {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    let id = write_and_lose_promises(&mut cluster);
+    report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
+    for transfer in 1..9 {
+        cluster.advance_ms(300);
+        report(&mut cluster, 0..3, (Direction::Incoming, transfer), false);
+        report(&mut cluster, 0..3, (Direction::Incoming, transfer - 1), true);
+    }
+    assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
 }
