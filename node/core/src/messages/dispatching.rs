@@ -129,6 +129,7 @@ impl Messages {
             }
             Route::Export => self.queues.load(ctx.now.mono, id),
         }
+        self.free_stalled_window(ctx.now.mono, id);
         self.report_stall(ctx, view, id, &key);
     }
 

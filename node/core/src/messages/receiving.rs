@@ -160,7 +160,9 @@ impl Messages {
         if stream.sink() != sink {
             stream.reset(sink);
         }
-        match stream.remote.as_mut().filter(|remote| remote.session == session) {
+        // The owner may have missed this node's response, and continued the session with another receiver.
+        let is_for_this_node = open.receiver.is_none_or(|node| node == ctx.me);
+        match stream.remote.as_mut().filter(|remote| remote.session == session && is_for_this_node) {
             Some(remote) => remote.peer = from,
             None if open.receiver.is_some() => return Some((from, SessionMessage::Lost)),
             None => stream.remote = Some(Remote::new(from, session)),

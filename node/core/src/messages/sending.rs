@@ -382,6 +382,17 @@ impl Messages {
         }
     }
 
+    /// Frees the share of a pipe that a session holds with lost bytes. A queue that must wait does not drive its
+    /// session, and would otherwise hold up all other queues for the same receiver.
+    pub(super) fn free_stalled_window(&mut self, now: Mono, id: QueueId) {
+        let session = self.outgoing.get_mut(&id).and_then(|outgoing| outgoing.session.as_mut());
+        if let Some(session) = session.filter(|session| session.counted_bytes > 0 && session.deadline <= now)
+        {
+            session.is_open = false;
+            self.senders.recount(now, session);
+        }
+    }
+
     pub(super) fn close_session(&mut self, id: QueueId) {
         if let Some(mut session) = self.outgoing.get_mut(&id).and_then(|outgoing| outgoing.session.take()) {
             session.is_open = false;

@@ -71,6 +71,44 @@ fn a_lost_response_causes_no_second_delivery() {
 }
 
 #[test]
+fn messages_follow_a_replica_back_to_a_node_whose_response_was_lost() {
+    let mut bench = Bench::new(3);
+    bench.deploy("stock", topics("", "orders.new"), &[1]);
+    bench.drops_responses = true;
+    bench.publish_order("orders.new", b"shoes");
+    bench.drops_responses = false;
+    bench.deploy("stock", topics("", "orders.new"), &[2]);
+    bench.run_for(Duration::from_secs(10));
+    assert_eq!((bench.received(1).len(), bench.received(2).len(), bench.queue_count()), (1, 1, 0));
+
+    bench.deploy("stock", topics("", "orders.new"), &[1]);
+    bench.publish_order("orders.new", b"socks");
+    bench.run_for(Duration::from_secs(10));
+    assert_eq!((bench.received(1), bench.queue_count()), (vec!["shoes".into(), "socks".into()], 0));
+}
+
+#[test]
+fn bytes_lost_on_the_way_to_a_stopped_subscriber_do_not_hold_up_another_on_its_node() {
+    let mut bench = Bench::new(2);
+    let body = super::sites::incompressible(20_000);
+    bench.deploy("stock", topics("", "orders.new"), &[1]);
+    bench.deploy("billing", topics("", "orders.paid"), &[1]);
+    bench.publish_order("orders.new", b"shoes");
+    bench.session_bytes_max = 0;
+    bench.publish_order("orders.new", &body);
+    bench.deploy("stock", topics("", "orders.new"), &[]);
+    bench.run_for(Duration::from_secs(2));
+    bench.session_bytes_max = usize::MAX;
+    bench.publish_order("orders.paid", &body);
+    bench.run_for(Duration::from_secs(10));
+    assert_eq!((bench.received(1).len(), bench.queue_count()), (2, 1));
+
+    bench.deploy("stock", topics("", "orders.new"), &[1]);
+    bench.run_for(Duration::from_secs(10));
+    assert_eq!((bench.received(1).len(), bench.queue_count()), (3, 0));
+}
+
+#[test]
 fn a_publication_waits_for_the_second_disk() {
     let mut bench = Bench::new(2);
     bench.deploy("stock", topics("", "orders.new"), &[]);

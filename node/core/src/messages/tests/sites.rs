@@ -12,7 +12,7 @@ fn three_zones() -> Bench {
     bench
 }
 
-fn incompressible(bytes: usize) -> Vec<u8> {
+pub(super) fn incompressible(bytes: usize) -> Vec<u8> {
     let mut body = vec![0; bytes];
     blake3::Hasher::new().finalize_xof().fill(&mut body);
     body
