@@ -91,6 +91,7 @@ pub(crate) struct Registers {
     keep_tombstones_until: Mono,
     outbox: RegisterOutbox,
     slow_transfers: transfers::SlowTransfers,
+    large_responses: transfers::LargeResponses,
 }
 
 impl Registers {
@@ -115,6 +116,7 @@ impl Registers {
             keep_tombstones_until: Mono(0),
             outbox: RegisterOutbox::default(),
             slow_transfers: Default::default(),
+            large_responses: Default::default(),
         }
     }
 

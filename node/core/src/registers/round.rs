@@ -10,12 +10,11 @@
 use super::batching::RoundBatchId;
 use super::commands::{RegisterTask, outcome_unknown_error};
 use super::draft::{Act, Piece, Result, TaskOperations};
-use super::transfers::{SlowTransfers, TransferWaits};
+use super::transfers::{SlowTransfers, TransferWaits, is_large};
 use super::view::VoterSet;
 use crate::common::{Quorum, agreed_value};
 use crate::interface::Direction;
 use crate::register::{Ballot, Content, WRITERS_MAX};
-use orbweave_model::limit;
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -285,8 +284,6 @@ impl PaxosRound {
     /// Returns the voters that a stage which has timed out should still wait for, because its request or their
     /// response may be crossing a slow link. After a conflict, the round must start again instead.
     pub fn voters_in_transit(&mut self, transfers: &SlowTransfers, now: Mono) -> Vec<NodeId> {
-        let is_large =
-            |content: &Content| content.value.as_ref().is_some_and(|v| v.len() > limit::DATAGRAM_BYTES_MAX);
         let direction = match &self.stage {
             _ if self.refusals_by_voter.values().any(|ballot| *ballot != Ballot::default()) => {
                 return Vec::new();

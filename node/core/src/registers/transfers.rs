@@ -3,9 +3,42 @@
 
 use super::REQUEST_RESEND_DELAY;
 use crate::interface::Direction;
-use orbweave_model::{Mono, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use crate::register::Content;
+use orbweave_model::{Mono, NodeId, limit};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Time for which a voter ignores the repeat of a read whose response was large. It is below the delay after which a
+/// proposer that sees no slow transfer asks again.
+const LARGE_RESPONSE_MEMORY: Duration = Duration::from_millis(300);
+
+/// Returns whether a value is too large for a datagram. It then travels on a stream, which repeats lost packets.
+pub(super) fn is_large(content: &Content) -> bool {
+    content.value.as_ref().is_some_and(|value| value.len() > limit::DATAGRAM_BYTES_MAX)
+}
+
+/// The reads to which this voter has just responded with a large value. A proposer repeats a read before it can
+/// know that the response is on its way, in case a datagram was lost.
+#[derive(Debug, Default)]
+pub(super) struct LargeResponses {
+    /// The proposer and the round of each read.
+    reads: BTreeSet<(NodeId, u64)>,
+    reads_by_age: VecDeque<(Mono, (NodeId, u64))>,
+}
+
+impl LargeResponses {
+    /// Notes a response. Returns `false` if it repeats a recent one, and must not be sent.
+    pub fn record(&mut self, now: Mono, read: (NodeId, u64)) -> bool {
+        let is_old = |(at, _): &mut (Mono, _)| *at + LARGE_RESPONSE_MEMORY <= now;
+        while let Some((_, old)) = self.reads_by_age.pop_front_if(is_old) {
+            self.reads.remove(&old);
+        }
+        let is_new = self.reads.insert(read);
+        self.reads_by_age.extend(is_new.then_some((now, read)));
+        is_new
+    }
+}
 
 /// The slow transfers of all links.
 #[derive(Debug, Default)]
@@ -53,9 +86,9 @@ fn is_recent(ended_at: Mono, now: Mono) -> bool {
 #[derive(Debug)]
 pub(super) struct TransferWaits {
     sent_at: Mono,
-    /// The time after which a transfer cannot belong to the request.
-    until_by_voter: BTreeMap<NodeId, Mono>,
-    /// The voters for which a wait has ended without a response.
+    /// The time after which a transfer cannot belong to the request, and whether one that could has been seen.
+    until_by_voter: BTreeMap<NodeId, (Mono, bool)>,
+    /// The voters for which such a transfer has ended without a response.
     awaited_voters: BTreeSet<NodeId>,
 }
 
@@ -72,18 +105,19 @@ impl TransferWaits {
 
     /// Returns whether an overdue request, or its response, may be in transit. If not, the caller must repeat it.
     pub fn should_wait(&mut self, transfers: &SlowTransfers, now: Mono, link: (NodeId, Direction)) -> bool {
-        if let Some(until) = self.until_by_voter.get(&link.0) {
+        if let Some((until, has_seen_transfer)) = self.until_by_voter.get_mut(&link.0) {
             if transfers.has_any(now, link, self.sent_at..=*until) {
+                *has_seen_transfer = true;
                 return true;
             }
+            self.awaited_voters.extend(has_seen_transfer.then_some(link.0));
             self.until_by_voter.remove(&link.0);
-            self.awaited_voters.insert(link.0);
             return false;
         }
         // An earlier transfer can keep the response from starting, so it delays the repeat, but only once.
         let is_busy = transfers.has_any(now, link, Mono(0)..=now);
         if is_busy {
-            self.until_by_voter.insert(link.0, now + REQUEST_RESEND_DELAY);
+            self.until_by_voter.insert(link.0, (now + REQUEST_RESEND_DELAY, false));
         }
         is_busy
     }

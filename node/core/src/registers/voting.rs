@@ -2,6 +2,7 @@
 
 use super::Registers;
 use super::is_current_store;
+use super::transfers::is_large;
 use super::view::{RegistersView, StoreCreation};
 use crate::context::Context;
 use crate::entry::StoreEntry;
@@ -131,6 +132,12 @@ impl Registers {
             }
             _ => return,
         };
+        if let (Ok((RegisterBody::Held(_, content), _)), Some(peer)) = (&response, to)
+            && is_large(content)
+            && !self.large_responses.record(ctx.now.mono, (peer, round))
+        {
+            return;
+        }
         match response {
             Ok(response) => self.outbox.send_when_durable(to, round, response),
             Err(OnlyOnDisk) => defer(ctx, (&workload, replica), [&key], (from, round, body)),

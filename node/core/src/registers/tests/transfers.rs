@@ -3,7 +3,8 @@
 use super::cluster::{STORE, TestCluster};
 use crate::interface::Direction;
 use crate::io::CommandId;
-use crate::register::StoreOperation;
+use crate::register::{RegisterBody, RegisterMessage, StoreOperation};
+use crate::registers::register_address;
 use std::ops::Range;
 
 const CLIENT: usize = 3;
@@ -136,13 +137,16 @@ fn an_earlier_transfer_does_not_keep_a_lost_request_from_being_repeated() {
 
 #[test]
 fn the_refusal_of_a_repeated_prepare_does_not_discard_the_promises_in_transit() {
-    let mut cluster = TestCluster::new(4, 3, 1);
-    write_and_lose_promises(&mut cluster);
-    let (first, before) = (rounds(&cluster), cluster.sent_count);
-    advance_to_next_packet(&mut cluster, before);
-    report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
-    cluster.advance_ms(2_000);
-    assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+    for voters_with_earlier_transfer in [0..0, 0..3] {
+        let mut cluster = TestCluster::new(4, 3, 1);
+        report(&mut cluster, voters_with_earlier_transfer, (Direction::Incoming, 1), false);
+        write_and_lose_promises(&mut cluster);
+        let (first, before) = (rounds(&cluster), cluster.sent_count);
+        advance_to_next_packet(&mut cluster, before);
+        report(&mut cluster, 0..3, (Direction::Incoming, 0), false);
+        cluster.advance_ms(2_000);
+        assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+    }
 }
 
 #[test]
@@ -156,4 +160,29 @@ fn other_traffic_does_not_keep_a_round_with_lost_promises_from_restarting() {
         report(&mut cluster, 0..3, (Direction::Incoming, transfer - 1), true);
     }
     assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
+}
+
+/// Returns whether a voter responds to each read, given by the time since the last one and by its round.
+fn responses_to_reads<const N: usize>(value_bytes: usize, reads: [(u64, u64); N]) -> [bool; N] {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    cluster.request(CLIENT, STORE, write(value_bytes));
+    cluster.advance_ms(300);
+    let register = ("shop".parse().unwrap(), (STORE.to_owned(), "a".to_owned()));
+    let client = cluster.id(CLIENT);
+    reads.map(|(pause_ms, round)| {
+        cluster.advance_ms(pause_ms);
+        let body = RegisterBody::Read(register_address(&register, Default::default()));
+        let before = cluster.sent_count;
+        cluster.with_node(0, |registers, ctx, view| {
+            registers.handle_messages(ctx, view, client, vec![RegisterMessage { round, body }])
+        });
+        cluster.sent_count > before
+    })
+}
+
+#[test]
+fn the_early_repeat_of_a_read_gets_no_second_copy_of_a_large_value() {
+    let reads = [(0, 1), (50, 1), (0, 2), (500, 1)];
+    assert_eq!(responses_to_reads(100_000, reads), [true, false, true, true]);
+    assert_eq!(responses_to_reads(100, reads), [true; 4]);
 }
