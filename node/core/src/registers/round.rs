@@ -192,6 +192,13 @@ impl PaxosRound {
         Quorum(&self.voters.nodes).has_majority(|node| held.contains_key(node))
     }
 
+    /// Returns whether a read that has timed out must continue as a write. While all other voters are silent, the read
+    /// is repeated instead: the link may only be slow, and a write would discard the responses that are on their way.
+    pub fn has_read_failed(&self, me: NodeId) -> bool {
+        let RoundStage::Reading(held) = &self.stage else { return false };
+        self.has_read_quorum() || self.has_refusals() || held.keys().any(|voter| *voter != me)
+    }
+
     /// Returns whether it is no longer possible for a quorum of voters to report the same ballot in this
     /// read, regardless of the outstanding responses.
     pub fn is_read_agreement_impossible(&self) -> bool {

@@ -2,41 +2,49 @@
 //! its value, or of the response, on that link, until no copy arrives in time.
 
 use super::REQUEST_RESEND_DELAY;
-use crate::interface::Direction;
+use crate::interface::{Direction, Input};
 use crate::register::Content;
 use orbweave_model::{Mono, NodeId, limit};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Time for which a voter ignores the repeat of a read whose response was large. It is below the delay after which a
-/// proposer that sees no slow transfer asks again.
-const LARGE_RESPONSE_MEMORY: Duration = Duration::from_millis(300);
+/// Time after a response within which its transfer has ended, or has been reported as slow.
+const SLOW_REPORT_DELAY_MAX: Duration = Input::SLOW_TRANSFER_TIME.saturating_add(Duration::from_millis(100));
 
 /// Returns whether a value is too large for a datagram. It then travels on a stream, which repeats lost packets.
 pub(super) fn is_large(content: &Content) -> bool {
     content.value.as_ref().is_some_and(|value| value.len() > limit::DATAGRAM_BYTES_MAX)
 }
 
-/// The reads to which this voter has just responded with a large value. A proposer repeats a read before it can
-/// know that the response is on its way, in case a datagram was lost.
+/// The reads to which this voter is sending a large value. A proposer repeats a read until it sees the response
+/// begin, in case a datagram was lost.
 #[derive(Debug, Default)]
 pub(super) struct LargeResponses {
-    /// The proposer and the round of each read.
-    reads: BTreeSet<(NodeId, u64)>,
-    reads_by_age: VecDeque<(Mono, (NodeId, u64))>,
+    /// The time of the response, by the proposer and the round of its read.
+    sent_at: BTreeMap<(NodeId, u64), Mono>,
+    /// The same reads, each with the time of its next check, earliest first.
+    checks: VecDeque<(Mono, (NodeId, u64))>,
 }
 
 impl LargeResponses {
-    /// Notes a response. Returns `false` if it repeats a recent one, and must not be sent.
-    pub fn record(&mut self, now: Mono, read: (NodeId, u64)) -> bool {
-        let is_old = |(at, _): &mut (Mono, _)| *at + LARGE_RESPONSE_MEMORY <= now;
-        while let Some((_, old)) = self.reads_by_age.pop_front_if(is_old) {
-            self.reads.remove(&old);
+    /// Notes a response. Returns `false` if an earlier one may still be in transit, so that this one must not be sent.
+    pub fn record(&mut self, transfers: &SlowTransfers, now: Mono, read: (NodeId, u64)) -> bool {
+        while let Some((_, old)) = self.checks.pop_front_if(|(due, _)| *due <= now) {
+            let is_in_transit = |at: &Mono| {
+                transfers.has_any(now, (old.0, Direction::Outgoing), *at..=*at + SLOW_REPORT_DELAY_MAX)
+            };
+            if self.sent_at.get(&old).is_some_and(is_in_transit) {
+                self.checks.push_back((now + SLOW_REPORT_DELAY_MAX, old));
+            } else {
+                self.sent_at.remove(&old);
+            }
         }
-        let is_new = self.reads.insert(read);
-        self.reads_by_age.extend(is_new.then_some((now, read)));
-        is_new
+        let Entry::Vacant(entry) = self.sent_at.entry(read) else { return false };
+        entry.insert(now);
+        self.checks.push_back((now + SLOW_REPORT_DELAY_MAX, read));
+        true
     }
 }
 

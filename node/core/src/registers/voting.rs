@@ -134,7 +134,7 @@ impl Registers {
         };
         if let (Ok((RegisterBody::Held(_, content), _)), Some(peer)) = (&response, to)
             && is_large(content)
-            && !self.large_responses.record(ctx.now.mono, (peer, round))
+            && !self.large_responses.record(&self.slow_transfers, ctx.now.mono, (peer, round))
         {
             return;
         }

@@ -103,7 +103,7 @@ impl Registers {
                 // A voter that was not voting yet may be needed, if a transfer never ends.
                 round.forget_refusals();
                 self.resend_request(ctx, &register, &in_transit);
-            } else if is_paused || matches!(round.stage, RoundStage::Reading(_)) {
+            } else if is_paused || round.has_read_failed(ctx.me) {
                 self.start_write(ctx, &register);
             } else if is_refused {
                 self.schedule_retry(ctx, &register);

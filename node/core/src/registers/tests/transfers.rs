@@ -162,27 +162,67 @@ fn other_traffic_does_not_keep_a_round_with_lost_promises_from_restarting() {
     assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
 }
 
-/// Returns whether a voter responds to each read, given by the time since the last one and by its round.
-fn responses_to_reads<const N: usize>(value_bytes: usize, reads: [(u64, u64); N]) -> [bool; N] {
-    let mut cluster = TestCluster::new(4, 3, 1);
-    cluster.request(CLIENT, STORE, write(value_bytes));
-    cluster.advance_ms(300);
+/// Returns whether a voter responds to a read of the value that [`write`] has set.
+fn responds_to_read(cluster: &mut TestCluster, round: u64) -> bool {
     let register = ("shop".parse().unwrap(), (STORE.to_owned(), "a".to_owned()));
-    let client = cluster.id(CLIENT);
-    reads.map(|(pause_ms, round)| {
-        cluster.advance_ms(pause_ms);
-        let body = RegisterBody::Read(register_address(&register, Default::default()));
-        let before = cluster.sent_count;
-        cluster.with_node(0, |registers, ctx, view| {
-            registers.handle_messages(ctx, view, client, vec![RegisterMessage { round, body }])
-        });
-        cluster.sent_count > before
-    })
+    let body = RegisterBody::Read(register_address(&register, Default::default()));
+    let (client, before) = (cluster.id(CLIENT), cluster.sent_count);
+    cluster.with_node(0, |registers, ctx, view| {
+        registers.handle_messages(ctx, view, client, vec![RegisterMessage { round, body }])
+    });
+    cluster.sent_count > before
+}
+
+fn cluster_with_value(bytes: usize) -> TestCluster {
+    let mut cluster = TestCluster::new(4, 3, 1);
+    cluster.request(CLIENT, STORE, write(bytes));
+    cluster.advance_ms(300);
+    cluster
 }
 
 #[test]
 fn the_early_repeat_of_a_read_gets_no_second_copy_of_a_large_value() {
-    let reads = [(0, 1), (50, 1), (0, 2), (500, 1)];
-    assert_eq!(responses_to_reads(100_000, reads), [true, false, true, true]);
-    assert_eq!(responses_to_reads(100, reads), [true; 4]);
+    for (bytes, expected) in [(100_000, [true, false, true, true]), (100, [true; 4])] {
+        let mut cluster = cluster_with_value(bytes);
+        let responses = [(0, 1), (50, 1), (0, 2), (500, 1)].map(|(pause_ms, round)| {
+            cluster.advance_ms(pause_ms);
+            responds_to_read(&mut cluster, round)
+        });
+        assert_eq!(responses, expected, "{bytes} bytes");
+    }
+}
+
+#[test]
+fn a_voter_sends_a_large_value_again_only_after_its_transfer_has_ended() {
+    let mut cluster = cluster_with_value(100_000);
+    let report = |cluster: &mut TestCluster, id, has_ended| {
+        let transfer = (cluster.id(CLIENT), Direction::Outgoing, id);
+        cluster
+            .with_node(0, |registers, ctx, _| registers.on_slow_transfer(ctx.now.mono, transfer, has_ended));
+    };
+    assert!(responds_to_read(&mut cluster, 1));
+    cluster.advance_ms(200);
+    report(&mut cluster, 0, false);
+    for _ in 0..4 {
+        cluster.advance_ms(500);
+        assert!(!responds_to_read(&mut cluster, 1));
+    }
+    report(&mut cluster, 1, false);
+    report(&mut cluster, 0, true);
+    cluster.advance_ms(500);
+    assert!(responds_to_read(&mut cluster, 1), "a later transfer cannot be the response");
+}
+
+#[test]
+fn a_read_keeps_its_round_while_the_voters_are_silent() {
+    let mut cluster = cluster_with_value(100_000);
+    cluster.loss_percent = 100;
+    let id = cluster.request(CLIENT, STORE, StoreOperation::Get(vec!["a".to_owned()]));
+    cluster.advance_ms(100);
+    let first = rounds(&cluster);
+    cluster.advance_ms(2_000);
+    assert_eq!((first.len(), &first), (1, &rounds(&cluster)));
+    cluster.loss_percent = 0;
+    cluster.advance_ms(600);
+    assert!(matches!(cluster.responses[&id], Some(Ok(_))), "{:?}", cluster.responses[&id]);
 }
