@@ -8,10 +8,10 @@ use crate::interface::Output;
 use crate::links::Links;
 use crate::node::Node;
 use crate::protocol::body::NodeRecordBody;
-use orbweave_model::{Mono, NodeId};
+use orbweave_model::{Labels, Mono, NodeId, PublicKey};
 use orbweave_state::record::{Record, RecordKind};
 use orbweave_trust::{Certificate, Roles, SecretKey};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,12 +134,17 @@ impl Node {
             })
             .cloned()
             .collect();
-        for old in due {
+        let mut due: BTreeMap<NodeId, (Arc<Certificate>, Labels)> =
+            due.into_iter().map(|old| (old.node, (old, Labels::default()))).collect();
+        for (future, labels) in self.future_dated_renewals(issuer) {
+            due.entry(future.node).or_insert((future.into(), labels));
+        }
+        for (old, earlier_labels) in due.into_values() {
             let successor = old.successor(&self.authority, issuer, now);
             if let (Ok(renewed), Some(key)) = (successor, &self.admission_key) {
                 let labels =
                     self.nodes.get(&old.node).map(|info| Certificate::labels_unchecked(&info.certificate));
-                let body = renewed.issue_with_labels(key, labels.unwrap_or_default());
+                let body = renewed.issue_with_labels(key, labels.unwrap_or(earlier_labels));
                 let hlc = self.ctx.hlc.tick(now);
                 let key_text = old.node.to_string();
                 let bytes = Record::sign(key, self.ctx.mesh, RecordKind::CERTIFICATE, &key_text, hlc, body);
@@ -148,6 +153,22 @@ impl Node {
                 }
             }
         }
+    }
+
+    /// Returns the renewals that `issuer` signed with a clock that was ahead, with their labels. Peers refuse their
+    /// records at every reconciliation until it replaces them, even if the nodes have valid certificates by now.
+    fn future_dated_renewals(&self, issuer: PublicKey) -> Vec<(Certificate, Labels)> {
+        let horizon = self.ctx.latest_possible_peer_timestamp();
+        let records = self.records.store().of_kind(RecordKind::CERTIFICATE);
+        let verifier = &*self.ctx.signature_verifier;
+        records
+            .filter(|record| record.id().author == issuer && record.hlc().wall > horizon)
+            .filter_map(|record| {
+                let renewed =
+                    Certificate::verify(record.body(), &self.authority, record.hlc().wall, verifier);
+                Some((renewed.ok()?, Certificate::labels_unchecked(record.body())))
+            })
+            .collect()
     }
 
     /// Returns the newest valid renewal of a node's certificate from any issuer.
