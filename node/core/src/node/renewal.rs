@@ -134,23 +134,28 @@ impl Node {
             })
             .cloned()
             .collect();
-        let mut due: BTreeMap<NodeId, (Arc<Certificate>, Labels)> =
-            due.into_iter().map(|old| (old.node, (old, Labels::default()))).collect();
+        let mut renewals: BTreeMap<NodeId, (Certificate, Labels)> = BTreeMap::new();
         for (future, labels) in self.future_dated_renewals(issuer) {
-            due.entry(future.node).or_insert((future.into(), labels));
+            if let Ok(mut replacement) = future.successor(&self.authority, issuer, now) {
+                // Its node must not adopt it, because it may have other labels by now.
+                replacement.serial = 0;
+                renewals.insert(future.node, (replacement, labels));
+            }
         }
-        for (old, earlier_labels) in due.into_values() {
-            let successor = old.successor(&self.authority, issuer, now);
-            if let (Ok(renewed), Some(key)) = (successor, &self.admission_key) {
+        for old in due {
+            if let Ok(renewed) = old.successor(&self.authority, issuer, now) {
                 let labels =
                     self.nodes.get(&old.node).map(|info| Certificate::labels_unchecked(&info.certificate));
-                let body = renewed.issue_with_labels(key, labels.unwrap_or(earlier_labels));
-                let hlc = self.ctx.hlc.tick(now);
-                let key_text = old.node.to_string();
-                let bytes = Record::sign(key, self.ctx.mesh, RecordKind::CERTIFICATE, &key_text, hlc, body);
-                if let Ok(record) = Record::open(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier) {
-                    self.stage_record(record, Vec::new());
-                }
+                renewals.insert(old.node, (renewed, labels.unwrap_or_default()));
+            }
+        }
+        for (node, (renewed, labels)) in renewals {
+            let Some(key) = &self.admission_key else { return };
+            let (body, hlc) = (renewed.issue_with_labels(key, labels), self.ctx.hlc.tick(now));
+            let bytes =
+                Record::sign(key, self.ctx.mesh, RecordKind::CERTIFICATE, &node.to_string(), hlc, body);
+            if let Ok(record) = Record::open(&bytes, self.ctx.mesh, &*self.ctx.signature_verifier) {
+                self.stage_record(record, Vec::new());
             }
         }
     }
