@@ -59,11 +59,6 @@ impl Outgoing {
     }
 }
 
-/// Returns whether two queues have the messages of one publishing replica and `publish` entry.
-fn is_of_same_entry(a: &QueueKey, b: &QueueKey) -> bool {
-    (&a.publisher, a.slot, &a.filter, a.urgency) == (&b.publisher, b.slot, &b.filter, b.urgency)
-}
-
 /// Returns whether the next node on a route takes custody.
 fn hands_over(view: &MessagingView<'_>, route: &Route) -> bool {
     match route {
@@ -237,7 +232,7 @@ impl Messages {
         if is_resolving && queue.is_open() {
             // Later messages must not join a queue that began before this one.
             let has_same_source =
-                |other: &&Queue| other.is_open() && is_of_same_entry(other.key(), queue.key());
+                |other: &&Queue| other.is_open() && other.key().is_of_same_entry(queue.key());
             let open: Vec<QueueId> = self.queues.iter().filter(has_same_source).map(Queue::id).collect();
             open.into_iter().for_each(|id| self.queues.seal(id));
         }
@@ -327,7 +322,7 @@ impl Messages {
             (queue.position().0 < began || (is_unresolved && queue.position() < position))
                 && !queue.is_empty()
                 && !queue.is_copy()
-                && is_of_same_entry(queue.key(), key)
+                && queue.key().is_of_same_entry(key)
         };
         let earlier: Vec<QueueId> = self.queues.unresolved().filter(is_earlier).map(Queue::id).collect();
         let is_unsettled = !view.has_discovered_all_members && !view.is_on_scheduled_links;

@@ -3,10 +3,10 @@
 //! Peers are not trusted: the number of their sessions and the memory of their streams are limited.
 
 use super::Messages;
-use super::routing::{Route, choose_hop};
+use super::routing::Route;
 use crate::context::Context;
 use crate::messaging::queue::{QueueId, QueueKey, Stage, Target};
-use crate::messaging::session::{Ack, Open, SessionMessage};
+use crate::messaging::session::{Ack, Open, SessionMessage, choose_hop};
 use crate::messaging::settings::TOPIC_LIFETIME_MAX;
 use crate::peer_message::PeerMessage;
 use crate::queues::losses::Loss;

@@ -180,10 +180,3 @@ impl Messages {
         Some((route.arrives, route.hops.first()?.to, node, route.hops.last()?.contact_begins))
     }
 }
-
-/// Returns the next hop of a session: the node that has its earlier bytes or else the nearest, unless the attempts
-/// so far call for a detour.
-pub(super) fn choose_hop(nodes: &[NodeId], receiver: Option<NodeId>, detour: u8) -> Option<NodeId> {
-    let first = nodes.iter().position(|node| Some(*node) == receiver).unwrap_or(0);
-    nodes.get((first + usize::from(detour)).checked_rem(nodes.len())?).copied()
-}

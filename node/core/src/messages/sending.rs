@@ -2,13 +2,12 @@
 //! and resumes after a failure. A session times out only if it makes no progress.
 
 use super::dispatching::Outgoing;
-use super::routing::choose_hop;
 use super::{Messages, Way};
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::messaging::envelope::Envelope;
 use crate::messaging::queue::{Packed, QueueId};
-use crate::messaging::session::{Ack, Open, Parcel, SessionMessage};
+use crate::messaging::session::{Ack, Open, Parcel, SessionMessage, choose_hop};
 use crate::peer_message::PeerMessage;
 use crate::recipients::view::MessagingView;
 use crate::streams::budget::ContactBudget;

@@ -245,6 +245,12 @@ impl Target {
 }
 
 impl QueueKey {
+    /// Returns whether two queues have the messages of one publishing replica and `publish` entry.
+    pub(crate) fn is_of_same_entry(&self, other: &Self) -> bool {
+        (&self.publisher, self.slot, &self.filter, self.urgency)
+            == (&other.publisher, other.slot, &other.filter, other.urgency)
+    }
+
     /// Returns the key of a queue whose messages have no order and no settings.
     pub(crate) fn unordered(
         publisher: WorkloadName,

@@ -100,3 +100,10 @@ pub struct Parcel {
     #[n(2)]
     pub packed: Packed,
 }
+
+/// Returns the next hop of a session: the node that has its earlier bytes or else the nearest, unless the attempts
+/// so far call for a detour.
+pub(crate) fn choose_hop(nodes: &[NodeId], receiver: Option<NodeId>, detour: u8) -> Option<NodeId> {
+    let first = nodes.iter().position(|node| Some(*node) == receiver).unwrap_or(0);
+    nodes.get((first + usize::from(detour)).checked_rem(nodes.len())?).copied()
+}
