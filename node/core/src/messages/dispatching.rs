@@ -301,7 +301,7 @@ impl Messages {
         if view.is_on_scheduled_links && !matches!(route, Route::Deliver(_)) {
             return !self.queues.is_first_in_group(id, true);
         }
-        let is_ordered = key.target.workload().is_some_and(|name| view.delivery_settings(name).is_ordered);
+        let is_ordered = view.is_ordered(&key.target);
         let is_unresolved = matches!(key.target, Target::Unresolved(_)) && *route == Route::Divide;
         if !(is_ordered || is_unresolved) || (view.is_drained && matches!(route, Route::HandOver(_))) {
             return false;

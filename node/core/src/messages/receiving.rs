@@ -393,8 +393,6 @@ impl Messages {
 impl MessagingView<'_> {
     pub(super) fn sink_of_instances(&self, key: &QueueKey) -> Sink {
         let is_reply = matches!(key.target, Target::Inbox(..));
-        let is_ordered =
-            !is_reply && key.target.workload().is_some_and(|name| self.delivery_settings(name).is_ordered);
-        Sink::Instances { is_ordered }
+        Sink::Instances { is_ordered: !is_reply && self.is_ordered(&key.target) }
     }
 }

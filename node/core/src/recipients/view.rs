@@ -1,5 +1,6 @@
 //! The read-only view that messaging has of the rest of the node.
 
+use crate::messaging::queue::Target;
 use crate::messaging::settings::DeliverySettings;
 use crate::messaging::{Topic, Topics};
 use crate::queues::ZonePeer;
@@ -30,6 +31,11 @@ impl MessagingView<'_> {
             WorkloadStatus::Deployed(topics) => topics.delivery.unwrap_or_default(),
             _ => DeliverySettings::default(),
         }
+    }
+
+    /// Returns whether the workload of a target asks for its messages in order.
+    pub fn is_ordered(&self, target: &Target) -> bool {
+        target.workload().is_some_and(|name| self.delivery_settings(name).is_ordered)
     }
 }
 
