@@ -64,6 +64,10 @@ impl Node {
                 self.on_replica_load(from, name, load);
                 return false;
             }
+            PeerMessage::NodeRecordRequest => {
+                self.on_node_record_request(from);
+                return false;
+            }
             PeerMessage::Uplink(message) => self.on_uplink_message(from, message),
             PeerMessage::Spares(message) => self.on_spare_message(from, message),
             PeerMessage::Mirror(name, id, message) => self.on_mirror_message(from, (name, id), message),

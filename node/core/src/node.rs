@@ -468,7 +468,7 @@ impl Node {
         for node in self.placer.take_overdue_members(self.ctx.now.mono) {
             self.enqueue_workloads_claimed_by(node);
         }
-        self.assume_local_zone_for_timed_out_peers();
+        self.request_overdue_node_records();
         self.zones.tick(&self.ctx);
         self.reconcile_queue.enqueue_periodic_chunk_if_due(self.ctx.now.mono, &self.catalogue);
         self.reconcile_queue.enqueue_many(self.replica_agent.workloads_with_pending_moves().cloned());

@@ -177,7 +177,7 @@ impl Links {
 
     /// Records that the link to a peer is down. Returns whether the peer is known.
     pub fn on_link_down(&mut self, now: Mono, peer: NodeId) -> bool {
-        self.peers_awaiting_zone.remove(&peer);
+        self.introductions.finish(peer);
         let Some(entry) = self.peers.get_mut(&peer) else { return false };
         entry.is_linked = false;
         entry.next_dial_at = Some(now + DIAL_BACKOFF.initial_delay);
@@ -474,7 +474,7 @@ impl Links {
 
     /// Removes a peer whose key was revoked.
     pub fn remove_revoked_peer(&mut self, peer: NodeId) {
-        self.peers_awaiting_zone.remove(&peer);
+        self.introductions.finish(peer);
         self.remove_peer(peer);
     }
 

@@ -4,12 +4,14 @@
 mod attachment;
 mod dialling;
 pub mod fleet;
+pub(crate) mod introductions;
 pub mod standing;
 pub(crate) mod view;
 
 use attachment::ContactAttachment;
 use dialling::Peer;
 use fleet::SatelliteFleet;
+use introductions::Introductions;
 use orbweave_model::{Mono, NodeId};
 use orbweave_scheduler::coordinate::Coordinate;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +35,7 @@ pub(crate) struct Links {
     next_hastened_dial_at: Mono,
     /// Number of dials of lost peers since this node last had any link.
     dials_while_isolated: u32,
-    /// Linked peers whose zone is not known yet, each with the time at which its link came up and whether
-    /// that was a reconnection.
-    peers_awaiting_zone: BTreeMap<NodeId, (Mono, bool)>,
+    introductions: Introductions,
     /// Whether this node has ever known a peer in another zone.
     has_seen_remote_peer: bool,
     /// This node's network coordinate, from which round-trip times are estimated.
@@ -67,7 +67,7 @@ impl Links {
             next_lost_voter_dial_at: now,
             next_hastened_dial_at: now,
             dials_while_isolated: 0,
-            peers_awaiting_zone: BTreeMap::new(),
+            introductions: Introductions::default(),
             has_seen_remote_peer: false,
             network_coordinate: Coordinate::default(),
             satellite_fleet: SatelliteFleet::default(),
@@ -140,26 +140,9 @@ impl Links {
         self.network_coordinate.observe(peer_coordinate, rtt_us, nodes);
     }
 
-    /// Records a linked peer whose zone is not known yet.
-    pub fn add_peer_awaiting_zone(&mut self, peer: NodeId, now: Mono, is_reconnect: bool) {
-        self.peers_awaiting_zone.insert(peer, (now, is_reconnect));
-    }
-
-    /// Stops waiting for a peer's zone. Returns whether its link is a reconnection, or `None` if its zone was
-    /// not pending.
-    pub fn remove_peer_awaiting_zone(&mut self, peer: NodeId) -> Option<bool> {
-        self.peers_awaiting_zone.remove(&peer).map(|(_, is_reconnect)| is_reconnect)
-    }
-
-    /// Removes and returns the peers whose zone is still unknown after `timeout`, each with whether its link
-    /// is a reconnection.
-    pub fn take_timed_out_peers_awaiting_zone(
-        &mut self,
-        now: Mono,
-        timeout: Duration,
-    ) -> Vec<(NodeId, bool)> {
-        let due = self.peers_awaiting_zone.extract_if(.., |_, (since, _)| *since + timeout <= now);
-        due.map(|(peer, (_, is_reconnect))| (peer, is_reconnect)).collect()
+    /// Returns the linked peers whose zone is not known yet.
+    pub fn introductions(&mut self) -> &mut Introductions {
+        &mut self.introductions
     }
 }
 

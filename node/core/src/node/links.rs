@@ -3,6 +3,7 @@
 use crate::catalogue::Catalogue;
 use crate::context::Context;
 use crate::interface::{Event, EventKind, Output};
+use crate::links::introductions::OverduePeer;
 use crate::links::view::{LinkQueries, LinksView};
 use crate::links::{LinkChanges, Links};
 use crate::message::{Datagram, Load};
@@ -24,9 +25,8 @@ use std::time::Duration;
 /// How long a member's load report is valid. Reports are sent every ten seconds, so this allows for three
 /// intervals.
 const LOAD_REPORT_TTL: Duration = Duration::from_secs(30);
-/// Time to wait for a newly linked peer's node record. If none arrives, the peer is assumed to be in this
-/// node's zone.
-const PEER_NODE_RECORD_TIMEOUT: Duration = Duration::from_secs(1);
+/// What a response with this node's record counts towards the peer's rate limit, in bytes.
+const NODE_RECORD_RESPONSE_COST_BYTES: usize = limit::DATAGRAM_BYTES_MAX;
 
 impl Node {
     /// Calls `act` on the links, with a view of the rest of the node, then propagates the resulting changes.
@@ -106,7 +106,7 @@ impl Node {
         } else {
             // The records to reconcile depend on the peer's zone, which arrives with its node record.
             self.send_node_record(peer);
-            self.links.add_peer_awaiting_zone(peer, self.ctx.now.mono, is_reconnect);
+            self.links.introductions().start(self.ctx.now.mono, peer, is_reconnect);
         }
     }
 
@@ -116,12 +116,33 @@ impl Node {
         }
     }
 
-    /// Treats peers that did not send their node record in time as members of this zone.
-    pub(crate) fn assume_local_zone_for_timed_out_peers(&mut self) {
-        for (peer, is_reconnect) in
-            self.links.take_timed_out_peers_awaiting_zone(self.ctx.now.mono, PEER_NODE_RECORD_TIMEOUT)
+    /// Asks linked peers for node records that have not arrived. Meanwhile, they count as members of this zone.
+    pub(crate) fn request_overdue_node_records(&mut self) {
+        for OverduePeer { peer, is_first_timeout, is_reconnect } in
+            self.links.introductions().take_overdue(self.ctx.now.mono)
         {
-            self.on_same_zone_link_up(peer, is_reconnect);
+            if self.links.is_in_other_zone(peer) {
+                // Its zone is known from a summary.
+                self.links.introductions().finish(peer);
+                self.on_cross_zone_link_up(peer, is_reconnect);
+                continue;
+            }
+            if is_first_timeout {
+                self.on_same_zone_link_up(peer, is_reconnect);
+            }
+            if self.nodes.contains_key(&peer) {
+                self.links.introductions().finish(peer);
+            } else if self.wire_version == WireVersion::Current {
+                self.ctx.send_unreliably(peer, PeerMessage::NodeRecordRequest);
+            }
+        }
+    }
+
+    pub(crate) fn on_node_record_request(&mut self, from: NodeId) {
+        if self.wire_version == WireVersion::Current
+            && self.record_sync.charge_peer_rate_limit(&self.ctx, from, NODE_RECORD_RESPONSE_COST_BYTES)
+        {
+            self.send_node_record(from);
         }
     }
 
@@ -281,7 +302,7 @@ impl Node {
         self.links.set_zone(node, None);
         if self.links.on_addresses_published(&self.ctx, node, body.addresses.clone()) {
             self.membership.announce(self.ctx.now.mono, node);
-            if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
+            if let Some(is_reconnect) = self.links.introductions().finish_in_time(node) {
                 self.on_same_zone_link_up(node, is_reconnect);
             }
         }

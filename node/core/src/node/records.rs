@@ -175,9 +175,6 @@ impl Node {
             return false;
         }
         let (node, zone) = (record.id().author.into(), &body.info.zone);
-        if self.links.is_leaf(node) {
-            self.on_leaf_record_repeated(node);
-        }
         self.links
             .set_leaf(node, body.info.labels.get(super::UPLINK_LABEL).is_some() || self.fleet.is_leaf(zone));
         self.on_remote_node_record(node, zone, &body.info.certificate);
@@ -255,6 +252,10 @@ impl Node {
         match id.kind {
             RecordKind::NODE => {
                 self.nodes.remove(&node);
+                if self.links.is_linked(node) && !self.is_on_scheduled_links() {
+                    // The peer may have moved to another zone.
+                    self.links.introductions().start(self.ctx.now.mono, node, true);
+                }
                 self.update_own_zone_role();
                 self.nodes_without_roster_support.remove(&node);
                 self.links.remove_link_plan(node);

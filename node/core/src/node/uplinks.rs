@@ -135,30 +135,12 @@ impl Node {
                 .filter(|_| is_responsible)
                 .min_by_key(|peer| self.links.is_leaf(*peer))
         };
-        let Some(peer) = attached.or_else(other) else { return self.request_zones_of_unknown_peers() };
+        let Some(peer) = attached.or_else(other) else { return };
         if !self.record_sync.has_session_with(peer) && self.own_uplink.take_due_reconciliation(now) {
             if attached.is_none() {
                 self.send_node_record(peer);
             }
             self.with_sync(|sync, ctx, view| sync.start_filtered_reconciliation(ctx, view, peer));
-        }
-    }
-
-    /// Repeats this leaf's record to the peers whose own was lost. A hub responds with it, and starts no
-    /// reconciliation that would reveal its zone.
-    fn request_zones_of_unknown_peers(&mut self) {
-        let unknown: Vec<NodeId> =
-            self.links.linked_local_peers().filter(|peer| !self.nodes.contains_key(peer)).collect();
-        if !unknown.is_empty() && self.own_uplink.take_due_reconciliation(self.ctx.now.mono) {
-            unknown.into_iter().for_each(|peer| self.send_node_record(peer));
-        }
-    }
-
-    /// Responds to a leaf that repeats its record before it is attached.
-    pub(super) fn on_leaf_record_repeated(&mut self, leaf: NodeId) {
-        let is_waiting = self.links.is_linked(leaf) && self.carried_uplinks.zone_of(leaf).is_none();
-        if is_waiting && !self.zones.is_own_zone_leaf() {
-            self.send_node_record(leaf);
         }
     }
 

@@ -69,7 +69,7 @@ impl Node {
         }
         self.zones.request_leader_selection();
         self.store_remote_certificate(node, certificate);
-        if let Some(is_reconnect) = self.links.remove_peer_awaiting_zone(node) {
+        if let Some(is_reconnect) = self.links.introductions().finish(node) {
             self.on_cross_zone_link_up(node, is_reconnect);
         }
     }

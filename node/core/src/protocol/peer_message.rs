@@ -111,6 +111,9 @@ pub enum PeerMessage {
     /// failing.
     #[n(37)]
     PassFailing(#[n(0)] NodeId, #[n(1)] bool),
+    /// Asks the receiver for its node record, which states its zone.
+    #[n(38)]
+    NodeRecordRequest,
 }
 
 /// The recent load of some replicas of a workload.

@@ -109,7 +109,7 @@ fn purpose_of(bytes: &[u8], of_uplink: Purpose) -> Purpose {
     match decoder.array().and_then(|_| decoder.u32()) {
         Ok(2 | 27 | 28) => Purpose::Messages,
         Ok(1 | 3 | 16 | 20..=22 | 25) => Purpose::Stores,
-        Ok(17) => Purpose::Records,
+        Ok(17 | 38) => Purpose::Records,
         Ok(29) => of_uplink,
         Ok(18 | 19) => Purpose::Overhead,
         _ => Purpose::Admin,

@@ -78,6 +78,7 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("seen-progress", PeerMessage::SeenProgress(vec![mark])),
         ("disk-status", PeerMessage::DiskStatus(false)),
         ("record", PeerMessage::SignedRecord(vec![1, 2].into())),
+        ("node-record-request", PeerMessage::NodeRecordRequest),
         ("slot-versions", repair(SlotRepairBody::Versions(vec![(2, slot_data.version)]))),
         ("slot-fetch", repair(SlotRepairBody::Fetch(2))),
         ("slot-data", repair(SlotRepairBody::Data(2, slot_data))),
