@@ -164,11 +164,19 @@ impl SitesRun {
                 }
                 for host in self.fleet.up_in(away) {
                     self.expect("caught-up", |run| {
-                        let (mirrored, at_home) = (run.read_all(host, (name, MIRROR))?, || format!("{} keys", entries.len()));
+                        let mirrored = run.read_all(host, (name, MIRROR))?;
                         let host = &run.fleet.cluster.hosts[host].name;
-                        Ok(mirrored.and_then(|of| match of == entries {
-                            true => Ok(()),
-                            false => Err(format!("the mirror of {name} on {host} has {} keys, and differs from its home, which has {}", of.len(), at_home())),
+                        Ok(mirrored.and_then(|of| {
+                            match of
+                                .keys()
+                                .chain(entries.keys())
+                                .find(|key| of.get(*key) != entries.get(*key))
+                            {
+                                Some(key) => Err(format!(
+                                    "the mirror of {name} on {host} differs from its home in {key}"
+                                )),
+                                None => Ok(()),
+                            }
                         }))
                     })?;
                 }

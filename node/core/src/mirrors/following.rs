@@ -3,13 +3,12 @@
 use super::applying::PendingPage;
 use super::comparing::Differences;
 use super::view::MirrorPlan;
-use super::{DataId, Mirror, send};
+use super::{DataId, Mirror, new_request_id, send};
 use crate::common::Backoff;
 use crate::context::Context;
-use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{
-    Completion, FetchRequest, Key, LogPosition, LogState, MirrorMessage, MirrorState, Page, SourceState,
-    Stamp,
+    Completion, FetchRequest, Key, LogPosition, LogState, MirrorMessage, MirrorState, Page, STREAM_FLAG,
+    SourceState, Stamp,
 };
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId};
@@ -57,7 +56,7 @@ pub(super) struct Follower {
 
 #[derive(Debug)]
 struct Request {
-    /// The ID of the last attempt. Each resend adds one.
+    /// The ID of the last attempt. Each resend adds one, and sets `STREAM_FLAG`.
     id: u64,
     sent_at: Mono,
     resend_count: u32,
@@ -66,7 +65,7 @@ struct Request {
 
 impl Request {
     fn had_id(&self, id: u64) -> bool {
-        self.id.wrapping_sub(id) <= u64::from(self.resend_count)
+        self.id.wrapping_sub(id) & !STREAM_FLAG <= u64::from(self.resend_count)
     }
 }
 
@@ -178,14 +177,13 @@ impl Mirror {
             follower.timeout_count = follower.timeout_count.saturating_add(1);
             follower.page_bytes = PAGE_BYTES.0.max(follower.page_bytes / 2);
             (request.resend_count, request.sent_at) = (request.resend_count + 1, now);
-            request.id = request.id.wrapping_add(1);
+            request.id = request.id.wrapping_add(1) | STREAM_FLAG;
             // Another source would start the comparison again.
             if let Some(source) = follower.source.filter(|_| request.resend_count <= RESENDS_MAX) {
                 if let MirrorMessage::Fetch(fetch) = &mut request.message {
                     fetch.bytes_max = follower.page_bytes;
                 }
-                // The link may be losing datagrams.
-                ctx.send(source, PeerMessage::Mirror(name.clone(), request.id, request.message.clone()));
+                send(ctx, source, (name, request.id), request.message.clone());
                 follower.next_at = now + REQUEST_TIMEOUT.delay_after_failures(follower.timeout_count);
                 return;
             }
@@ -205,7 +203,8 @@ impl Mirror {
                 MirrorMessage::Fetch(FetchRequest { data_id: *data_id, position, keys, ranges, bytes_max })
             }
         };
-        let id = ctx.rng.next_u64();
+        // After a timeout, each further lost datagram would cost twice as much time.
+        let id = new_request_id(ctx, follower.timeout_count > 0);
         send(ctx, source, (name, id), message.clone());
         follower.request = Some(Request { id, sent_at: now, resend_count: 0, message });
         follower.next_at = now + REQUEST_TIMEOUT.delay_after_failures(follower.timeout_count + 1);

@@ -21,7 +21,7 @@ use crate::entry::DatabaseEntry;
 use crate::io::{BatchId, Write};
 use crate::object::{self, ObjectEntry, Version};
 use crate::peer_message::PeerMessage;
-use crate::protocol::mirror::{MirrorMessage, MirrorState};
+use crate::protocol::mirror::{MirrorMessage, MirrorState, STREAM_FLAG};
 use crate::protocol::site::MirrorStatus;
 use crate::protocol::stored_value::StoredValue;
 use crate::register::{Content, RegisterEntry};
@@ -29,6 +29,7 @@ use crate::replica::Replica;
 use crate::replica::disk::split_store_id;
 use following::Follower;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
+use rand::Rng;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use view::{MirrorPlan, MirrorsView};
@@ -66,9 +67,17 @@ impl Default for Mirror {
     }
 }
 
+fn new_request_id(ctx: &mut Context, uses_streams: bool) -> u64 {
+    ctx.rng.next_u64() & !STREAM_FLAG | if uses_streams { STREAM_FLAG } else { 0 }
+}
+
 fn send(ctx: &mut Context, to: NodeId, (name, id): (&WorkloadName, u64), message: MirrorMessage) {
     let message = PeerMessage::Mirror(name.clone(), id, message);
-    if to == ctx.me { ctx.send(to, message) } else { ctx.send_unreliably(to, message) }
+    if to == ctx.me || id & STREAM_FLAG != 0 {
+        ctx.send(to, message)
+    } else {
+        ctx.send_unreliably(to, message)
+    }
 }
 
 impl Mirrors {
@@ -245,3 +254,6 @@ impl Mirrors {
 fn ids_of(name: &WorkloadName) -> std::ops::RangeInclusive<DataId> {
     (name.clone(), Wall(0))..=(name.clone(), Wall(u64::MAX))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,7 +1,7 @@
 //! Reads of mirrors: from this node's own, or from that of another node of the zone.
 
 use super::view::MirrorsView;
-use super::{Mirror, Mirrors, ids_of, send};
+use super::{Mirror, Mirrors, ids_of, new_request_id, send};
 use crate::context::Context;
 use crate::durability::StoreError;
 use crate::interface::Output;
@@ -16,7 +16,6 @@ use crate::replica::Register;
 use minicbor::bytes::ByteVec;
 use orbweave_model::uses::MIRROR_AGE_KEY;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
-use rand::Rng;
 use std::time::Duration;
 
 /// Maximum size of the values in one message, which the last one may exceed.
@@ -162,7 +161,7 @@ impl Mirrors {
                 Err(unavailable_error())
             }
             Err(_) => {
-                let id = ctx.rng.next_u64();
+                let id = new_request_id(ctx, false);
                 read.send(ctx, id);
                 return drop(self.forwarded_reads.insert(id, read));
             }
@@ -206,7 +205,7 @@ impl Mirrors {
             Some(result) => ctx.emit(Output::StoreResult { id: read.command, result }),
             None => {
                 // A late duplicate of this response must not pass for the next one.
-                let id = ctx.rng.next_u64();
+                let id = new_request_id(ctx, false);
                 read.send(ctx, id);
                 self.forwarded_reads.insert(id, read);
             }

@@ -5,14 +5,15 @@
 
 use super::comparing::{self, KEYS_PER_REQUEST_MAX, RANGES_PER_REQUEST_MAX};
 use super::view::MirrorsView;
-use super::{Mirrors, send};
+use super::{Mirrors, new_request_id, send};
 use crate::common::Quorum;
 use crate::context::Context;
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::peer_message::PeerMessage;
 use crate::protocol::mirror::{
-    Entries, FetchRequest, Key, LogPosition, LogState, MirrorMessage, Page, SourceState, Value, Verdict,
+    Entries, FetchRequest, Key, LogPosition, LogState, MirrorMessage, Page, STREAM_FLAG, SourceState, Value,
+    Verdict,
 };
 use crate::protocol::stored_value::CopyRole;
 use crate::register::Ballot;
@@ -197,7 +198,7 @@ impl Mirrors {
         let Some((keys, (set, voters))) = to_confirm.zip(homes.own_voter_set(name)) else {
             return send(ctx, from, (name, id), finish_page(page, values));
         };
-        let (confirmation, voters) = (ctx.rng.next_u64(), voters.lenders().to_vec());
+        let (confirmation, voters) = (new_request_id(ctx, id & STREAM_FLAG != 0), voters.lenders().to_vec());
         for voter in &voters {
             send(ctx, *voter, (name, confirmation), MirrorMessage::Confirm(data_id, set, keys.clone()));
         }

@@ -133,16 +133,18 @@ impl Node {
             if self.nodes.contains_key(&peer) {
                 self.links.introductions().finish(peer);
             } else if self.wire_version == WireVersion::Current {
-                self.ctx.send_unreliably(peer, PeerMessage::NodeRecordRequest);
+                self.ctx.send(peer, PeerMessage::NodeRecordRequest);
             }
         }
     }
 
+    /// Responds on a stream, like the request: the link has already lost a datagram.
     pub(crate) fn on_node_record_request(&mut self, from: NodeId) {
         if self.wire_version == WireVersion::Current
             && self.record_sync.charge_peer_rate_limit(&self.ctx, from, NODE_RECORD_RESPONSE_COST_BYTES)
+            && let Some(own) = self.records.own_node_record(self.ctx.me)
         {
-            self.send_node_record(from);
+            self.ctx.send(from, PeerMessage::SignedRecord(own.bytes().to_vec().into()));
         }
     }
 

@@ -17,6 +17,10 @@ pub(crate) type LogPosition = (u64, u64);
 /// The number of values in a range of ballots, and the sum of their contributions to a digest.
 pub(crate) type Fingerprint = (u64, u64);
 
+/// The bit of a request's ID that asks for streams: the request, its confirmations and its response are not sent as
+/// datagrams.
+pub(crate) const STREAM_FLAG: u64 = 1 << 63;
+
 /// A message about the mirrors of one workload. A response has the ID of its request.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum MirrorMessage {
