@@ -144,6 +144,11 @@ impl Paths {
         } else {
             self.handle_pong_via_data_relay(now, id, probe, &pong);
         }
+        // A first relay without a route passes probes on, but drops data. The shortcut then replaces it.
+        let is_in_use = self.link(id).is_some_and(|link| link.path == probe.path);
+        if via != relay && is_in_use && self.may_send_via(via, id) {
+            self.send_ping(now, id, Path::Relay(via), false);
+        }
         if self.link(id).is_some_and(|link| !link.path.is_udp() || link.health != PathHealth::Working) {
             new.into_iter().for_each(|address| self.send_ping(now, id, Path::Direct(address), true));
         }

@@ -102,6 +102,28 @@ fn a_broken_route_is_bypassed_and_used_again_once_it_works() {
 }
 
 #[test]
+fn a_relay_that_passes_on_probes_but_has_no_route_for_data_is_left_at_once() {
+    for (count, is_probe_lost) in (7..16).flat_map(|count| [(count, false), (count, true)]) {
+        // Only node 2 can relay between nodes 0 and 1. The nodes of the other zone have no link to node 1.
+        let mut net = Network::new(1, &vec![Public; count]);
+        net.nodes[3..].iter_mut().for_each(|node| node.zone = 1);
+        (1..count).for_each(|other| net.dial(0, other));
+        (1..count).filter(|other| *other != 2).for_each(|other| net.dial(2, other));
+        net.run(Duration::from_secs(10));
+        net.cut(0, 1);
+        assert!(net.run_until(2, |net| matches!(net.path(0, 1), PathKind::Relayed { .. })));
+        if is_probe_lost {
+            net.cut.insert((2, 1));
+            net.run(Duration::from_millis(30));
+            net.cut.remove(&(2, 1));
+            net.run(Duration::from_millis(200));
+        }
+        net.run(Duration::from_millis(100));
+        assert_eq!(relay_between(&net, 0, 1), 2, "among {count} nodes, with a lost probe: {is_probe_lost}");
+    }
+}
+
+#[test]
 fn either_end_may_change_its_address() {
     for moved in 0..2 {
         let mut net = linked_network(&[Public, Public]);
