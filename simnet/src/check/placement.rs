@@ -148,7 +148,9 @@ impl Placement {
             .admitted_resources_by_slot
             .entry((cluster.hosts[host].id, name.to_owned(), slot))
             .or_insert(need);
-        self.resources_by_instance.insert((host, start.instance), min_per_resource(&need, admitted));
+        // The host may accept other slots for the resources that a smaller revision frees.
+        *admitted = min_per_resource(&need, admitted);
+        self.resources_by_instance.insert((host, start.instance), *admitted);
         self.check_capacity(cluster, host, &start.workload, slot, start.instance)
     }
 
