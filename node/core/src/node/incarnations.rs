@@ -8,6 +8,10 @@ use crate::node::records::encode_datagram;
 use crate::protocol::body::NodeRecordBody;
 use orbweave_model::Wall;
 use orbweave_state::record::Record;
+use std::time::Duration;
+
+/// Delay before a node replaces a later version of its own record. It limits the rate if two processes do so.
+const OUTDATED_RECORD_REFRESH_DELAY: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Notifies the author of the node record `received` that it has lost state or shares its key with
@@ -33,11 +37,16 @@ impl Node {
     pub(crate) fn on_own_node_record(&mut self, record: &Record) {
         let Ok(body) = NodeRecordBody::from_record(record) else { return };
         let (other, incarnation) = (&body.info, body.incarnation);
-        if incarnation == self.identity_tracker.own_incarnation {
-            return;
-        }
         if record.hlc().wall <= self.ctx.latest_plausible_timestamp() {
             self.ctx.hlc.observe(record.hlc());
+            // Peers hold back a record that a fast clock has dated, and at its date it replaces later ones.
+            if self.records.own_node_record(self.ctx.me).is_some_and(|own| record.supersedes(own)) {
+                let due = self.ctx.now.mono + OUTDATED_RECORD_REFRESH_DELAY;
+                self.next_record_refresh_at = self.next_record_refresh_at.min(due);
+            }
+        }
+        if incarnation == self.identity_tracker.own_incarnation {
+            return;
         }
         if self.identity_tracker.record_incarnation(incarnation, other.generation) {
             self.on_state_lost();
