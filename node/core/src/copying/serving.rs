@@ -10,7 +10,7 @@ use crate::protocol::store_copy::{CopyMessage, CopySourceVoterState, KeyListingP
 use crate::protocol::stored_value::CopyRole;
 use crate::replica::disk::build_register_entry;
 use crate::replica::{RegisterKey, Replica};
-use orbweave_model::{Mono, NodeId, WorkloadName};
+use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use rand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -92,6 +92,7 @@ impl CopySession {
         workload: &WorkloadName,
         replica: &Replica,
         source_state: CopySourceVoterState,
+        wall: Wall,
     ) {
         let (mut keys, mut bytes) = (Vec::new(), 0);
         let mut add_key = |key: RegisterKey| {
@@ -118,7 +119,7 @@ impl CopySession {
             nonce: self.current_page.0.nonce,
             data_id: self.current_page.0.data_id,
             source_state_if_last_page: is_last.then_some(source_state),
-            highest_ballot: replica.highest_possible_promise(),
+            highest_ballot: replica.highest_possible_promise(wall),
             total_bytes: replica.total_bytes(),
             ..KeyListingPage::default()
         };
@@ -169,7 +170,7 @@ impl Copier<'_> {
                 current_page: page,
                 last_used_at: used,
             };
-            session.build_next_page(workload, replica, standing);
+            session.build_next_page(workload, replica, standing, ctx.wall_time());
             self.copies.served_copy_sessions.0.entry(workload.clone()).or_default().insert(*from, session);
         }
         let is_same = |session: &&mut CopySession| {
@@ -183,7 +184,7 @@ impl Copier<'_> {
         session.last_used_at = ctx.now.mono;
         if number == session.current_page.0.page_number + 1 {
             session.current_page.0.page_number = number;
-            session.build_next_page(workload, replica, standing);
+            session.build_next_page(workload, replica, standing, ctx.wall_time());
         }
         let (page, durable_in) = &session.current_page;
         if number == page.page_number {

@@ -7,6 +7,7 @@ use crate::catalogue::Catalogue;
 use crate::durability::VoterChangeRequest;
 use crate::durability::roster::Roster;
 use crate::exclusive::Exclusive;
+use crate::interface::{Event, EventKind};
 use crate::node::Node;
 use crate::peer_message::PeerMessage;
 use crate::voters::view::{LocalVoterState, PublishedVoterRecords};
@@ -53,12 +54,27 @@ impl Node {
             let supports_digests = |voter: &&NodeId| {
                 self.links.is_linked(**voter) && !self.nodes_without_roster_support.contains(voter)
             };
+            let promise = self.registers.promise_far_ahead(&self.ctx, name);
             for voter in set.lenders().iter().filter(supports_digests) {
                 let (contents, mark) = (Some(digest.content_checksum), self.ctx.durable_progress);
-                let message =
-                    PeerMessage::StoreDigest(name.clone(), set.change(), digest.checksum, contents, mark);
+                let message = PeerMessage::StoreDigest(
+                    name.clone(),
+                    set.change(),
+                    digest.checksum,
+                    contents,
+                    mark,
+                    promise,
+                );
                 self.ctx.send_unreliably(*voter, message);
             }
+        }
+    }
+
+    fn on_reported_promise(&mut self, name: &WorkloadName, voter: NodeId, time: u64) {
+        if self.registers.on_reported_promise(&self.ctx, name, time) {
+            let text =
+                format!("{} has voted on the stores of {name} while a clock was ahead", self.name(voter));
+            self.ctx.emit_event(Event::new(EventKind::Clock, text).about(voter));
         }
     }
 
@@ -183,7 +199,7 @@ impl Node {
             }
             PeerMessage::Ping(should_relay) => self.respond_to_probe(from, should_relay == Some(true)),
             PeerMessage::Pong(responder, count) => return self.on_probe_response(from, responder, count),
-            PeerMessage::StoreDigest(name, change, sum, contents, mark) => {
+            PeerMessage::StoreDigest(name, change, sum, contents, mark, promise) => {
                 mark.into_iter().for_each(|mark| self.progress.on_peer_mark(from, mark));
                 if let Some(set) = self.own_voter_set(&name).filter(|set| set.change() == change) {
                     let own = self.registers.replica_digest(&name);
@@ -192,6 +208,9 @@ impl Node {
                         contents.map_or(0, |theirs| theirs.wrapping_sub(own.content_checksum));
                     let digests = (sum.wrapping_add(content_difference), own);
                     self.voter_manager.on_digest(self.ctx.now.mono, &name, (from, set.lenders()), digests);
+                    if let Some(time) = promise.filter(|_| set.lenders().contains(&from)) {
+                        self.on_reported_promise(&name, from, time);
+                    }
                 }
             }
             PeerMessage::Progress(mark) => self.progress.on_peer_mark(from, mark),

@@ -134,6 +134,10 @@ impl Registers {
     /// Forwards the tasks of a register's current round to the write coordinator, if that is another node.
     /// Returns whether the tasks were forwarded.
     pub(super) fn try_forward_to_coordinator(&mut self, ctx: &mut Context, register: &RegisterId) -> bool {
+        // The coordinator's ballot would be past the task's limit.
+        if self.proposer_state.is_ballot_floor_far_ahead(ctx, &register.0) {
+            return false;
+        }
         let round = self.proposer_state.current_round_mut(register);
         // An earlier attempt by this node could still take effect.
         let Some(round) = round.filter(|round| !round.is_tombstone_removal() && !round.has_write_attempts())

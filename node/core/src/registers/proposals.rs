@@ -18,6 +18,9 @@ use std::time::Duration;
 const CACHED_REGISTERS_MAX: usize = 16_384;
 /// Maximum number of those that have a large value.
 const LARGE_PROMISES_MAX: usize = 64;
+/// Maximum time, in microseconds, by which a ballot may be ahead of this node's clock and its ballot floor
+/// if only one voter reports it. A ballot further ahead is ignored.
+const UNCONFIRMED_BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
 
 /// A Paxos promise for a future ballot, which a quorum gave when it accepted this node's last write. It lets
 /// the next write skip the prepare phase.
@@ -103,6 +106,17 @@ impl ProposerState {
     pub fn raise_ballot_floor(&mut self, workload: &WorkloadName, time: u64) {
         let ballots = self.ballot_state_by_workload.entry(workload.clone()).or_default();
         ballots.ballot_floor_us = ballots.ballot_floor_us.max(time);
+    }
+
+    /// Returns the highest ballot time that is believed if only a minority of the voters reports it.
+    pub fn max_credible_ballot_us(&self, ctx: &Context, workload: &WorkloadName) -> u64 {
+        let floor = self.ballot_state_by_workload.get(workload).map_or(0, |ballots| ballots.ballot_floor_us);
+        ballot_time_at(ctx.wall_time()).max(floor).saturating_add(UNCONFIRMED_BALLOT_AHEAD_MAX_US)
+    }
+
+    pub fn is_ballot_floor_far_ahead(&self, ctx: &Context, workload: &WorkloadName) -> bool {
+        let limit = ballot_time_at(ctx.wall_time()).saturating_add(UNCONFIRMED_BALLOT_AHEAD_MAX_US);
+        self.ballot_state_by_workload.get(workload).is_some_and(|ballots| ballots.ballot_floor_us > limit)
     }
 
     /// Moves a register's round to `stage`, and returns the round's new ID and the voters to contact.

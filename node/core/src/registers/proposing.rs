@@ -35,9 +35,6 @@ pub(super) const TASKS_PER_ROUND_MAX: usize = 1_024;
 const CACHED_VALUE_BYTES_MAX: usize = 1_024;
 /// Maximum size of a cached value that a swap has written. Only a few are kept. The head of a database fits.
 const CACHED_SWAPPED_BYTES_MAX: usize = 16 << 10;
-/// Maximum time, in microseconds, by which a ballot may be ahead of this node's clock if only one voter
-/// reports it. A ballot further ahead is ignored.
-const UNCONFIRMED_BALLOT_AHEAD_MAX_US: u64 = 40_000_000;
 
 const VOTERS_CHANGED_MESSAGE: &str =
     "the voters changed during the upload, and too few of them have the object";
@@ -172,9 +169,18 @@ impl Registers {
         round.into_iter().for_each(|round| round.prepare_started_at = Some(ctx.now.mono));
         let (stage, due) =
             (RoundStage::Preparing(ballot, BTreeMap::new()), ctx.now.mono + REQUEST_RESEND_DELAY);
-        let Some((round_id, voters)) = self.proposer_state.enter_stage(ctx, register, stage, due) else {
+        let Some((round_id, mut voters)) = self.proposer_state.enter_stage(ctx, register, stage, due) else {
             return;
         };
+        // The own replica shares the clock, so only another voter can tell that the ballot is too far ahead.
+        if voters.nodes.len() > 1
+            && voters.nodes.contains(&ctx.me)
+            && self.replicas.get(&register.0).is_none_or(|replica| replica.is_far_above_promises(ballot))
+            && let Some(round) = self.proposer_state.current_round_mut(register)
+        {
+            round.is_own_promise_delayed = true;
+            voters.nodes.retain(|voter| *voter != ctx.me);
+        }
         let body = RegisterBody::Prepare(register_address(register, voters.id), ballot);
         self.send_request(ctx, voters.nodes, round_id, &body);
     }
@@ -226,17 +232,15 @@ impl Registers {
                     false => draft.apply_task(&task.operations, ballot),
                 };
                 let results: Vec<_> = round.tasks.iter().map(apply).collect();
-                if draft.is_modified {
+                // A new mark keeps the coordinator from executing a forwarded attempt later, whatever the clocks.
+                if draft.is_modified || round.has_write_attempts() {
                     self.write_sequence_number += 1;
                     let mark = (self.writer_id, self.write_sequence_number);
                     let content = draft.into_content_with_write_ids(mark);
                     round.record_attempt(mark, content.writes, results.clone());
                     round.tasks.iter().for_each(|task| self.pending_operations.mark_write_sent(task));
                     (content, results)
-                } else if round.quorum_has_newest_content()
-                    && !round.is_maintenance()
-                    && !round.has_write_attempts()
-                {
+                } else if round.quorum_has_newest_content() && !round.is_maintenance() {
                     // Nothing is to be written, and no earlier attempt has to be superseded.
                     let tasks = std::mem::take(&mut round.tasks);
                     self.end_round(register);
@@ -299,8 +303,12 @@ impl Registers {
                 }
                 self.try_finish_read(ctx, view, &register);
             }
-            (RegisterBody::Promised(ballot, content, bytes), RoundStage::Preparing(_, promised)) => {
+            (RegisterBody::Promised(ballot, content, bytes), RoundStage::Preparing(tried, promised)) => {
                 promised.insert(from, (ballot, content, bytes));
+                if std::mem::take(&mut round.is_own_promise_delayed) {
+                    let place = register_address(&register, round.voters.id);
+                    self.outbox.send(None, round_id, RegisterBody::Prepare(place, *tried));
+                }
                 if round.is_disputed(from) {
                     self.repairs.on_disputed(register.clone());
                 }

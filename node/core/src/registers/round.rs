@@ -18,6 +18,10 @@ use crate::register::{Ballot, Content, WRITERS_MAX};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long a round waits for unavailable voters before it follows a minority to a ballot that is far ahead.
+const UNAVAILABLE_VOTERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The phase of a round, with the responses received so far.
 #[derive(Debug)]
@@ -71,11 +75,14 @@ pub(super) struct PaxosRound {
     transfer_waits: TransferWaits,
     /// Whether all voters were queried, rather than only a quorum.
     pub has_queried_all_voters: bool,
+    /// Whether this node's replica gets the prepare request only after another voter has promised.
+    pub is_own_promise_delayed: bool,
     /// Start of the prepare phase of the write in progress.
     pub prepare_started_at: Option<Mono>,
     /// Time at which the current stage times out.
     pub stage_deadline: Mono,
     pub failed_attempt_count: u32,
+    started_at: Mono,
 }
 
 /// The outcome of a round's earlier write attempts.
@@ -110,9 +117,11 @@ impl PaxosRound {
             refusals_by_voter: refused,
             transfer_waits: TransferWaits::new(now),
             has_queried_all_voters: false,
+            is_own_promise_delayed: false,
             prepare_started_at: None,
             stage_deadline: now,
             failed_attempt_count: 0,
+            started_at: now,
         }
     }
 
@@ -158,6 +167,7 @@ impl PaxosRound {
     pub fn enter_stage(&mut self, stage: RoundStage, now: Mono, due: Mono) {
         self.refusals_by_voter.clear();
         self.transfer_waits = TransferWaits::new(now);
+        self.is_own_promise_delayed = false;
         (self.stage, self.stage_deadline) = (stage, due);
     }
 
@@ -173,6 +183,13 @@ impl PaxosRound {
                 }
         };
         self.voters.nodes.iter().copied().filter(|node| !has_responded(node)).collect()
+    }
+
+    /// Returns the voters that were sent the current stage's request and have not responded.
+    pub fn silent_voters(&self, me: NodeId) -> Vec<NodeId> {
+        let mut voters = self.pending_voters();
+        voters.retain(|voter| !(self.is_own_promise_delayed && *voter == me));
+        voters
     }
 
     /// Returns the register contents that a quorum of voters reports under the same ballot, or `None` if no
@@ -323,16 +340,31 @@ impl PaxosRound {
         self.refusals_by_voter.clear();
     }
 
+    /// Forgets refusals above `max_credible_us` while most voters are silent. They are no conflict, and the
+    /// other responses may only be slow.
+    pub fn forget_far_refusals(&mut self, max_credible_us: u64, me: NodeId) {
+        let silent = self.silent_voters(me);
+        if !Quorum(&self.voters.nodes).has_majority(|voter| !silent.contains(voter)) {
+            self.refusals_by_voter.retain(|_, ballot| ballot.0 <= max_credible_us);
+        }
+    }
+
     /// Returns whether any voter has refused.
     pub fn has_refusals(&self) -> bool {
         !self.refusals_by_voter.is_empty()
     }
 
     /// Returns the ballot that the next attempt must exceed, based on the ballots in the voters' refusals. A
-    /// ballot that only a minority reports is ignored if its time is above `max_credible_us`.
-    pub fn ballot_to_exceed(&self, max_credible_us: u64) -> Ballot {
-        let refused = |node: &NodeId| self.refusals_by_voter.get(node).copied().unwrap_or_default();
-        let mut refused: Vec<Ballot> = self.voters.nodes.iter().map(refused).collect();
+    /// ballot above `max_credible_us` is ignored unless a quorum needs the voter that reports it.
+    pub fn ballot_to_exceed(&self, max_credible_us: u64, me: NodeId, now: Mono) -> Ballot {
+        let is_overdue = now.since(self.started_at) >= UNAVAILABLE_VOTERS_TIMEOUT;
+        let silent = if now >= self.stage_deadline { self.silent_voters(me) } else { Vec::new() };
+        let refused = |node: &NodeId| {
+            let refusal = self.refusals_by_voter.get(node).copied();
+            let is_unavailable = refusal == Some(Ballot::default()) || silent.contains(node);
+            (!(is_overdue && is_unavailable)).then(|| refusal.unwrap_or_default())
+        };
+        let mut refused: Vec<Ballot> = self.voters.nodes.iter().filter_map(refused).collect();
         refused.sort_unstable();
         let quorum_ballot =
             refused.get(Quorum(&self.voters.nodes).majority_size() - 1).copied().unwrap_or_default();

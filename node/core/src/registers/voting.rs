@@ -144,6 +144,18 @@ impl Registers {
         }
     }
 
+    /// Returns the time of this voter's highest promise, if a wrong clock has put it far ahead.
+    pub fn promise_far_ahead(&self, ctx: &Context, workload: &WorkloadName) -> Option<u64> {
+        self.replicas.get(workload)?.promise_far_ahead(ctx.wall_time())
+    }
+
+    /// Handles another voter's promise that is far ahead. Returns whether it is new.
+    pub fn on_reported_promise(&mut self, ctx: &Context, workload: &WorkloadName, time: u64) -> bool {
+        let started = self.process_started_at;
+        let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
+        replica.on_reported_promise(time, ctx.wall_time())
+    }
+
     /// Restores a register or a persisted promise that was loaded from disk.
     pub fn restore(&mut self, entry: StoreEntry) {
         let workload = match &entry {
@@ -248,7 +260,7 @@ impl Registers {
         let started = self.process_started_at;
         let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
         let keys = replica.keys_of_copy_page(after.as_ref());
-        match replica.copy_page(&workload, &keys) {
+        match replica.copy_page(&workload, &keys, ctx.wall_time()) {
             Ok(page) => self.outbox.send_when_durable(Some(to), round, page),
             Err(OnlyOnDisk) => {
                 defer(

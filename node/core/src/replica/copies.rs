@@ -1,7 +1,9 @@
 //! Methods that a replica needs when a workload's stores are copied between nodes, as either the source or
 //! the receiver.
 
-use super::{LOST_STATE_BALLOT_MARGIN_US, Register, RegisterKey, Replica, ballot_time_at};
+use super::{
+    LOST_STATE_BALLOT_MARGIN_US, PROMISE_AHEAD_MAX_US, Register, RegisterKey, Replica, ballot_time_at,
+};
 use crate::io::BatchId;
 use crate::object;
 use crate::register::{Ballot, Content};
@@ -63,9 +65,10 @@ impl Replica {
         keys.take_while(|(store, _)| object::container_of(store).is_some())
     }
 
-    /// Returns the highest ballot that this replica may have promised.
-    pub fn highest_possible_promise(&self) -> Ballot {
-        self.highest_promised_ballot.max(self.startup_ballot_floor)
+    /// Returns the highest ballot that this replica may have promised, or that another voter has reported.
+    pub fn highest_possible_promise(&self, wall: Wall) -> Ballot {
+        let reported = Ballot(self.highest_reported_promise_us, 0);
+        self.highest_promised_ballot.max(self.credible_startup_floor(wall)).max(reported)
     }
 
     /// Returns a ballot timestamp that covers every promise that this replica has made or persisted.
@@ -148,9 +151,11 @@ impl Replica {
     /// A node that lost its state passes the current time as `lost_at`. This adds a safety margin, because
     /// the node's lost promises may exceed those that the other voters report.
     pub fn raise_ballot_floor_above(&mut self, highest: Ballot, lost_at: Option<Wall>) -> u64 {
-        let by_clock =
-            lost_at.map_or(0, |wall| ballot_time_at(wall).saturating_add(LOST_STATE_BALLOT_MARGIN_US));
-        self.raise_ballot_floor(Ballot(highest.0.saturating_add(1).max(by_clock), 0));
+        let with_margin = lost_at.map(ballot_time_at).map_or(0, |now| {
+            let is_far_ahead = highest.0 > now.saturating_add(PROMISE_AHEAD_MAX_US);
+            (if is_far_ahead { highest.0 } else { now }).saturating_add(LOST_STATE_BALLOT_MARGIN_US)
+        });
+        self.raise_ballot_floor(Ballot(highest.0.saturating_add(1).max(with_margin), 0));
         self.ballot_floor.0
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod changes;
 mod checksums;
 mod copies;
 pub(crate) mod disk;
+mod far_ballots;
 pub(crate) mod objects;
 pub(crate) mod outbox;
 pub(crate) mod plan;
@@ -100,6 +101,8 @@ pub(crate) struct Replica {
     startup_ballot_floor: Ballot,
     /// The highest ballot ever promised.
     highest_promised_ballot: Ballot,
+    /// The time of the highest promise that another voter has reported as far ahead.
+    highest_reported_promise_us: u64,
     /// The persisted upper limit on promised ballots, as a ballot timestamp, and the batch of disk writes
     /// that contains the limit.
     persisted_promise_limit: (u64, BatchId),
@@ -122,6 +125,7 @@ impl Replica {
                 0,
             ),
             highest_promised_ballot: Ballot::default(),
+            highest_reported_promise_us: 0,
             persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
             change_index: None,
@@ -205,13 +209,7 @@ impl Replica {
     }
 
     fn promised_ballot(&self, key: &RegisterKey, wall: Wall) -> Ballot {
-        let was_clock_wrong =
-            self.startup_ballot_floor.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US);
-        let floor = if was_clock_wrong {
-            self.ballot_floor
-        } else {
-            self.ballot_floor.max(self.startup_ballot_floor)
-        };
+        let floor = self.ballot_floor.max(self.credible_startup_floor(wall));
         self.registers.get(key).map_or(floor, |register| register.promised_ballot.max(floor))
     }
 
@@ -233,7 +231,7 @@ impl Replica {
         wall: Wall,
     ) -> Result<DeferredResponse, OnlyOnDisk> {
         let promised = self.promised_ballot(key, wall);
-        if ballot <= promised || is_ballot_too_far_ahead(ballot, promised, wall) {
+        if ballot <= promised || self.is_too_far_ahead(ballot, wall) {
             return Ok((RegisterBody::Refused(promised), BatchId(0)));
         }
         let bytes = self.store_size_bytes(&key.0);
@@ -285,7 +283,7 @@ impl Replica {
         // A proposer that received no response repeats its request.
         let is_duplicate = self.registers.get(key).is_some_and(|register| register.accepted_ballot == ballot);
         let is_outbid = ballot < promised && !plant::on(Plant::PromiseBroken);
-        if !is_duplicate && (is_outbid || is_ballot_too_far_ahead(ballot, promised, wall)) {
+        if !is_duplicate && (is_outbid || self.is_too_far_ahead(ballot, wall)) {
             return Err(promised);
         }
         let next =
@@ -354,6 +352,7 @@ impl Replica {
         &self,
         workload: &WorkloadName,
         keys: &[&RegisterKey],
+        wall: Wall,
     ) -> Result<DeferredResponse, OnlyOnDisk> {
         let (mut page, mut batch) = (Vec::new(), BatchId(0));
         for (key, register) in keys.iter().filter_map(|key| self.registers.get_key_value(*key)) {
@@ -366,7 +365,7 @@ impl Replica {
             ));
         }
         let has_more = keys.last().is_some_and(|last| self.keys_after(Some(last)).next().is_some());
-        Ok((RegisterBody::Copied(page, self.highest_possible_promise(), has_more), batch))
+        Ok((RegisterBody::Copied(page, self.highest_possible_promise(wall), has_more), batch))
     }
 
     /// Removes the registers that were never written and whose promise is older than `before`.
@@ -440,11 +439,6 @@ impl Replica {
             (keys + size.register_count, bytes + size.bytes_counted_toward_limit)
         })
     }
-}
-
-/// Returns whether a ballot is too far ahead to have been chosen by an honest node.
-fn is_ballot_too_far_ahead(ballot: Ballot, promised: Ballot, wall: Wall) -> bool {
-    ballot.0 > ballot_time_at(wall).max(promised.0).saturating_add(PROMISE_AHEAD_MAX_US)
 }
 
 /// Returns whether the value and the number of write marks are within their limits.

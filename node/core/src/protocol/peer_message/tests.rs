@@ -67,10 +67,14 @@ fn message_encodings_are_stable_and_older_nodes_ignore_them() {
         ("copy-entries", copy(CopyMessage::Registers(vec![entry]))),
         ("copy-restart", copy(CopyMessage::RestartSession)),
         ("copy-close", copy(CopyMessage::CloseSession)),
-        ("digest", PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, None, None)),
+        ("digest", PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, None, None, None)),
         (
             "digest-with-contents",
-            PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, Some(8), Some(mark)),
+            PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, Some(8), Some(mark), None),
+        ),
+        (
+            "digest-with-promise",
+            PeerMessage::StoreDigest(workload.clone(), Change::default(), 7, Some(8), None, Some(9)),
         ),
         ("copy-page-with-checksums", copy(CopyMessage::KeyPage(Box::new(checked_page)))),
         ("copy-page-with-data-id", copy(CopyMessage::KeyPage(Box::new(page_with_data_id)))),

@@ -1,6 +1,6 @@
 //! Retries Paxos rounds after a conflict or a lost request.
 
-use super::{CONFLICT_BACKOFF, UNCONFIRMED_BALLOT_AHEAD_MAX_US};
+use super::CONFLICT_BACKOFF;
 use crate::common::Backoff;
 use crate::context::Context;
 use crate::register::RegisterBody;
@@ -9,21 +9,21 @@ use crate::registers::view::RegistersView;
 use crate::registers::{
     REQUEST_RESEND_DELAY, RegisterId, Registers, TOMBSTONE_CLEANUP_RETRY_DELAY, register_address,
 };
-use crate::replica::ballot_time_at;
 use orbweave_model::NodeId;
 use std::time::Duration;
 
 impl Registers {
     /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
     pub(super) fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
+        let ballots =
+            self.proposer_state.ballot_state_by_workload.get(&register.0).copied().unwrap_or_default();
+        let max_credible_us = self.proposer_state.max_credible_ballot_us(ctx, &register.0);
         let proposer = self.proposer_state.proposer_by_register.get_mut(register);
         let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
         if round.is_tombstone_removal() {
             return self.end_round(register);
         }
-        let refused = round
-            .ballot_to_exceed(ballot_time_at(ctx.wall_time()).saturating_add(UNCONFIRMED_BALLOT_AHEAD_MAX_US))
-            .0;
+        let refused = round.ballot_to_exceed(max_credible_us, ctx.me, ctx.now.mono).0;
         let tried = match &round.stage {
             RoundStage::Preparing(ballot, _) => ballot.0,
             RoundStage::Accepting(accepting) => accepting.ballot.0,
@@ -31,11 +31,7 @@ impl Registers {
         };
         round.failed_attempt_count += 1;
         let failures = round.failed_attempt_count;
-        let write_time = self
-            .proposer_state
-            .ballot_state_by_workload
-            .get(&register.0)
-            .map_or(Duration::ZERO, |b| b.average_write_time);
+        let write_time = ballots.average_write_time;
         let pause =
             Backoff { initial_delay: CONFLICT_BACKOFF.initial_delay.max(write_time), ..CONFLICT_BACKOFF };
         let longest = pause.delay_after_failures(failures);
@@ -67,11 +63,15 @@ impl Registers {
             && at <= now
         {
             self.proposer_state.round_timeouts.pop_first();
-            let Some((register, round)) = self.proposer_state.round_by_id(round_id) else { continue };
-            let register = register.clone();
+            let Some(register) = self.proposer_state.register_by_round_id.get(&round_id).cloned() else {
+                continue;
+            };
+            let max_credible_us = self.proposer_state.max_credible_ballot_us(ctx, &register.0);
+            let Some(round) = self.proposer_state.current_round_mut(&register) else { continue };
             if round.stage_deadline > now {
                 continue;
             }
+            round.forget_far_refusals(max_credible_us, ctx.me);
             let in_transit = round.voters_in_transit(&self.slow_transfers, now);
             let is_needed =
                 round.tasks.iter().any(|task| self.pending_operations.is_task_result_awaited(task))
@@ -129,7 +129,7 @@ impl Registers {
             _ => return,
         };
         round.stage_deadline = ctx.now.mono + REQUEST_RESEND_DELAY;
-        let (mut unresponsive, round_id) = (round.pending_voters(), round.id);
+        let (mut unresponsive, round_id) = (round.silent_voters(ctx.me), round.id);
         unresponsive.retain(|voter| !except.contains(voter));
         self.proposer_state.round_timeouts.insert((ctx.now.mono + REQUEST_RESEND_DELAY, round_id));
         self.send_request(ctx, unresponsive, round_id, &body);

@@ -99,6 +99,8 @@ pub struct TestCluster {
     pub loss_percent: u32,
     /// Maximum message delay, in milliseconds.
     pub delay_max_ms: u64,
+    /// Delay that is added to every message, in milliseconds.
+    pub extra_delay_ms: u64,
     /// Maximum number of concurrent operations on one key. More would give the linearizability check too many
     /// orderings to try.
     pub concurrency_max: usize,
@@ -117,7 +119,7 @@ pub struct TestCluster {
     pub responses: BTreeMap<CommandId, Option<Result<StoreOutcome, StoreError>>>,
 }
 
-fn workload() -> WorkloadName {
+pub fn workload() -> WorkloadName {
     "shop".parse().unwrap()
 }
 
@@ -137,6 +139,7 @@ impl TestCluster {
             limits: StoreLimits { total_bytes_max: 1 << 20, value_ttl: None },
             loss_percent: 0,
             delay_max_ms: 10,
+            extra_delay_ms: 0,
             concurrency_max: 6,
             now_ms: 0,
             sent_count: 0,
@@ -230,7 +233,7 @@ impl TestCluster {
             let to = self.members.iter().position(|member| member.ctx.me == to).unwrap();
             if self.rng.random_range(0..100) >= self.loss_percent {
                 let delay_limit = if self.rng.random_range(0..50) == 0 { self.delay_max_ms } else { 10 };
-                let at = now + self.rng.random_range(1..=delay_limit);
+                let at = now + self.extra_delay_ms + self.rng.random_range(1..=delay_limit);
                 self.in_flight.push((at, i, to, messages));
             }
         }

@@ -1,5 +1,6 @@
 //! Tests of shared stores in isolation from the rest of the node.
 
+mod clocks;
 mod cluster;
 #[path = "../../../../../simnet/src/history.rs"]
 mod history;

@@ -1,0 +1,159 @@
+//! Stores whose nodes have had a clock that was far ahead.
+
+use super::cluster::{STORE, TestCluster, workload};
+use crate::register::{Ballot, StoreOperation, StoreOutcome};
+use crate::replica::{Replica, ballot_time_at};
+use orbweave_model::Wall;
+
+const HOUR_MS: i64 = 3_600_000;
+/// The node that is not a voter.
+const CLIENT: usize = 3;
+
+fn move_clock(cluster: &mut TestCluster, node: usize, ms: i64) {
+    cluster.with_node(node, |_, ctx, _| ctx.now.wall = Wall(ctx.now.wall.0.strict_add_signed(ms)));
+}
+
+fn can_write(cluster: &mut TestCluster, node: usize) -> bool {
+    let id = cluster.request(node, STORE, StoreOperation::Add("a".to_owned(), 1));
+    cluster.advance_ms(5_100);
+    matches!(cluster.responses[&id], Some(Ok(StoreOutcome::Number(_))))
+}
+
+fn promise_far_ahead(cluster: &mut TestCluster, node: usize) -> Option<u64> {
+    let mut promise = None;
+    cluster.with_node(node, |registers, ctx, _| promise = registers.promise_far_ahead(ctx, &workload()));
+    promise
+}
+
+fn restart(cluster: &mut TestCluster, node: usize) {
+    cluster.kill(node);
+    cluster.start(node, false);
+}
+
+#[test]
+fn a_voter_whose_clock_was_ahead_has_promised_itself_nothing() {
+    let mut cluster = TestCluster::new(3, 3, 1);
+    cluster.advance_ms(6_000);
+    for (node, hours) in [(0, 1), (1, 12), (2, 2)] {
+        move_clock(&mut cluster, node, hours * HOUR_MS);
+        cluster.loss_percent = 100;
+        assert!(!can_write(&mut cluster, node));
+        cluster.loss_percent = 0;
+        assert!(can_write(&mut cluster, node));
+        move_clock(&mut cluster, node, -hours * HOUR_MS);
+        restart(&mut cluster, node);
+        assert_eq!(promise_far_ahead(&mut cluster, node), None);
+    }
+    cluster.advance_ms(6_000);
+    assert!((0..3).all(|node| can_write(&mut cluster, node)));
+}
+
+/// Makes a voter promise a ballot that is far ahead, to a client with the same wrong clock.
+fn vote_with_fast_clock(cluster: &mut TestCluster, voter: usize, hours: i64) {
+    [voter, CLIENT].into_iter().for_each(|node| move_clock(cluster, node, hours * HOUR_MS));
+    can_write(cluster, CLIENT);
+    [voter, CLIENT].into_iter().for_each(|node| move_clock(cluster, node, -hours * HOUR_MS));
+    restart(cluster, CLIENT);
+}
+
+fn send_digests(cluster: &mut TestCluster) {
+    let promises: Vec<u64> = (0..3).filter_map(|voter| promise_far_ahead(cluster, voter)).collect();
+    for (voter, time) in (0..3).flat_map(|voter| promises.iter().map(move |time| (voter, *time))) {
+        cluster
+            .with_node(voter, |registers, ctx, _| _ = registers.on_reported_promise(ctx, &workload(), time));
+    }
+}
+
+#[test]
+fn voters_with_different_promises_far_ahead_survive_the_loss_of_any_one() {
+    let mut cluster = TestCluster::new(4, 3, 2);
+    cluster.advance_ms(6_000);
+    vote_with_fast_clock(&mut cluster, 0, 1);
+    vote_with_fast_clock(&mut cluster, 1, 500_000);
+    assert!(!can_write(&mut cluster, CLIENT), "no ballot suits two voters");
+    send_digests(&mut cluster);
+    assert!(can_write(&mut cluster, CLIENT));
+    for voter in 0..3 {
+        cluster.kill(voter);
+        assert!(
+            (0..4).filter(|node| *node != voter).all(|node| can_write(&mut cluster, node)),
+            "without {voter}"
+        );
+        cluster.start(voter, false);
+        send_digests(&mut cluster);
+    }
+}
+
+#[test]
+fn one_promise_far_ahead_is_followed_only_when_a_quorum_needs_its_voter() {
+    for proposer in [0, 1, CLIENT] {
+        let mut cluster = TestCluster::new(4, 3, 3);
+        cluster.advance_ms(6_000);
+        vote_with_fast_clock(&mut cluster, 0, 12);
+        send_digests(&mut cluster);
+        assert!(can_write(&mut cluster, proposer));
+        assert_eq!(promise_far_ahead(&mut cluster, 1), None);
+        cluster.kill(2);
+        assert!(can_write(&mut cluster, proposer), "through {proposer}");
+    }
+}
+
+#[test]
+fn a_promise_far_ahead_does_not_interrupt_the_wait_for_slow_voters() {
+    let mut cluster = TestCluster::new(4, 3, 4);
+    cluster.advance_ms(6_000);
+    vote_with_fast_clock(&mut cluster, 0, 12);
+    cluster.extra_delay_ms = 400;
+    assert!(can_write(&mut cluster, 0));
+}
+
+#[test]
+fn a_swap_that_was_forwarded_with_a_fast_clock_has_no_effect_after_it_has_failed() {
+    let mut cluster = TestCluster::new(4, 3, 5);
+    let run = |cluster: &mut TestCluster, operation| {
+        let id = cluster.request(1, STORE, operation);
+        cluster.advance_ms(6_000);
+        cluster.responses[&id].clone().unwrap().unwrap()
+    };
+    let set = |value| StoreOperation::Set(vec![("a".to_owned(), Some(vec![value]))]);
+    cluster.advance_ms(6_000);
+    run(&mut cluster, set(1));
+    move_clock(&mut cluster, CLIENT, HOUR_MS);
+    cluster.with_node(CLIENT, |registers, ctx, _| {
+        registers.write_coordinator_selector.mark_stores_contended(ctx.now.mono, &workload());
+    });
+    cluster.extra_delay_ms = 3_000;
+    let swap = cluster.request(CLIENT, STORE, StoreOperation::Swap("a".to_owned(), Some(vec![2]), vec![3]));
+    cluster.advance_ms(100);
+    cluster.extra_delay_ms = 0;
+    cluster.advance_ms(2_000);
+    assert_eq!(cluster.responses[&swap], Some(Ok(StoreOutcome::Swapped(false))));
+    run(&mut cluster, set(2));
+    let value = run(&mut cluster, StoreOperation::Get(vec!["a".to_owned()]));
+    assert_eq!(value, StoreOutcome::Values(vec![Some(vec![2])]));
+}
+
+#[test]
+fn a_voter_that_lost_its_state_stays_above_the_promise_that_it_had_reported() {
+    let wall = Wall(1_800_000_000_000);
+    let (mut source, far) = (Replica::new(wall), 2 * ballot_time_at(wall));
+    source.on_reported_promise(far, wall);
+    let floor =
+        Replica::new(wall).raise_ballot_floor_above(source.highest_possible_promise(wall), Some(wall));
+    assert_eq!(floor, far + 30_000_000);
+}
+
+#[test]
+fn a_reported_promise_must_leave_room_for_later_ballots() {
+    let wall = Wall(1_800_000_000_000);
+    let (mut replica, far) = (Replica::new(wall), 2 * ballot_time_at(wall));
+    assert!(!replica.on_reported_promise(u64::MAX, wall));
+    assert!(replica.on_reported_promise(far, wall) && !replica.on_reported_promise(far + 1, wall));
+}
+
+#[test]
+fn a_clock_that_was_ahead_at_startup_is_not_passed_on_to_a_new_voter() {
+    let replica = Replica::new(Wall(10_000_000));
+    assert!(replica.highest_possible_promise(Wall(10_000_000)) > Ballot::default());
+    assert_eq!(replica.highest_possible_promise(Wall(1_000_000)), Ballot::default());
+}

@@ -1,0 +1,48 @@
+//! Ballots that are far ahead of the clock.
+//!
+//! A voter refuses them, unless its own clock is ahead too. It cannot take back such a promise once its clock is
+//! corrected. It therefore tells the other voters, which then allow ballots that far ahead. A proposer with a
+//! correct clock uses them only if no quorum is left otherwise.
+
+use super::{PROMISE_AHEAD_MAX_US, Replica, ballot_time_at};
+use crate::register::Ballot;
+use orbweave_model::Wall;
+
+/// The highest promise that another voter can report. It leaves room for all later ballots.
+const REPORTED_PROMISE_MAX_US: u64 = 1 << 62;
+
+impl Replica {
+    /// Returns whether a ballot is too far ahead to have been chosen by an honest node with a correct clock.
+    pub(super) fn is_too_far_ahead(&self, ballot: Ballot, wall: Wall) -> bool {
+        let promised = self.highest_possible_promise(wall).0;
+        ballot.0 > ballot_time_at(wall).max(promised).saturating_add(PROMISE_AHEAD_MAX_US)
+    }
+
+    /// Returns whether `ballot` is far above all earlier promises, after an idle period or with a wrong clock.
+    pub fn is_far_above_promises(&self, ballot: Ballot) -> bool {
+        ballot.0 > self.highest_promised_ballot.0.saturating_add(PROMISE_AHEAD_MAX_US)
+    }
+
+    /// Returns the time of the highest promise, if it is too far ahead for a voter with a correct clock.
+    pub fn promise_far_ahead(&self, wall: Wall) -> Option<u64> {
+        let highest = self.highest_promised_ballot.0;
+        (highest > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US)).then_some(highest)
+    }
+
+    /// Allows ballots above another voter's promise. Returns whether they were too far ahead until now.
+    pub fn on_reported_promise(&mut self, time: u64, wall: Wall) -> bool {
+        if time > REPORTED_PROMISE_MAX_US {
+            return false;
+        }
+        let was_too_far = self.is_too_far_ahead(Ballot(time, 0), wall);
+        self.highest_reported_promise_us = self.highest_reported_promise_us.max(time);
+        was_too_far
+    }
+
+    /// Returns the floor that the clock at startup implies, or none if that clock was far ahead.
+    pub(super) fn credible_startup_floor(&self, wall: Wall) -> Ballot {
+        let was_clock_wrong =
+            self.startup_ballot_floor.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US);
+        if was_clock_wrong { Ballot::default() } else { self.startup_ballot_floor }
+    }
+}
