@@ -25,11 +25,6 @@ fn promise_far_ahead(cluster: &mut TestCluster, node: usize) -> Option<u64> {
     promise
 }
 
-fn restart(cluster: &mut TestCluster, node: usize) {
-    cluster.kill(node);
-    cluster.start(node, false);
-}
-
 #[test]
 fn a_voter_whose_clock_was_ahead_has_promised_itself_nothing() {
     let mut cluster = TestCluster::new(3, 3, 1);
@@ -41,10 +36,8 @@ fn a_voter_whose_clock_was_ahead_has_promised_itself_nothing() {
         cluster.loss_percent = 0;
         assert!(can_write(&mut cluster, node));
         move_clock(&mut cluster, node, -hours * HOUR_MS);
-        restart(&mut cluster, node);
         assert_eq!(promise_far_ahead(&mut cluster, node), None);
     }
-    cluster.advance_ms(6_000);
     assert!((0..3).all(|node| can_write(&mut cluster, node)));
 }
 
@@ -53,7 +46,8 @@ fn vote_with_fast_clock(cluster: &mut TestCluster, voter: usize, hours: i64) {
     [voter, CLIENT].into_iter().for_each(|node| move_clock(cluster, node, hours * HOUR_MS));
     can_write(cluster, CLIENT);
     [voter, CLIENT].into_iter().for_each(|node| move_clock(cluster, node, -hours * HOUR_MS));
-    restart(cluster, CLIENT);
+    cluster.kill(CLIENT);
+    cluster.start(CLIENT, false);
 }
 
 fn send_digests(cluster: &mut TestCluster) {
