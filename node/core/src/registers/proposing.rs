@@ -165,7 +165,7 @@ impl Registers {
 
     pub(super) fn start_prepare_phase(&mut self, ctx: &mut Context, register: &RegisterId) {
         let ballot = self.proposer_state.next_ballot(ctx, &register.0);
-        let round = self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut());
+        let round = self.proposer_state.current_round_mut(register);
         round.into_iter().for_each(|round| round.prepare_started_at = Some(ctx.now.mono));
         let (stage, due) =
             (RoundStage::Preparing(ballot, BTreeMap::new()), ctx.now.mono + REQUEST_RESEND_DELAY);
@@ -198,9 +198,7 @@ impl Registers {
     ) {
         let terms = view.store_lookup.store_limits(&register.0, &register.1.0);
         let terms = terms.unwrap_or(StoreLimits { total_bytes_max: 0, value_ttl: None });
-        let Some(round) =
-            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
-        else {
+        let Some(round) = self.proposer_state.current_round_mut(register) else {
             return;
         };
         let (content, results) = match results {
@@ -353,9 +351,7 @@ impl Registers {
     }
 
     fn try_finish_read(&mut self, ctx: &mut Context, view: &RegistersView<'_>, register: &RegisterId) {
-        let Some(round) =
-            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
-        else {
+        let Some(round) = self.proposer_state.current_round_mut(register) else {
             return;
         };
         let agreed = match (&round.stage, plant::on(Plant::ReadFromOne)) {
@@ -383,19 +379,17 @@ impl Registers {
 
     /// Sends a read request to the voters that have not responded, including those not yet queried.
     fn read_from_remaining_voters(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let Some(round) =
-            self.proposer_state.proposer_by_register.get_mut(register).and_then(|p| p.round.as_mut())
-        else {
+        let Some(round) = self.proposer_state.current_round_mut(register) else {
             return;
         };
         let (has_quorum, unresponsive, round_id) =
             (round.has_read_quorum(), round.pending_voters(), round.id);
         round.has_queried_all_voters = true;
         // Some voters may be unreachable.
-        round.stage_deadline =
-            ctx.now.mono + if has_quorum { REMAINING_VOTERS_TIMEOUT } else { REQUEST_RESEND_DELAY };
-        self.proposer_state.round_timeouts.insert((round.stage_deadline, round_id));
+        let due = ctx.now.mono + if has_quorum { REMAINING_VOTERS_TIMEOUT } else { REQUEST_RESEND_DELAY };
+        round.stage_deadline = due;
         let body = RegisterBody::Read(register_address(register, round.voters.id));
+        self.proposer_state.round_timeouts.insert((due, round_id));
         if !has_quorum {
             self.proposer_state.slow_voters.extend(unresponsive.iter().copied());
         }

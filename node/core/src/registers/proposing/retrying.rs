@@ -15,11 +15,8 @@ use std::time::Duration;
 impl Registers {
     /// Schedules another attempt with a higher ballot, after a conflict with another proposer.
     pub(super) fn schedule_retry(&mut self, ctx: &mut Context, register: &RegisterId) {
-        let ballots =
-            self.proposer_state.ballot_state_by_workload.get(&register.0).copied().unwrap_or_default();
         let max_credible_us = self.proposer_state.max_credible_ballot_us(ctx, &register.0);
-        let proposer = self.proposer_state.proposer_by_register.get_mut(register);
-        let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
+        let Some(round) = self.proposer_state.current_round_mut(register) else { return };
         if round.is_tombstone_removal() {
             return self.end_round(register);
         }
@@ -31,7 +28,8 @@ impl Registers {
         };
         round.failed_attempt_count += 1;
         let failures = round.failed_attempt_count;
-        let write_time = ballots.average_write_time;
+        let ballots = self.proposer_state.ballot_state_by_workload.get(&register.0);
+        let write_time = ballots.map_or(Duration::ZERO, |ballots| ballots.average_write_time);
         let pause =
             Backoff { initial_delay: CONFLICT_BACKOFF.initial_delay.max(write_time), ..CONFLICT_BACKOFF };
         let longest = pause.delay_after_failures(failures);
@@ -114,8 +112,7 @@ impl Registers {
     }
 
     fn resend_request(&mut self, ctx: &mut Context, register: &RegisterId, except: &[NodeId]) {
-        let proposer = self.proposer_state.proposer_by_register.get_mut(register);
-        let Some(round) = proposer.and_then(|p| p.round.as_mut()) else { return };
+        let Some(round) = self.proposer_state.current_round_mut(register) else { return };
         let place = register_address(register, round.voters.id);
         let body = match &round.stage {
             RoundStage::Reading(_) => RegisterBody::Read(place),
