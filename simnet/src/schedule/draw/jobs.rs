@@ -52,7 +52,7 @@ impl ScheduleGenerator<'_> {
         }
     }
 
-    fn loses_database(&self, host: &str) -> bool {
+    pub(super) fn loses_database(&self, host: &str) -> bool {
         self.events.iter().any(
             |event| matches!(&event.action, Action::DeleteStore(node) | Action::RestoreBackup(node) if node == host),
         )

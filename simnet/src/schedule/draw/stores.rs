@@ -20,8 +20,13 @@ impl ScheduleGenerator<'_> {
         let zone_hosts = self
             .hosts
             .iter()
-            .filter(|hosts| hosts.zone == zone && !hosts.spare && hosts.place == Place::default());
+            .filter(|hosts| hosts.zone == zone && !hosts.spare && hosts.place == Place::default())
+            // The previous wire version reports no incarnation, so such a voter cannot notice a lost database.
+            .filter(|hosts| !hosts.previous_version || !self.loses_database(&hosts.name));
         let mut eligible: Vec<String> = zone_hosts.map(|hosts| hosts.name.clone()).collect();
+        if eligible.is_empty() {
+            return;
+        }
         dice.shuffle(&mut eligible);
         eligible.truncate(match eligible.len() {
             0..3 => 1,
