@@ -18,7 +18,7 @@ use crate::protocol::mirror::{
 use crate::protocol::stored_value::CopyRole;
 use crate::register::Ballot;
 use crate::replica::changes::ChangeIndex;
-use crate::replica::{OnlyOnDisk, Register, Replica, ballot_time_at};
+use crate::replica::{OnlyOnDisk, Register, Replica, ballot_time_at, is_far_ahead};
 use orbweave_model::plant::DataDefect;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName, limit};
 use rand::Rng;
@@ -347,7 +347,7 @@ impl Sources {
         let Some(index) = index.filter(|_| may_respond) else {
             return send(ctx, to, (&name, id), MirrorMessage::Unavailable);
         };
-        let abandoned = waiting.abandoned_keys(ballot_time_at(ctx.wall_time() - ABANDONED_WRITE_AGE));
+        let abandoned = waiting.abandoned_keys(ctx.wall_time());
         self.keys_to_repair.extend(abandoned.map(|key| (name.clone(), key.clone())));
         send(ctx, to, (&name, id), waiting.into_confirmed_page(ctx.me, index));
     }
@@ -373,12 +373,15 @@ impl UnconfirmedPage {
         self.verdicts_on(position).find(|one| count(one) >= Quorum(&self.voters).majority_size())
     }
 
-    /// Returns the keys on which the voters disagree, although their last writes are older than `ballot_time`.
-    fn abandoned_keys(&self, ballot_time: u64) -> impl Iterator<Item = &Key> {
+    /// Returns the keys on which the voters disagree, although their last writes are old or of unknown age.
+    fn abandoned_keys(&self, wall: Wall) -> impl Iterator<Item = &Key> {
+        let is_abandoned = move |ballot: Ballot| {
+            ballot.0 < ballot_time_at(wall - ABANDONED_WRITE_AGE) || is_far_ahead(ballot, wall)
+        };
         self.values.iter().enumerate().filter_map(move |(position, (key, own))| {
             let is_old = |verdict: &Verdict| match verdict {
-                Verdict::Same => own.as_ref().is_none_or(|own| own.ballot.0 < ballot_time),
-                Verdict::Absent(ballot) | Verdict::Other(Value { ballot, .. }) => ballot.0 < ballot_time,
+                Verdict::Same => own.as_ref().is_none_or(|own| is_abandoned(own.ballot)),
+                Verdict::Absent(ballot) | Verdict::Other(Value { ballot, .. }) => is_abandoned(*ballot),
             };
             let is_disputed = self.verdicts_on(position).count() == self.verdicts.len()
                 && self.agreed_verdict(position).is_none();

@@ -32,11 +32,11 @@ impl Registers {
         self.next_tombstone_cleanup_at = ctx.now.mono + CLEANUP_INTERVAL;
         self.drop_obsolete_stores(ctx, view);
         self.copies.close_idle_sessions(ctx.now.mono);
-        let (wall, time, may_forget) =
-            (ctx.wall_time(), ballot_time_at(ctx.wall_time()), ctx.now.mono >= self.keep_tombstones_until);
+        let (now, wall) = (ctx.now.mono, ctx.wall_time());
+        let may_forget = now >= self.keep_tombstones_until;
         let mut deleted: Vec<RegisterId> = Vec::new();
         for (workload, replica) in &mut self.replicas {
-            replica.expire_promises(time.saturating_sub(TOMBSTONE_RETENTION.as_micros() as u64));
+            replica.expire_promises(ballot_time_at(wall - TOMBSTONE_RETENTION));
             let Some(voters) = view.store_lookup.voters(workload) else { continue };
             if view.store_lookup.own_voter_set_id(workload).is_none() {
                 continue;
@@ -44,18 +44,21 @@ impl Registers {
             let own_index = voters.nodes.iter().position(|node| *node == ctx.me).unwrap_or(0);
             let is_responsible =
                 |key: &str| key.bytes().map(usize::from).sum::<usize>() % voters.nodes.len() == own_index;
-            let is_old = |ballot: u64, key: &str| {
-                let retention =
-                    if is_responsible(key) { TOMBSTONE_RETENTION } else { FALLBACK_TOMBSTONE_RETENTION };
-                ballot.saturating_add(retention.as_micros() as u64) < time
+            let retention = |key: &str| {
+                if is_responsible(key) { TOMBSTONE_RETENTION } else { FALLBACK_TOMBSTONE_RETENTION }
             };
-            let after = self.cleanup_cursors.remove(workload);
-            let mut old = replica.deleted_or_expired_registers(after.as_ref(), wall).filter(
-                |((_, key), ballot, has_value)| {
+            let (after, far_promise) =
+                (self.cleanup_cursors.remove(workload), replica.any_promise_far_ahead(wall));
+            let mut old = replica
+                .deleted_or_expired_registers(after.as_ref(), (now, wall))
+                .filter(|((_, key), age, has_value)| {
                     // The responsible voter deletes an expired value even if other voters are unreachable.
-                    if *has_value { is_responsible(key) } else { may_forget && is_old(ballot.0, key) }
-                },
-            );
+                    if *has_value { is_responsible(key) } else { may_forget && *age > retention(key) }
+                })
+                .peekable();
+            if let Some(time) = far_promise.filter(|_| old.peek().is_some()) {
+                self.proposer_state.raise_ballot_floor(workload, time);
+            }
             let found = old.by_ref().take(TOMBSTONE_REMOVALS_PER_SCAN_MAX).map(|(key, ..)| key.clone());
             deleted.extend(found.map(|key| (workload.clone(), key)));
             if old.next().is_some()

@@ -2,14 +2,32 @@
 //!
 //! A voter refuses them, unless its own clock is ahead too. It cannot take back such a promise once its clock is
 //! corrected. It therefore tells the other voters, which then allow ballots that far ahead. A proposer with a
-//! correct clock uses them only if no quorum is left otherwise.
+//! correct clock uses them only if no quorum is left otherwise, or to remove a tombstone, which needs all voters.
 
-use super::{PROMISE_AHEAD_MAX_US, Replica, ballot_time_at};
+use super::{PROMISE_AHEAD_MAX_US, Register, Replica, ballot_time_at};
 use crate::register::Ballot;
-use orbweave_model::Wall;
+use orbweave_model::{Mono, Wall};
+use std::time::Duration;
 
 /// The highest promise that another voter can report. It leaves room for all later ballots.
 const REPORTED_PROMISE_MAX_US: u64 = 1 << 62;
+
+/// Returns whether a ballot's time is so far ahead that it says nothing about the ballot's age.
+pub(crate) fn is_far_ahead(ballot: Ballot, wall: Wall) -> bool {
+    ballot.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US)
+}
+
+impl Register {
+    /// Returns the time since the last promise or write. If its ballot is far ahead, counts from the first call.
+    pub(super) fn age_at_scan(&mut self, mono: Mono, wall: Wall) -> Duration {
+        if !is_far_ahead(self.promised_ballot, wall) {
+            return Duration::from_micros(ballot_time_at(wall).saturating_sub(self.promised_ballot.0));
+        }
+        let now_s = u32::try_from(mono.since(Mono(0)).as_secs()).unwrap_or(u32::MAX);
+        self.first_scanned_at_s = self.first_scanned_at_s.min(now_s);
+        Duration::from_secs((now_s - self.first_scanned_at_s).into())
+    }
+}
 
 impl Replica {
     /// Returns whether a ballot is too far ahead to have been chosen by an honest node with a correct clock.
@@ -25,8 +43,13 @@ impl Replica {
 
     /// Returns the time of the highest promise, if it is too far ahead for a voter with a correct clock.
     pub fn promise_far_ahead(&self, wall: Wall) -> Option<u64> {
-        let highest = self.highest_promised_ballot.0;
-        (highest > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US)).then_some(highest)
+        is_far_ahead(self.highest_promised_ballot, wall).then_some(self.highest_promised_ballot.0)
+    }
+
+    /// Returns the time that a ballot must exceed for all voters to accept it, if that time is far ahead.
+    pub fn any_promise_far_ahead(&self, wall: Wall) -> Option<u64> {
+        let highest = self.highest_possible_promise(wall);
+        is_far_ahead(highest, wall).then_some(highest.0)
     }
 
     /// Allows ballots above another voter's promise. Returns whether they were too far ahead until now.
@@ -41,8 +64,7 @@ impl Replica {
 
     /// Returns the floor that the clock at startup implies, or none if that clock was far ahead.
     pub(super) fn credible_startup_floor(&self, wall: Wall) -> Ballot {
-        let was_clock_wrong =
-            self.startup_ballot_floor.0 > ballot_time_at(wall).saturating_add(PROMISE_AHEAD_MAX_US);
+        let was_clock_wrong = is_far_ahead(self.startup_ballot_floor, wall);
         if was_clock_wrong { Ballot::default() } else { self.startup_ballot_floor }
     }
 }

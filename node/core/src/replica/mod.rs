@@ -20,6 +20,7 @@ mod sizes;
 pub(crate) mod source;
 
 pub(crate) use crate::protocol::stored_value::checksum_of;
+pub(crate) use far_ballots::is_far_ahead;
 pub(crate) use register::{OnlyOnDisk, Register};
 pub(crate) use sizes::register_size;
 
@@ -30,10 +31,11 @@ use checksums::digest_contribution;
 use orbweave_model::Branch;
 use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
-use orbweave_model::{Wall, WorkloadName};
+use orbweave_model::{Mono, Wall, WorkloadName};
 use sizes::resident_bytes;
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
+use std::time::Duration;
 
 /// How far ahead of its clock a voter may promise a ballot without persisting the promise, in microseconds.
 const UNPERSISTED_PROMISE_AHEAD_MAX_US: u64 = 5_000_000;
@@ -237,7 +239,7 @@ impl Replica {
         let bytes = self.store_size_bytes(&key.0);
         if let Some(register) = self.registers.get_mut(key) {
             let (content, batch) = (register.content()?.clone(), register.disk_write_batch);
-            register.promised_ballot = ballot;
+            (register.promised_ballot, register.first_scanned_at_s) = (ballot, u32::MAX);
             self.highest_promised_ballot = self.highest_promised_ballot.max(ballot);
             return Ok((RegisterBody::Promised(register.accepted_ballot, content, bytes), batch));
         }
@@ -383,23 +385,21 @@ impl Replica {
         self.raise_ballot_floor(floor);
     }
 
-    /// Returns the deleted or expired registers whose keys follow `after`, each with its highest ballot and
-    /// whether it has a value.
+    /// Returns the deleted or expired registers whose keys follow `after`, each with the time since its last
+    /// promise or write, and whether it has a value.
     pub fn deleted_or_expired_registers(
-        &self,
+        &mut self,
         after: Option<&RegisterKey>,
-        wall: Wall,
-    ) -> impl Iterator<Item = (&RegisterKey, Ballot, bool)> {
+        (mono, wall): (Mono, Wall),
+    ) -> impl Iterator<Item = (&RegisterKey, Duration, bool)> {
         let is_dead = move |register: &Register| {
             !register.has_value() || register.expires.is_some_and(|expires| expires <= wall)
         };
         let bounds = (after.map_or(Unbounded, Excluded), Unbounded);
         let registers =
-            self.registers.range::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>(bounds);
+            self.registers.range_mut::<RegisterKey, (Bound<&RegisterKey>, Bound<&RegisterKey>)>(bounds);
         let deleted = registers.filter(move |(_, register)| is_dead(register));
-        deleted.map(|(key, register)| {
-            (key, register.accepted_ballot.max(register.promised_ballot), register.has_value())
-        })
+        deleted.map(move |(key, register)| (key, register.age_at_scan(mono, wall), register.has_value()))
     }
 
     /// Returns whether a store that the manifest does not (yet) declare may be used. The number of such

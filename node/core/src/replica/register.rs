@@ -27,6 +27,8 @@ pub(crate) struct Register {
     pub(super) ballot_confirmed_by_sources_mask: u16,
     /// Whether the current copy has stored the register under a ballot that no source has.
     pub(super) has_own_ballot: bool,
+    /// The monotonic time of the first cleanup scan since the last promise or write, or `u32::MAX`.
+    pub(super) first_scanned_at_s: u32,
 }
 
 /// The contents of a register are not in memory.
@@ -55,6 +57,7 @@ impl Register {
             listed_by_sources_mask: 0,
             ballot_confirmed_by_sources_mask: 0,
             has_own_ballot: false,
+            first_scanned_at_s: u32::MAX,
         }
     }
 

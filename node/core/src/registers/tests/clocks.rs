@@ -93,6 +93,42 @@ fn one_promise_far_ahead_is_followed_only_when_a_quorum_needs_its_voter() {
 }
 
 #[test]
+fn deleted_keys_are_removed_after_their_retention_despite_a_promise_far_ahead() {
+    let mut cluster = TestCluster::new(4, 3, 6);
+    let key_counts = |cluster: &mut TestCluster| {
+        [0, 1, 2].map(|voter| {
+            let mut count = 0;
+            cluster
+                .with_node(voter, |registers, _, _| count = registers.replica_digest(&workload()).key_count);
+            count
+        })
+    };
+    cluster.advance_ms(6_000);
+    vote_with_fast_clock(&mut cluster, 0, 12);
+    // The promise now applies to all keys.
+    cluster.kill(0);
+    cluster.start(0, false);
+    // The first tombstones have ordinary ballots, and the later ones have ballots that are far ahead.
+    for _ in 0..2 {
+        send_digests(&mut cluster);
+        for value in [Some(vec![1]), None] {
+            let keys = (0..30).map(|key| (format!("key-{key}"), value.clone())).collect();
+            let id = cluster.request(CLIENT, STORE, StoreOperation::Set(keys));
+            cluster.advance_ms(3_000);
+            assert!(matches!(cluster.responses[&id], Some(Ok(_))));
+        }
+        cluster.advance_ms(50_000);
+        assert_eq!(key_counts(&mut cluster)[1..], [31, 31]);
+        for _ in 0..60 {
+            send_digests(&mut cluster);
+            cluster.advance_ms(10_000);
+        }
+        assert!(can_write(&mut cluster, CLIENT));
+        assert_eq!(key_counts(&mut cluster), [1, 1, 1]);
+    }
+}
+
+#[test]
 fn a_promise_far_ahead_does_not_interrupt_the_wait_for_slow_voters() {
     let mut cluster = TestCluster::new(4, 3, 4);
     cluster.advance_ms(6_000);
