@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// Validity period of a liveness proof. Proofs arrive every two seconds, so one may be lost.
 const LIVENESS_PROOF_TTL: Duration = Duration::from_secs(5);
+/// Proofs also stop when the link recovers, so the peer is probed during the last part of its proof's validity.
+const OVERDUE_PROOF_PROBE_PERIOD: Duration = Duration::from_millis(2_500);
+const OVERDUE_PROOF_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Membership {
     /// Records a proof that a peer without a usable link is alive. For five seconds the peer counts as alive
@@ -85,6 +88,7 @@ impl Membership {
     /// ones. Each proof is renewed only once, or a node that freezes often would never declare its peer down.
     pub(super) fn renew_liveness_proofs_after_freeze(&mut self, gap: Duration) {
         let renewed_expiry = self.now + self.timing.thaw_grace + LIVENESS_PROOF_TTL;
+        self.next_overdue_proof_probe_at = self.now;
         let renewed_before = std::mem::take(&mut self.peers_with_renewed_proofs);
         for (node, until) in &mut self.liveness_proof_expiries {
             *until = until.map(|at| if renewed_before.contains(node) { at + gap } else { renewed_expiry });
@@ -92,8 +96,22 @@ impl Membership {
         }
     }
 
-    pub(super) fn next_proof_expiry(&self) -> Option<Mono> {
-        self.liveness_proof_expiries.values().flatten().min().copied()
+    pub(super) fn next_proof_timeout(&self) -> Option<Mono> {
+        let expiry = *self.liveness_proof_expiries.values().flatten().min()?;
+        let overdue_at = Mono(0) + expiry.since(Mono(0) + OVERDUE_PROOF_PROBE_PERIOD);
+        Some(overdue_at.max(self.next_overdue_proof_probe_at).min(expiry))
+    }
+
+    pub(super) fn probe_peers_with_overdue_proofs(&mut self) {
+        if self.now < self.next_overdue_proof_probe_at {
+            return;
+        }
+        let limit = self.now + OVERDUE_PROOF_PROBE_PERIOD;
+        let overdue = self.liveness_proof_expiries.iter().filter(|(_, at)| at.is_some_and(|at| at <= limit));
+        for node in overdue.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.next_overdue_proof_probe_at = self.now + OVERDUE_PROOF_PROBE_INTERVAL;
+            self.send_probe(node);
+        }
     }
 
     /// Expires the liveness proofs that are due. A peer that is also a live member returns to normal failure

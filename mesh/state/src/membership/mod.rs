@@ -196,6 +196,7 @@ pub struct Membership {
     /// Expiry times of the [liveness proofs](indirect) of peers without a usable link. A proof is a signed
     /// probe response relayed by other members. The value is `None` once the proof has expired.
     liveness_proof_expiries: BTreeMap<NodeId, Option<Mono>>,
+    next_overdue_proof_probe_at: Mono,
     /// The peers whose last proof was already renewed after a freeze.
     peers_with_renewed_proofs: BTreeSet<NodeId>,
     watcher_ring: WatcherRing,
@@ -243,6 +244,7 @@ impl Membership {
             peers: BTreeMap::new(),
             down_peers: BTreeSet::new(),
             liveness_proof_expiries: BTreeMap::new(),
+            next_overdue_proof_probe_at: Mono(0),
             peers_with_renewed_proofs: BTreeSet::new(),
             watcher_ring: ring,
             watched_peers: BTreeSet::new(),
@@ -463,7 +465,7 @@ impl Membership {
         let down = (!self.down_peers.is_empty()).then_some(self.next_down_peer_probe_at);
         let parts =
             [wake, swim, down, self.next_heartbeat(), self.isolation.suspicion_deadline(&self.timing)];
-        parts.into_iter().flatten().chain(self.next_proof_expiry()).min()
+        parts.into_iter().flatten().chain(self.next_proof_timeout()).min()
     }
 
     fn set_now(&mut self, now: Mono) {

@@ -30,6 +30,7 @@ impl Membership {
             self.local_overload_score = (self.local_overload_score + 1).min(LOCAL_OVERLOAD_SCORE_MAX);
         }
         self.expire_liveness_proofs();
+        self.probe_peers_with_overdue_proofs();
         while let Some(&(at, node)) = self.peer_timers.first()
             && at <= self.now
         {

@@ -82,6 +82,21 @@ fn a_proof_revives_a_peer_that_is_down_or_was_never_linked() {
 }
 
 #[test]
+fn a_revived_peer_stays_alive_when_its_link_recovers_and_the_proofs_stop() {
+    for seconds in 10..20 {
+        let mut sim = Sim::converged(5, LAN, 6);
+        sim.cut(|n| n == 0);
+        sim.run(secs(30));
+        sim.run_with_proofs(secs(seconds));
+        sim.heal();
+        sim.events.clear();
+        sim.run(secs(10));
+        assert_eq!(sim.down_events(), [], "after {seconds} s");
+        assert!(sim.all_see_all());
+    }
+}
+
+#[test]
 fn an_earlier_proof_does_not_delay_failover_once_the_link_works_again() {
     let mut sim = Sim::converged(5, LAN, 4);
     sim.cut(|n| n == 0);
