@@ -71,9 +71,11 @@ impl Node {
     }
 
     fn on_reported_promise(&mut self, name: &WorkloadName, voter: NodeId, time: u64) {
-        if self.registers.on_reported_promise(&self.ctx, name, time) {
-            let text =
-                format!("{} has voted on the stores of {name} while a clock was ahead", self.name(voter));
+        if self.registers.on_reported_promise(&self.ctx, name, (voter, time)) {
+            let text = format!(
+                "{} reports a vote on the stores of {name} while a clock was ahead",
+                self.name(voter)
+            );
             self.ctx.emit_event(Event::new(EventKind::Clock, text).about(voter));
         }
     }

@@ -53,7 +53,7 @@ pub enum PeerMessage {
     Pong(#[n(0)] Option<NodeId>, #[n(1)] Option<u32>),
     /// A digest of the sender's copy of a workload's stores, which another voter compares with its own. Holds
     /// the workload, the voter set, the sum of the registers' ballots, the sum of the checksums of their
-    /// contents, the sender's progress mark, and the time of its highest promise if that is far ahead.
+    /// contents, the sender's progress mark, and the time of the highest known promise if that is far ahead.
     #[n(20)]
     StoreDigest(
         #[n(0)] WorkloadName,

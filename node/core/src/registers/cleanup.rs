@@ -47,8 +47,10 @@ impl Registers {
             let retention = |key: &str| {
                 if is_responsible(key) { TOMBSTONE_RETENTION } else { FALLBACK_TOMBSTONE_RETENTION }
             };
-            let (after, far_promise) =
-                (self.cleanup_cursors.remove(workload), replica.any_promise_far_ahead(wall));
+            let (after, far_promise) = (
+                self.cleanup_cursors.remove(workload),
+                replica.promise_known_to_all(&voters.nodes, ctx.me, wall),
+            );
             let mut old = replica
                 .deleted_or_expired_registers(after.as_ref(), (now, wall))
                 .filter(|((_, key), age, has_value)| {

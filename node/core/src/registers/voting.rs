@@ -11,7 +11,7 @@ use crate::object::{self, CONTAINER_BYTES_MAX};
 use crate::peer_message::PeerMessage;
 use crate::protocol::stored_value::{CopyRole, StoredValue};
 use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody, RegisterMessage};
-use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
+use crate::replica::disk::{promise_limit_disk_write, register_disk_write};
 use crate::replica::{OnlyOnDisk, RegisterKey, Replica, is_valid_content};
 use orbweave_model::{NodeId, WorkloadName};
 
@@ -126,7 +126,7 @@ impl Registers {
                 // A copy in progress could miss the deletion, or bring the value back.
                 let is_copying = self.copies.is_in_progress(&workload);
                 if !is_copying && replica.remove_tombstone(&key, ballot) {
-                    ctx.queue_write(Write::DropEntry { key: register_disk_key(&workload, &key) });
+                    replica.queue_tombstone_removal(ctx, &workload, &key);
                 }
                 return;
             }
@@ -144,16 +144,16 @@ impl Registers {
         }
     }
 
-    /// Returns the time of this voter's highest promise, if a wrong clock has put it far ahead.
+    /// Returns the time of the highest known promise, if a wrong clock has put it far ahead.
     pub fn promise_far_ahead(&self, ctx: &Context, workload: &WorkloadName) -> Option<u64> {
         self.replicas.get(workload)?.promise_far_ahead(ctx.wall_time())
     }
 
     /// Handles another voter's promise that is far ahead. Returns whether it is new.
-    pub fn on_reported_promise(&mut self, ctx: &Context, workload: &WorkloadName, time: u64) -> bool {
+    pub fn on_reported_promise(&mut self, ctx: &Context, name: &WorkloadName, report: (NodeId, u64)) -> bool {
         let started = self.process_started_at;
-        let replica = self.replicas.entry(workload.clone()).or_insert_with(|| Replica::new(started));
-        replica.on_reported_promise(time, ctx.wall_time())
+        let replica = self.replicas.entry(name.clone()).or_insert_with(|| Replica::new(started));
+        replica.on_reported_promise(report, ctx.wall_time())
     }
 
     /// Restores a register or a persisted promise that was loaded from disk.

@@ -1,11 +1,24 @@
 //! The database entries of a voter's registers and promises.
 
-use super::RegisterKey;
+use super::{RegisterKey, Replica};
+use crate::context::Context;
 use crate::entry::{DatabaseEntry, StoreEntry};
 use crate::io::Write;
 use crate::protocol::stored_value::{CopyRole, STORE_ENTRIES};
 use crate::register::{Ballot, Content, RegisterEntry};
 use orbweave_model::{Wall, WorkloadName, wire};
+
+impl Replica {
+    /// Drops the entry of a removed tombstone. A restart derives the ballot floor from such entries, so a floor
+    /// that is ahead of the clock is persisted instead.
+    pub fn queue_tombstone_removal(&mut self, ctx: &mut Context, workload: &WorkloadName, key: &RegisterKey) {
+        let now = (ctx.wall_time(), ctx.next_batch_id());
+        if let Some(limit) = self.raise_persisted_promise_limit(self.ballot_floor, now) {
+            ctx.queue_write(promise_limit_disk_write(workload, limit));
+        }
+        ctx.queue_write(Write::DropEntry { key: register_disk_key(workload, key) });
+    }
+}
 
 pub(crate) fn promise_limit_disk_write(workload: &WorkloadName, ballot: u64) -> Write {
     let value = wire::encode(&DatabaseEntry::Store(StoreEntry::Promised(workload.clone(), ballot)));

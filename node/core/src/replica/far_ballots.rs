@@ -1,12 +1,13 @@
 //! Ballots that are far ahead of the clock.
 //!
 //! A voter refuses them, unless its own clock is ahead too. It cannot take back such a promise once its clock is
-//! corrected. It therefore tells the other voters, which then allow ballots that far ahead. A proposer with a
-//! correct clock uses them only if no quorum is left otherwise, or to remove a tombstone, which needs all voters.
+//! corrected. It therefore tells the other voters, which then allow ballots that far ahead and repeat the
+//! report. A proposer with a correct clock uses them only if no quorum is left otherwise, or to remove a register
+//! without a value, which needs all voters.
 
 use super::{PROMISE_AHEAD_MAX_US, Register, Replica, ballot_time_at};
 use crate::register::Ballot;
-use orbweave_model::{Mono, Wall};
+use orbweave_model::{Mono, NodeId, Wall};
 use std::time::Duration;
 
 /// The highest promise that another voter can report. It leaves room for all later ballots.
@@ -41,24 +42,28 @@ impl Replica {
         ballot.0 > self.highest_promised_ballot.0.saturating_add(PROMISE_AHEAD_MAX_US)
     }
 
-    /// Returns the time of the highest promise, if it is too far ahead for a voter with a correct clock.
+    /// Returns the time of the highest own or reported promise, if it is too far ahead for a correct clock.
     pub fn promise_far_ahead(&self, wall: Wall) -> Option<u64> {
-        is_far_ahead(self.highest_promised_ballot, wall).then_some(self.highest_promised_ballot.0)
-    }
-
-    /// Returns the time that a ballot must exceed for all voters to accept it, if that time is far ahead.
-    pub fn any_promise_far_ahead(&self, wall: Wall) -> Option<u64> {
         let highest = self.highest_possible_promise(wall);
         is_far_ahead(highest, wall).then_some(highest.0)
     }
 
-    /// Allows ballots above another voter's promise. Returns whether they were too far ahead until now.
-    pub fn on_reported_promise(&mut self, time: u64, wall: Wall) -> bool {
+    /// Returns that time if all other voters have reported one too. Those of older releases never do, and would
+    /// refuse ballots above it.
+    pub fn promise_known_to_all(&mut self, voters: &[NodeId], me: NodeId, wall: Wall) -> Option<u64> {
+        self.reporting_voters.retain(|voter| voters.contains(voter));
+        let has_reported = |voter: &NodeId| *voter == me || self.reporting_voters.contains(voter);
+        self.promise_far_ahead(wall).filter(|_| voters.iter().all(has_reported))
+    }
+
+    /// Allows ballots above a promise that another voter reports. Returns whether they were too far ahead until now.
+    pub fn on_reported_promise(&mut self, (voter, time): (NodeId, u64), wall: Wall) -> bool {
         if time > REPORTED_PROMISE_MAX_US {
             return false;
         }
         let was_too_far = self.is_too_far_ahead(Ballot(time, 0), wall);
         self.highest_reported_promise_us = self.highest_reported_promise_us.max(time);
+        self.reporting_voters.insert(voter);
         was_too_far
     }
 

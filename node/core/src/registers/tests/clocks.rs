@@ -1,13 +1,20 @@
 //! Stores whose nodes have had a clock that was far ahead.
 
 use super::cluster::{STORE, TestCluster, workload};
-use crate::register::{Ballot, StoreOperation, StoreOutcome};
-use crate::replica::{Replica, ballot_time_at};
-use orbweave_model::Wall;
+use crate::exclusive::Change;
+use crate::register::{Ballot, Content, RegisterBody, StoreOperation, StoreOutcome};
+use crate::registers::register_address;
+use crate::replica::{Replica, ballot_time_at, is_far_ahead};
+use orbweave_model::{NodeId, Wall};
+use std::ops::Range;
 
 const HOUR_MS: i64 = 3_600_000;
 /// The node that is not a voter.
 const CLIENT: usize = 3;
+
+fn voter() -> NodeId {
+    TestCluster::new(1, 1, 0).id(0)
+}
 
 fn move_clock(cluster: &mut TestCluster, node: usize, ms: i64) {
     cluster.with_node(node, |_, ctx, _| ctx.now.wall = Wall(ctx.now.wall.0.strict_add_signed(ms)));
@@ -51,11 +58,28 @@ fn vote_with_fast_clock(cluster: &mut TestCluster, voter: usize, hours: i64) {
 }
 
 fn send_digests(cluster: &mut TestCluster) {
-    let promises: Vec<u64> = (0..3).filter_map(|voter| promise_far_ahead(cluster, voter)).collect();
-    for (voter, time) in (0..3).flat_map(|voter| promises.iter().map(move |time| (voter, *time))) {
-        cluster
-            .with_node(voter, |registers, ctx, _| _ = registers.on_reported_promise(ctx, &workload(), time));
+    send_digests_among(cluster, 0..3);
+}
+
+fn send_digests_among(cluster: &mut TestCluster, voters: Range<usize>) {
+    for from in voters.clone() {
+        let Some(time) = promise_far_ahead(cluster, from) else { continue };
+        let report = (cluster.id(from), time);
+        for to in voters.clone().filter(|to| *to != from) {
+            cluster.with_node(to, |registers, ctx, _| {
+                _ = registers.on_reported_promise(ctx, &workload(), report)
+            });
+        }
     }
+}
+
+/// Returns whether a voter itself has promised a ballot that is far ahead, rather than only heard of one.
+fn has_promised_far_ahead(cluster: &mut TestCluster, voter: usize) -> bool {
+    let mut is_far = false;
+    cluster.with_node(voter, |registers, ctx, _| {
+        is_far = is_far_ahead(Ballot(registers.replicas[&workload()].promise_limit(), 0), ctx.wall_time());
+    });
+    is_far
 }
 
 #[test]
@@ -79,14 +103,14 @@ fn voters_with_different_promises_far_ahead_survive_the_loss_of_any_one() {
 }
 
 #[test]
-fn one_promise_far_ahead_is_followed_only_when_a_quorum_needs_its_voter() {
+fn a_write_follows_one_promise_far_ahead_only_when_a_quorum_needs_its_voter() {
     for proposer in [0, 1, CLIENT] {
         let mut cluster = TestCluster::new(4, 3, 3);
         cluster.advance_ms(6_000);
         vote_with_fast_clock(&mut cluster, 0, 12);
         send_digests(&mut cluster);
         assert!(can_write(&mut cluster, proposer));
-        assert_eq!(promise_far_ahead(&mut cluster, 1), None);
+        assert!(!has_promised_far_ahead(&mut cluster, 1));
         cluster.kill(2);
         assert!(can_write(&mut cluster, proposer), "through {proposer}");
     }
@@ -129,6 +153,39 @@ fn deleted_keys_are_removed_after_their_retention_despite_a_promise_far_ahead() 
 }
 
 #[test]
+fn a_cleanup_keeps_the_ballots_that_a_voter_of_an_older_release_accepts() {
+    let mut cluster = TestCluster::new(4, 3, 7);
+    cluster.advance_ms(6_000);
+    vote_with_fast_clock(&mut cluster, 0, 12);
+    for _ in 0..40 {
+        send_digests_among(&mut cluster, 0..2);
+        cluster.advance_ms(10_000);
+    }
+    assert!(!has_promised_far_ahead(&mut cluster, 1));
+    cluster.kill(0);
+    assert!(can_write(&mut cluster, 1));
+}
+
+#[test]
+fn the_ballot_of_a_removed_tombstone_is_refused_after_a_restart() {
+    let mut cluster = TestCluster::new(3, 3, 8);
+    let (from, key) = (cluster.id(1), (STORE.to_owned(), "a".to_owned()));
+    let place = register_address(&(workload(), key), Change::default());
+    cluster.with_node(0, |registers, ctx, view| {
+        let ballot = Ballot(2 * ballot_time_at(ctx.wall_time()), 1);
+        registers.on_reported_promise(ctx, &workload(), (from, ballot.0));
+        let accept = RegisterBody::Accept(place.clone(), ballot, Content::default(), None);
+        registers.on_proposer_request(ctx, view, from, 1, accept);
+        registers.on_proposer_request(ctx, view, from, 1, RegisterBody::Forget(place.clone(), ballot));
+        assert_eq!(registers.replica_digest(&workload()).key_count, 0);
+    });
+    cluster.advance_ms(100);
+    cluster.kill(0);
+    cluster.start(0, false);
+    assert!(promise_far_ahead(&mut cluster, 0).is_some());
+}
+
+#[test]
 fn a_promise_far_ahead_does_not_interrupt_the_wait_for_slow_voters() {
     let mut cluster = TestCluster::new(4, 3, 4);
     cluster.advance_ms(6_000);
@@ -167,7 +224,7 @@ fn a_swap_that_was_forwarded_with_a_fast_clock_has_no_effect_after_it_has_failed
 fn a_voter_that_lost_its_state_stays_above_the_promise_that_it_had_reported() {
     let wall = Wall(1_800_000_000_000);
     let (mut source, far) = (Replica::new(wall), 2 * ballot_time_at(wall));
-    source.on_reported_promise(far, wall);
+    source.on_reported_promise((voter(), far), wall);
     let floor =
         Replica::new(wall).raise_ballot_floor_above(source.highest_possible_promise(wall), Some(wall));
     assert_eq!(floor, far + 30_000_000);
@@ -177,8 +234,11 @@ fn a_voter_that_lost_its_state_stays_above_the_promise_that_it_had_reported() {
 fn a_reported_promise_must_leave_room_for_later_ballots() {
     let wall = Wall(1_800_000_000_000);
     let (mut replica, far) = (Replica::new(wall), 2 * ballot_time_at(wall));
-    assert!(!replica.on_reported_promise(u64::MAX, wall));
-    assert!(replica.on_reported_promise(far, wall) && !replica.on_reported_promise(far + 1, wall));
+    assert!(!replica.on_reported_promise((voter(), u64::MAX), wall));
+    assert!(
+        replica.on_reported_promise((voter(), far), wall)
+            && !replica.on_reported_promise((voter(), far + 1), wall)
+    );
 }
 
 #[test]
