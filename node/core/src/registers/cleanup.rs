@@ -47,10 +47,8 @@ impl Registers {
             let retention = |key: &str| {
                 if is_responsible(key) { TOMBSTONE_RETENTION } else { FALLBACK_TOMBSTONE_RETENTION }
             };
-            let (after, far_promise) = (
-                self.cleanup_cursors.remove(workload),
-                replica.promise_known_to_all(&voters.nodes, ctx.me, wall),
-            );
+            let after = self.cleanup_cursors.remove(workload);
+            let far_promise = replica.promise_known_to_all(&voters.nodes, ctx.me, wall);
             let mut old = replica
                 .deleted_or_expired_registers(after.as_ref(), (now, wall))
                 .filter(|((_, key), age, has_value)| {

@@ -11,7 +11,7 @@ use crate::object::{self, CONTAINER_BYTES_MAX};
 use crate::peer_message::PeerMessage;
 use crate::protocol::stored_value::{CopyRole, StoredValue};
 use crate::register::{Ballot, KEY_BYTES_MAX, Place, RegisterBody, RegisterMessage};
-use crate::replica::disk::{promise_limit_disk_write, register_disk_write};
+use crate::replica::disk::{promise_limit_disk_write, register_disk_key, register_disk_write};
 use crate::replica::{OnlyOnDisk, RegisterKey, Replica, is_valid_content};
 use orbweave_model::{NodeId, WorkloadName};
 
@@ -211,16 +211,7 @@ impl Registers {
     /// Queues writes for all entries that [`Registers::restore`] reads, as far as they are in memory.
     pub fn rewrite(&self, ctx: &mut Context) {
         for (workload, replica) in self.all_replicas() {
-            for (key, held) in replica.written_registers() {
-                if let Ok(content) = held.content() {
-                    ctx.queue_write(register_disk_write(
-                        workload,
-                        key,
-                        held.accepted_ballot,
-                        content.clone(),
-                    ));
-                }
-            }
+            replica.rewrite_cached_registers(ctx, workload);
         }
         for (workload, replica) in &self.replicas {
             ctx.queue_write(promise_limit_disk_write(workload, replica.promise_limit()));

@@ -145,8 +145,8 @@ impl Replica {
         self.registers.get_mut(key).into_iter().for_each(|register| register.has_own_ballot = true);
     }
 
-    /// Makes the replica reject all ballots up to `highest`, and returns the new lower limit as a ballot
-    /// timestamp.
+    /// Makes the replica reject all ballots up to `highest`, and returns the ballot timestamp to persist,
+    /// which is no lower than the one persisted before.
     ///
     /// A node that lost its state passes the current time as `lost_at`. This adds a safety margin, because
     /// the node's lost promises may exceed those that the other voters report.
@@ -156,6 +156,6 @@ impl Replica {
             (if is_far_ahead { highest.0 } else { now }).saturating_add(LOST_STATE_BALLOT_MARGIN_US)
         });
         self.raise_ballot_floor(Ballot(highest.0.saturating_add(1).max(with_margin), 0));
-        self.ballot_floor.0
+        self.ballot_floor.0.max(self.persisted_promise_limit.0)
     }
 }

@@ -9,6 +9,15 @@ use crate::register::{Ballot, Content, RegisterEntry};
 use orbweave_model::{Wall, WorkloadName, wire};
 
 impl Replica {
+    /// Writes the registers whose contents are in memory to the disk again.
+    pub fn rewrite_cached_registers(&self, ctx: &mut Context, workload: &WorkloadName) {
+        for (key, held) in self.written_registers() {
+            if let Ok(content) = held.content() {
+                ctx.queue_write(register_disk_write(workload, key, held.accepted_ballot, content.clone()));
+            }
+        }
+    }
+
     /// Drops the entry of a removed tombstone. A restart derives the ballot floor from such entries, so a floor
     /// that is ahead of the clock is persisted instead.
     pub fn queue_tombstone_removal(&mut self, ctx: &mut Context, workload: &WorkloadName, key: &RegisterKey) {

@@ -48,12 +48,15 @@ impl Replica {
         is_far_ahead(highest, wall).then_some(highest.0)
     }
 
-    /// Returns that time if all other voters have reported one too. Those of older releases never do, and would
+    /// Returns that time if all other voters have reported it too. Those of older releases never do, and would
     /// refuse ballots above it.
     pub fn promise_known_to_all(&mut self, voters: &[NodeId], me: NodeId, wall: Wall) -> Option<u64> {
-        self.reporting_voters.retain(|voter| voters.contains(voter));
-        let has_reported = |voter: &NodeId| *voter == me || self.reporting_voters.contains(voter);
-        self.promise_far_ahead(wall).filter(|_| voters.iter().all(has_reported))
+        self.last_report_us_by_voter.retain(|voter, _| voters.contains(voter));
+        let time = self.promise_far_ahead(wall)?;
+        let accepts = |voter: &NodeId| {
+            self.last_report_us_by_voter.get(voter).is_some_and(|report| time < report + PROMISE_AHEAD_MAX_US)
+        };
+        voters.iter().filter(|voter| **voter != me).all(accepts).then_some(time)
     }
 
     /// Allows ballots above a promise that another voter reports. Returns whether they were too far ahead until now.
@@ -63,7 +66,7 @@ impl Replica {
         }
         let was_too_far = self.is_too_far_ahead(Ballot(time, 0), wall);
         self.highest_reported_promise_us = self.highest_reported_promise_us.max(time);
-        self.reporting_voters.insert(voter);
+        self.last_report_us_by_voter.insert(voter, time);
         was_too_far
     }
 

@@ -33,7 +33,7 @@ use orbweave_model::plant::{self, Plant};
 use orbweave_model::uses::STORES_MAX;
 use orbweave_model::{Mono, NodeId, Wall, WorkloadName};
 use sizes::resident_bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ pub(crate) struct Replica {
     highest_promised_ballot: Ballot,
     /// The time of the highest promise that another voter has reported as far ahead.
     highest_reported_promise_us: u64,
-    reporting_voters: BTreeSet<NodeId>,
+    last_report_us_by_voter: BTreeMap<NodeId, u64>,
     /// The persisted upper limit on promised ballots, as a ballot timestamp, and the batch of disk writes
     /// that contains the limit.
     persisted_promise_limit: (u64, BatchId),
@@ -129,7 +129,7 @@ impl Replica {
             ),
             highest_promised_ballot: Ballot::default(),
             highest_reported_promise_us: 0,
-            reporting_voters: BTreeSet::new(),
+            last_report_us_by_voter: BTreeMap::new(),
             persisted_promise_limit: (0, BatchId(0)),
             store_stats: BTreeMap::new(),
             change_index: None,

@@ -2,6 +2,7 @@
 
 use super::cluster::{STORE, TestCluster, workload};
 use crate::exclusive::Change;
+use crate::io::BatchId;
 use crate::register::{Ballot, Content, RegisterBody, StoreOperation, StoreOutcome};
 use crate::registers::register_address;
 use crate::replica::{Replica, ballot_time_at, is_far_ahead};
@@ -228,6 +229,14 @@ fn a_voter_that_lost_its_state_stays_above_the_promise_that_it_had_reported() {
     let floor =
         Replica::new(wall).raise_ballot_floor_above(source.highest_possible_promise(wall), Some(wall));
     assert_eq!(floor, far + 30_000_000);
+}
+
+#[test]
+fn the_end_of_a_copy_does_not_lower_the_persisted_promise_limit() {
+    let wall = Wall(1_800_000_000_000);
+    let (mut replica, ballot) = (Replica::new(wall), Ballot(ballot_time_at(wall) + 20_000_000, 0));
+    let limit = replica.raise_persisted_promise_limit(ballot, (wall, BatchId(1)));
+    assert_eq!(Some(replica.raise_ballot_floor_above(ballot, None)), limit);
 }
 
 #[test]
