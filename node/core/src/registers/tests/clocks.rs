@@ -1,6 +1,7 @@
 //! Stores whose nodes have had a clock that was far ahead.
 
 use super::cluster::{STORE, TestCluster, workload};
+use crate::entry::StoreEntry;
 use crate::exclusive::Change;
 use crate::io::BatchId;
 use crate::register::{Ballot, Content, RegisterBody, StoreOperation, StoreOutcome};
@@ -129,10 +130,10 @@ fn deleted_keys_are_removed_after_their_retention_despite_a_promise_far_ahead() 
         })
     };
     cluster.advance_ms(6_000);
-    vote_with_fast_clock(&mut cluster, 0, 12);
-    // The promise now applies to all keys.
-    cluster.kill(0);
-    cluster.start(0, false);
+    assert!(can_write(&mut cluster, CLIENT));
+    cluster.with_node(0, |registers, ctx, _| {
+        registers.restore(StoreEntry::Promised(workload(), 2 * ballot_time_at(ctx.wall_time())));
+    });
     // The first tombstones have ordinary ballots, and the later ones have ballots that are far ahead.
     for _ in 0..2 {
         send_digests(&mut cluster);
@@ -150,6 +151,7 @@ fn deleted_keys_are_removed_after_their_retention_despite_a_promise_far_ahead() 
         }
         assert!(can_write(&mut cluster, CLIENT));
         assert_eq!(key_counts(&mut cluster), [1, 1, 1]);
+        assert!(has_promised_far_ahead(&mut cluster, 1));
     }
 }
 
