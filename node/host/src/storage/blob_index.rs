@@ -47,9 +47,11 @@ pub async fn import_intact_blobs(blob_dir: &Path, net: &Net) -> io::Result<()> {
     }
     // Small blobs are in the index itself, under their hashes.
     let mut small_blobs = Vec::new();
-    FileReader::new(&File::open(corrupt.join(INDEX_FILE))?, &|_, _| {})?.read_rows(&mut |_, key, value| {
-        small_blobs.extend((Hash::of(value).as_bytes() == key).then(|| value.to_vec()));
-    });
+    FileReader::new(&File::open(corrupt.join(INDEX_FILE))?, &|_, _| {})?.read_rows_after_crash(
+        &mut |_, key, value| {
+            small_blobs.extend((Hash::of(value).as_bytes() == key).then(|| value.to_vec()));
+        },
+    );
     for blob in small_blobs {
         net.add_blob(blob.into()).await.map_err(io::Error::other)?;
     }

@@ -1,9 +1,10 @@
 //! Reads a redb file (format 3) without redb, and verifies the checksums that redb keeps in its B-trees.
 //!
 //! redb checks them only after a crash, and may panic on a damaged page. This reader trusts no byte, and can
-//! return the rows that are intact. It never writes.
+//! return the rows that are intact: those that a chain of checksums connects to the header. It never writes.
 
 use orbweave_platform::FileExt;
+use std::cell::Cell;
 use std::fs::File;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -20,6 +21,8 @@ const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 const ORDINARY_TABLE: u8 = 3;
 const TREE_DEPTH_MAX: usize = 64;
+/// The number of damaged branches in one commit for which we search the flipped bit. Each takes some milliseconds.
+const CORRECTIONS_MAX: usize = 256;
 
 /// The result of verifying a database file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +55,12 @@ struct Widths {
     value: Option<usize>,
 }
 
+struct Table {
+    root: Option<PagePointer>,
+    widths: Widths,
+    rows: u64,
+}
+
 type Row<'a> = (&'a [u8], &'a [u8]);
 
 /// Receives the name of a table, a key and a value.
@@ -79,19 +88,17 @@ impl<'a> FileReader<'a> {
         let is_sound = |commit: &Commit| {
             [commit.user_tables, commit.system_tables]
                 .iter()
-                .all(|root| self.read_tables(*root, &mut |_, _, _| {}))
+                .all(|root| self.read_tables(*root, 0, &mut |_, _, _| {}) == 0)
         };
         let (Some(primary), Some(secondary)) = (&primary, &secondary) else {
             return primary.or(secondary).map_or(FileCondition::Unreadable, |_| FileCondition::Damaged);
         };
         let (newer, older) =
             if self.is_newer(secondary, primary) { (secondary, primary) } else { (primary, secondary) };
-        // A power failure can interrupt a commit. It was not acknowledged then.
-        let may_be_torn = self.has_flag(FLAG_NOT_CLOSED) && !self.has_flag(FLAG_TWO_PHASE_COMMIT);
         let geometry = [12, 16, 20].map(|at| read_u32(&self.header, at));
         let is_header_sound = self.header.starts_with(MAGIC)
             && geometry == [PAGE_BYTES, 0, PAGES_PER_REGION as usize].map(Some);
-        match is_header_sound && (is_sound(newer) || (may_be_torn && is_sound(older))) {
+        match is_header_sound && (is_sound(newer) || (self.may_be_torn() && is_sound(older))) {
             true => FileCondition::Sound,
             false => FileCondition::Damaged,
         }
@@ -103,13 +110,36 @@ impl<'a> FileReader<'a> {
             (Some(primary), secondary) => {
                 let commit =
                     secondary.filter(|secondary| self.is_newer(secondary, &primary)).unwrap_or(primary);
-                self.read_tables(commit.user_tables, visit)
+                self.read_tables(commit.user_tables, CORRECTIONS_MAX, visit) == 0
             }
             (None, secondary) => {
-                self.read_tables(secondary.and_then(|commit| commit.user_tables), visit);
+                self.read_tables(secondary.and_then(|commit| commit.user_tables), CORRECTIONS_MAX, visit);
                 false
             }
         }
+    }
+
+    /// Like [`Self::read_rows`], for a file that no process has open. If the last commit may be torn, and the one
+    /// before it has lost fewer rows, visits that one.
+    pub fn read_rows_after_crash(&self, visit: RowVisitor<'_>) -> bool {
+        if let (Some(primary), Some(secondary)) = self.commits()
+            && self.may_be_torn()
+        {
+            let (newer, older) =
+                if self.is_newer(&secondary, &primary) { (secondary, primary) } else { (primary, secondary) };
+            let lost_rows =
+                |commit: &Commit| self.read_tables(commit.user_tables, CORRECTIONS_MAX, &mut |_, _, _| {});
+            if lost_rows(&older) < lost_rows(&newer) {
+                self.read_tables(older.user_tables, CORRECTIONS_MAX, visit);
+                return false;
+            }
+        }
+        self.read_rows(visit)
+    }
+
+    /// Returns whether a crash may have interrupted the last commit. It was not acknowledged then.
+    fn may_be_torn(&self) -> bool {
+        self.has_flag(FLAG_NOT_CLOSED) && !self.has_flag(FLAG_TWO_PHASE_COMMIT)
     }
 
     fn has_flag(&self, flag: u8) -> bool {
@@ -127,41 +157,48 @@ impl<'a> FileReader<'a> {
         (slot(primary), slot(1 - primary))
     }
 
-    fn read_tables(&self, root: Option<PagePointer>, visit: RowVisitor<'_>) -> bool {
-        let mut are_tables_whole = true;
-        let is_list_whole = self.read_tree(root, Widths::default(), &mut |(name, definition)| {
-            are_tables_whole &= parse_table(definition).is_some_and(|(root, widths)| {
-                self.read_tree(root, widths, &mut |(key, value)| visit(name, key, value))
+    /// Visits the intact rows, and tries to correct up to `corrections` branches. Returns the number of rows that are
+    /// lost, or `u64::MAX` if the list of tables is damaged.
+    fn read_tables(&self, root: Option<PagePointer>, corrections: usize, visit: RowVisitor<'_>) -> u64 {
+        let (corrections, mut lost_rows) = (Cell::new(corrections), 0_u64);
+        let is_list_whole =
+            self.read_tree(root, Widths::default(), &corrections, &mut |(name, definition)| {
+                let lost = parse_table(definition).map_or(u64::MAX, |Table { root, widths, mut rows }| {
+                    let is_whole = self.read_tree(root, widths, &corrections, &mut |(key, value)| {
+                        rows = rows.saturating_sub(1);
+                        visit(name, key, value);
+                    });
+                    if is_whole { 0 } else { rows.max(1) }
+                });
+                lost_rows = lost_rows.saturating_add(lost);
             });
-        });
-        is_list_whole && are_tables_whole
+        if is_list_whole { lost_rows } else { u64::MAX }
     }
 
-    /// Visits the rows of a tree's intact leaves. Returns whether all pages are intact.
-    fn read_tree(&self, root: Option<PagePointer>, widths: Widths, visit: &mut dyn FnMut(Row<'_>)) -> bool {
-        let (mut stack, mut is_whole) = (Vec::from_iter(root.map(|root| (root, 0, true))), true);
-        while let Some((pointer, depth, is_parent_intact)) = stack.pop() {
-            let (offset, page) = self.read_page(pointer.number).unwrap_or_default();
-            let matches =
-                |used: usize| page.get(..used).is_some_and(|used| xxh3_128(used) == pointer.checksum);
-            let is_intact = if let Some((rows, used)) = parse_leaf(&page, widths) {
-                matches(used).then(|| rows.into_iter().for_each(&mut *visit)).is_some()
-            } else if let Some((children, used)) =
-                parse_branch(&page, widths).filter(|_| depth < TREE_DEPTH_MAX)
+    /// Visits the rows of a tree's intact leaves. Returns whether those are all its rows.
+    fn read_tree(
+        &self,
+        root: Option<PagePointer>,
+        widths: Widths,
+        corrections: &Cell<usize>,
+        visit: &mut dyn FnMut(Row<'_>),
+    ) -> bool {
+        let (mut stack, mut is_whole) = (Vec::from_iter(root.map(|root| (root, 0))), true);
+        while let Some((PagePointer { number, checksum }, depth)) = stack.pop() {
+            let (offset, page) = self.read_page(number).unwrap_or_default();
+            if let Some((rows, used)) = parse_leaf(&page, widths)
+                && has_checksum(&page, used, checksum)
             {
-                let is_intact = matches(used);
-                // A damaged branch may still have the right checksums for most of its children.
-                if is_intact || is_parent_intact {
-                    stack.extend(children.into_iter().rev().map(|child| (child, depth + 1, is_intact)));
-                }
-                is_intact
-            } else {
-                false
-            };
-            if is_intact {
                 (self.on_page)(offset, &page);
+                rows.into_iter().for_each(&mut *visit);
+                continue;
             }
-            is_whole &= is_intact;
+            let children = verified_children(&page, widths, checksum)
+                .inspect(|_| (self.on_page)(offset, &page))
+                .or_else(|| correct_branch(page, widths, checksum, corrections))
+                .filter(|_| depth < TREE_DEPTH_MAX);
+            is_whole &= children.is_some();
+            stack.extend(children.into_iter().flatten().rev().map(|child| (child, depth + 1)));
         }
         is_whole
     }
@@ -203,12 +240,13 @@ fn parse_commit(slot: &[u8]) -> Option<Commit> {
     })
 }
 
-/// Returns the root and the widths of a table's tree. The values of a multimap table are not looked into.
-fn parse_table(definition: &[u8]) -> Option<(Option<PagePointer>, Widths)> {
+/// Parses the definition of a table. The values of a multimap table are not looked into.
+fn parse_table(definition: &[u8]) -> Option<Table> {
     let fields = read_array::<52>(definition, 0)?;
     let width = |at: usize| read_u32(&fields, at + 1).filter(|_| fields[at] != 0);
     let widths = Widths { key: width(42), value: width(47).filter(|_| fields[0] == ORDINARY_TABLE) };
-    Some((read_pointer(&fields, 10, 18).filter(|_| fields[9] != 0), widths))
+    let root = read_pointer(&fields, 10, 18).filter(|_| fields[9] != 0);
+    Some(Table { root, widths, rows: u64::from_le_bytes(read_array(&fields, 1)?) })
 }
 
 /// Returns the number of keys in a page of the given kind.
@@ -243,13 +281,44 @@ fn parse_leaf(page: &[u8], widths: Widths) -> Option<(Vec<Row<'_>>, usize)> {
     Some((keys.into_iter().zip(values).collect(), at))
 }
 
-/// Returns the children of a branch, and the number of bytes that its checksum covers.
-fn parse_branch(page: &[u8], widths: Widths) -> Option<(Vec<PagePointer>, usize)> {
+fn has_checksum(page: &[u8], used_bytes: usize, checksum: u128) -> bool {
+    page.get(..used_bytes).is_some_and(|used| xxh3_128(used) == checksum)
+}
+
+/// Returns the children of a branch, if it has the checksum.
+fn verified_children(page: &[u8], widths: Widths, checksum: u128) -> Option<Vec<PagePointer>> {
     let count = key_count(page, BRANCH)?;
     let (numbers_at, ends_at) = (8 + 16 * (count + 1), 8 + 24 * (count + 1));
+    let used = match widths.key {
+        Some(width) => width.checked_mul(count)?.checked_add(ends_at)?,
+        None => read_u32(page, ends_at + 4 * count.checked_sub(1)?)?,
+    };
     let children = (0..=count).map(|index| read_pointer(page, numbers_at + 8 * index, 8 + 16 * index));
-    let mut at = ends_at + widths.key.map_or(4 * count, |_| 0);
-    // If the keys are damaged, no checksum matches that of zero bytes.
-    let used = take_items(page, &mut at, (count, widths.key, ends_at)).map_or(0, |_| at);
-    Some((children.collect::<Option<_>>()?, used))
+    has_checksum(page, used, checksum).then(|| children.collect())?
+}
+
+/// Returns the children of a branch in which one bit is flipped. A search uses up one of the `corrections`.
+///
+/// No other branch with a wrong checksum can be followed. After a torn commit or a lost write, it is an old page of
+/// any table, and its children may still be intact.
+fn correct_branch(
+    mut page: Vec<u8>,
+    widths: Widths,
+    checksum: u128,
+    corrections: &Cell<usize>,
+) -> Option<Vec<PagePointer>> {
+    // The time grows with the square of the size, and large pages are almost always leaves.
+    let remaining = corrections.get().checked_sub(1).filter(|_| page.len() == PAGE_BYTES)?;
+    let suspect_bytes = if page[0] == BRANCH {
+        corrections.set(remaining);
+        PAGE_BYTES
+    } else {
+        1
+    };
+    (0..8 * suspect_bytes).find_map(|bit| {
+        page[bit / 8] ^= 1 << (bit % 8);
+        let children = verified_children(&page, widths, checksum);
+        page[bit / 8] ^= 1 << (bit % 8);
+        children
+    })
 }

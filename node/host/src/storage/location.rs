@@ -151,7 +151,7 @@ impl DatabaseLocation for DatabaseFile {
         self.sync_directory().map_err(StorageError::from)?;
         (self.checksums, self.is_damaged) = (None, false);
         let outcome = match lost.len() {
-            0 => "no data was lost".to_owned(),
+            0 => "no value of a store was lost".to_owned(),
             count => format!("values of stores that are lost here, and restored from other nodes: {count}"),
         };
         tracing::warn!(

@@ -2,7 +2,7 @@
 
 use super::checked_file::{CheckedFile, PageChecksums};
 use super::compaction::compacted_copy_path;
-use super::file_format::{FileCondition, FileReader};
+use super::file_format::{FileCondition, FileReader, RowVisitor};
 use super::{
     KEY_VALUE_ENTRIES_TABLE, OWN_STATE_TABLE, RECORDS_TABLE, RELEASES_TABLE, Storage, StorageError,
     database_builder, log, parent_dir,
@@ -116,14 +116,14 @@ pub fn replace_damaged_file(
     replace().inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
-/// Copies the intact rows of a damaged file that `is_wanted` selects. Returns whether all rows were intact.
+/// Copies the rows that `read_rows` visits and `is_wanted` selects. Returns whether all rows were intact.
 fn copy_intact_rows(
-    file: &File,
+    read_rows: impl FnOnce(RowVisitor<'_>) -> bool,
     storage: &Storage,
     mut is_wanted: impl FnMut(&Write) -> bool,
 ) -> Result<bool, StorageError> {
     let (mut writes, mut bytes, mut result) = (Vec::new(), 0, Ok(()));
-    let is_whole = FileReader::new(file, &|_, _| {})?.read_rows(&mut |table, key, value| {
+    let is_whole = read_rows(&mut |table, key, value| {
         writes.extend(writes_for_row(table, key.to_vec(), value.to_vec()).into_iter().filter(&mut is_wanted));
         bytes += key.len() + value.len();
         if bytes >= SALVAGE_TRANSACTION_BYTES {
@@ -143,7 +143,9 @@ pub fn copy_values(
 ) -> Result<Vec<StoredValue>, StorageError> {
     let mut missing: BTreeMap<Vec<u8>, &StoredValue> =
         values.iter().map(|value| (value.disk_key(), value)).collect();
-    copy_intact_rows(file, storage, |write| {
+    let reader = FileReader::new(file, &|_, _| {})?;
+    let read_rows = |visit: RowVisitor<'_>| reader.read_rows(visit);
+    copy_intact_rows(read_rows, storage, |write| {
         let Write::PutEntry { key, value: entry } = write else { return false };
         key.starts_with(QUEUE_ENTRIES.as_bytes())
             || (missing.get(key).is_some_and(|value| value.parse(entry).is_some())
@@ -155,7 +157,8 @@ pub fn copy_values(
 
 fn salvage(path: &Path, file: &File) -> Result<(), StorageError> {
     drop(replace_damaged_file(path, |storage| {
-        let is_whole = copy_intact_rows(file, storage, |_| true)?;
+        let reader = FileReader::new(file, &|_, _| {})?;
+        let is_whole = copy_intact_rows(|visit| reader.read_rows_after_crash(visit), storage, |_| true)?;
         let outcome = if is_whole { "no data was lost" } else { "the other nodes restore what is missing" };
         tracing::warn!(
             "{} is damaged, and is being rebuilt from its intact parts; {outcome}",
