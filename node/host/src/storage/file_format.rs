@@ -21,7 +21,7 @@ const LEAF: u8 = 1;
 const BRANCH: u8 = 2;
 const ORDINARY_TABLE: u8 = 3;
 const TREE_DEPTH_MAX: usize = 64;
-/// The number of damaged branches in one commit for which we search the flipped bit. Each takes some milliseconds.
+/// The number of damaged branches in one commit in which the reader searches for a flipped bit.
 const CORRECTIONS_MAX: usize = 256;
 
 /// The result of verifying a database file.
